@@ -57,6 +57,7 @@ func (r *Race) Run(ctx context.Context) ([]Result, error) {
 				return nil, err
 			}
 			results[i].Slices = append(results[i].Slices, s)
+			runners[i].resize(results[i].Slices, r.Slice)
 		}
 	}
 	compare(results)
@@ -108,6 +109,15 @@ func (r *runner) warmUp(ctx context.Context, slice time.Duration) error {
 		}
 	}
 	return nil
+}
+
+// resize sets the number of operations for the next slice from the speed in the last ones. The warm-up
+// alone may choose far too few, because it opens connections. In a short slice the clients are idle for
+// a larger part of the time, so contestants can only be compared in slices of the same length.
+func (r *runner) resize(done []Slice, slice time.Duration) {
+	if each := quantile(done[max(len(done)-minSlices, 0):], wall, 0.5); each > 0 {
+		r.perSlice = max(int(float64(slice)/each), r.clients)
+	}
 }
 
 // slice runs n operations.

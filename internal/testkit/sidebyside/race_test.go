@@ -114,6 +114,24 @@ func TestSlicesHaveTheRequestedLength(t *testing.T) {
 	}
 }
 
+// Like the first operations of a driver, which open connections, those of this contestant are slow.
+func TestSlicesRecoverFromASlowStart(t *testing.T) {
+	l := &fakeMachine{slow: func(now time.Duration) time.Duration {
+		if now < 50*time.Millisecond {
+			return 10 * time.Millisecond
+		}
+		return 10 * time.Microsecond
+	}}
+	race := Race{Contestants: []Contestant{l.worker("a", 1, 0)}, Clients: 1, Slice: 5 * time.Millisecond, Duration: time.Second, Meter: l.meter()}
+	results, err := race.Run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if all := results[0].Slices; all[len(all)/2].Wall != race.Slice {
+		t.Errorf("a slice in the middle of the race took %v, want %v", all[len(all)/2].Wall, race.Slice)
+	}
+}
+
 func TestAShortRaceHasEnoughSlices(t *testing.T) {
 	l := &fakeMachine{slow: func(time.Duration) time.Duration { return time.Second }}
 	race := Race{Contestants: []Contestant{l.worker("a", 7, 0)}, Clients: 1, Slice: time.Millisecond, Meter: l.meter()}
