@@ -105,10 +105,7 @@ func (l *link) forward(dst, src *net.TCPConn, reply bool) {
 	queue := make(chan chunk, chunkQueue)
 	var reading sync.WaitGroup
 	reading.Go(func() { l.read(queue, src) })
-	var free time.Time // when the rate limit permits sending the latest chunk; zero if there is no limit
 	for c := range queue {
-		free = l.proxy.paced(free, c)
-		c.at = later(c.at, free)
 		if !l.deliver(dst, c, reply) {
 			l.close()
 		}
@@ -137,18 +134,26 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// read puts chunks into the queue until src ends. The last chunk has the error.
+// read puts chunks into the queue until src ends. The last chunk has the error. With a rate limit it reads
+// only a little ahead, so that the sender has to wait as it does on a real link.
 func (l *link) read(queue chan<- chunk, src *net.TCPConn) {
 	defer close(queue)
 	buf := make([]byte, chunkSize)
+	var free time.Time // when the rate limit permits sending the latest chunk; zero if there is no limit
 	for {
 		n, err := src.Read(buf)
+		c := chunk{data: bytes.Clone(buf[:n]), err: err, at: time.Now()}
+		unlimited := free.IsZero()
+		if free = l.proxy.paced(free, c); unlimited && !free.IsZero() {
+			src.SetReadBuffer(4 * chunkSize) //nolint:errcheck // the next Read fails instead
+		}
+		c.at = later(c.at, free)
 		select {
-		case queue <- chunk{data: bytes.Clone(buf[:n]), err: err, at: time.Now()}:
+		case queue <- c:
 		case <-l.closed:
 			return
 		}
-		if err != nil {
+		if err != nil || !free.IsZero() && !l.await(free.Add(-paceSlack)) {
 			return
 		}
 	}
