@@ -18,6 +18,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/server/zstd"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -37,6 +38,7 @@ type relayUnderTest struct {
 func startRelay(t testing.TB, source string, edit ...func(*relay.Config)) *relayUnderTest {
 	t.Helper()
 	cfg := relay.DefaultConfig()
+	cfg.Zstd = zstd.Codec{}
 	var err error
 	cfg.Source, err = relay.ParseSource(source)
 	pgtest.OK(t, err)

@@ -22,6 +22,7 @@ import (
 	"github.com/heliosdb/helios/server/agent"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/zstd"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -213,6 +214,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		listen = "*"
 	}
 	wal := relay.DefaultConfig()
+	wal.Zstd = zstd.Codec{}
 	wal.BufferSize, wal.BatchSize, wal.Compression = w.cfg.WALBufferSize, w.cfg.WALBatchSize, w.cfg.EnableCompression
 	wal.TLS, wal.RequireTLS, wal.Log = w.serve, w.serve != nil, w.log
 	if w.serve != nil {

@@ -28,6 +28,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/guard"
 	"github.com/heliosdb/helios/internal/testkit/walbench"
+	"github.com/heliosdb/helios/server/zstd"
 )
 
 func main() {
@@ -36,7 +37,7 @@ func main() {
 		os.Exit(code)
 	}
 	// The relay benchmark runs parts of its work in child processes, which are this program.
-	if code, is := walbench.Child(); is {
+	if code, is := walbench.Child(zstd.Codec{}); is {
 		os.Exit(code)
 	}
 	os.Exit(run(context.Background(), os.Args[1:], streams{in: os.Stdin, out: os.Stdout, err: os.Stderr}))

@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/guard"
 	"github.com/heliosdb/helios/internal/testkit/companions"
 	"github.com/heliosdb/helios/internal/testkit/walbench"
+	"github.com/heliosdb/helios/server/zstd"
 )
 
 // TestMain lets this test binary act as helios for the scripts, as a part of a benchmark,
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "server" {
 		main()
 	}
-	if code, is := walbench.Child(); is {
+	if code, is := walbench.Child(zstd.Codec{}); is {
 		os.Exit(code)
 	}
 	testscript.Main(m, map[string]func(){"helios": main})

@@ -22,6 +22,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/zstd"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -42,7 +43,7 @@ list the primary there, so that the standby can use it while the relay is down:
   primary_conninfo = 'host=relay,db1 port=5433,5432 user=repl application_name=s1'
   wal_retrieve_retry_interval = 500ms
 
-Between two relays the WAL is sent in LZ4 frames.
+Between two relays the WAL is compressed with LZ4, or with Zstandard on a slow link.
 
 --acknowledge selects which positions the relay reports to the source. Synchronous
 commits wait for them if synchronous_standby_names there lists --name:
@@ -60,12 +61,13 @@ The relay runs until it is interrupted. On SIGHUP it reads --users and the
 certificates again. "helios wal stats" shows its status.`,
 		flags: func(fs *flag.FlagSet) action {
 			w := &walRelay{cfg: relay.DefaultConfig()}
+			w.cfg.Zstd = zstd.Codec{}
 			fs.StringVar(&w.source, "source", "", "`DSN` of the server to stream from")
 			fs.StringVar(&w.listen, "listen", "127.0.0.1:5433", "`ADDR` on which standbys connect, host:port")
 			fs.StringVar(&w.cfg.Name, "name", w.cfg.Name, "application_`NAME` at the source")
 			fs.Var(config.SizeOf(&w.cfg.BufferSize), "wal_buffer_size", "maximum `SIZE` of the WAL in memory, which is allocated as needed")
 			fs.Var(config.SizeOf(&w.cfg.BatchSize), "wal_batch_size", "maximum `SIZE` of the WAL in one frame to another relay")
-			fs.BoolVar(&w.cfg.Compression, "enable_compression", w.cfg.Compression, "ask a source that is a relay for LZ4, which it uses where it saves time or traffic")
+			fs.BoolVar(&w.cfg.Compression, "enable_compression", w.cfg.Compression, "ask a source that is a relay to compress where this saves time or traffic")
 			fs.StringVar(&w.cfg.WALDir, "wal_dir", "", "`DIR` pg_wal of a server on this machine, from which older WAL is read")
 			fs.StringVar(&w.cfg.SpoolDir, "spool_dir", "", "`DIR` in which WAL is stored; empty for none")
 			fs.Var(config.SizeOf(&w.cfg.Keep), "wal_keep", "maximum `SIZE` of the WAL in --spool_dir")

@@ -44,7 +44,7 @@ type Config struct {
 
 	WALBufferSize     int64 // WAL that the relay keeps in memory, in bytes
 	WALBatchSize      int   // largest amount of WAL in one frame between companions, in bytes
-	EnableCompression bool  // compress WAL between companions with LZ4
+	EnableCompression bool  // compress WAL between companions
 
 	Settings failover.Settings // used only if the companion creates a new cluster
 
@@ -174,7 +174,7 @@ func (c *Config) tuningKeys() []key {
 		{"lag_threshold", (*duration)(&c.LagThreshold), "largest lag with which a replica is available to load balancers; 0 is no limit", "", ScopeNode},
 		{"wal_buffer_size", SizeOf(&c.WALBufferSize), "WAL that the relay keeps in memory; the memory is allocated as needed", "", ScopeNode},
 		{"wal_batch_size", SizeOf(&c.WALBatchSize), "largest amount of WAL in one frame between two companions", "", ScopeNode},
-		{"enable_compression", (*boolean)(&c.EnableCompression), "compress WAL between companions with LZ4, where that is faster", "", ScopeNode},
+		{"enable_compression", (*boolean)(&c.EnableCompression), "compress WAL between companions, where that is faster", "", ScopeNode},
 		{"log_level", (*level)(&c.LogLevel), "lowest level that is logged", "debug | info | warn | error", ScopeNode},
 		{"log_format", choice(&c.LogFormat, LogText, LogJSON), "format of log lines", "text | json", ScopeNode},
 	}

@@ -34,7 +34,7 @@ var backfillBuffers = sync.Pool{New: func() any { return new([maxMessage]byte) }
 // is the start of the piece, and end is the limit for its end.
 func (st *stream) fill(ctx context.Context, b *branch, from, end wal.LSN) error {
 	if st.behind == nil {
-		st.behind = &backfill{st: st, buf: backfillBuffers.Get().(*[maxMessage]byte)[:], files: st.r.dirs}
+		st.behind = &backfill{st: st, buf: backfillBuffers.Get().(*[maxMessage]byte)[:], files: st.r.dirs, reader: frameReader{zstd: st.r.cfg.Zstd}}
 		st.r.log.InfoContext(ctx, "subscriber needs WAL older than the buffer", "name", st.s.sub.name, "at", from, "buffer", st.r.buffer.Tail())
 	}
 	end = min(end, st.r.buffer.Head())
@@ -209,7 +209,7 @@ func (f *backfill) enterSource(ctx context.Context, from wal.LSN) error {
 	client, id, err := st.r.dial(ctx, cfg.Copy(), "_backfill")
 	if err == nil {
 		f.client = client
-		_, _, err = client.Start(ctx, "", from, st.t, frameOptions(id, st.r.cfg.Compression))
+		_, _, err = client.Start(ctx, "", from, st.t, frameOptions(id, &st.r.cfg))
 	}
 	if err != nil {
 		f.leaveSource()

@@ -237,7 +237,7 @@ func (r *Relay) ask(ctx context.Context, cfg *pgconn.Config) (_ *candidate, err 
 			client.Close() //nolint:errcheck // err is the one that matters
 		}
 	}()
-	c := &candidate{cfg: cfg, client: client, id: id, options: frameOptions(id, r.cfg.Compression)}
+	c := &candidate{cfg: cfg, client: client, id: id, options: frameOptions(id, &r.cfg)}
 	if have := r.branch.Load(); have != nil && !r.startOver.Load() {
 		switch {
 		case id.Timeline < have.timeline():

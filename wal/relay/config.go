@@ -33,7 +33,8 @@ type Config struct {
 
 	BufferSize  int64 // wal_buffer_size: maximum bytes of WAL in memory
 	BatchSize   int   // wal_batch_size: maximum bytes of WAL in one frame to another relay
-	Compression bool  // enable_compression: ask for LZ4 if the source is a relay, which compresses where this saves time or traffic
+	Compression bool  // enable_compression: ask a source that is a relay to compress where this saves time or traffic
+	Zstd        Codec // compresses better than LZ4 on slow links, if both relays have one; nil for LZ4 only
 
 	// WALDir is the pg_wal directory of a PostgreSQL server on this machine that is the
 	// source or a subscriber. WAL older than the buffer is read from it. Empty for none.

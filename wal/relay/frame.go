@@ -24,7 +24,7 @@ import (
 // A frame has these fields, in network byte order:
 //
 //	byte    kindFrame
-//	uint8   flags: frameLZ4
+//	uint8   flags: frameLZ4, frameZstd or 0
 //	uint32  timeline
 //	uint64  epoch: changes when WAL that was sent has been dropped
 //	uint64  position of the first byte
@@ -32,7 +32,7 @@ import (
 //	int64   the sender's clock, microseconds since 2000-01-01
 //	uint32  bytes of WAL
 //	uint32  CRC-32C: covers first the WAL, then all fields between the kind and this one
-//	bytes   WAL, uncompressed or as one LZ4 block
+//	bytes   WAL, uncompressed, as one LZ4 block, or as one Zstandard frame
 const (
 	kindFrame      = 'z'
 	kindPositions  = 'p' // see encodePositions
@@ -40,9 +40,11 @@ const (
 	frameParameter = "helios_relay"
 	frameOption    = "helios_frames"
 	lz4Option      = "helios_lz4"
-	frameHeader    = 45 // bytes after the kind
-	frameSum       = 41 // offset of the checksum in the header
+	zstdOption     = "helios_zstd" // a relay ignores options that it does not know
+	frameHeader    = 45            // bytes after the kind
+	frameSum       = 41            // offset of the checksum in the header
 	frameLZ4       = 1
+	frameZstd      = 2
 	copyHeader     = 5 // 'd' and the length
 
 	// maxFrame is the maximum WAL in one frame. Larger frames are refused.
@@ -83,10 +85,10 @@ type frameCache struct {
 }
 
 type frameKey struct {
-	timeline wal.Timeline // part of the key, because relays on different timelines get the same WAL in different frames
-	epoch    uint64
-	start    wal.LSN
-	lz4      bool
+	timeline  wal.Timeline // part of the key, because relays on different timelines get the same WAL in different frames
+	epoch     uint64
+	start     wal.LSN
+	lz4, zstd bool
 }
 
 // cachedFrames is the number of frames that a cache keeps. Frames of 64 KiB then take 2 MiB.
@@ -99,7 +101,7 @@ func newFrameCache(stats *counter) *frameCache {
 // get returns a frame that begins at h.start. It is a cached frame, which may have less WAL than
 // data, or a new frame with data. The caller must release it.
 func (c *frameCache) get(h frameHead, data []byte) *frame {
-	key := frameKey{h.timeline, h.epoch, h.start, h.lz4}
+	key := frameKey{h.timeline, h.epoch, h.start, h.lz4, h.zstd != nil}
 	c.mu.Lock()
 	if f := c.frames[key]; f != nil && f.end <= h.start+wal.LSN(len(data)) {
 		f.refs.Add(1)
@@ -137,6 +139,7 @@ type frameHead struct {
 	start    wal.LSN
 	end      wal.LSN // end of the WAL that the sender has
 	lz4      bool
+	zstd     Codec // used instead of LZ4, unless it is nil
 }
 
 var compressors = sync.Pool{New: func() any { return new(lz4.Compressor) }}
@@ -152,14 +155,17 @@ func appendFrame(dst []byte, h frameHead, data []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(time.Since(epoch2000).Microseconds())) //nolint:gosec // read back as an int64
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(data)))                            //nolint:gosec // at most maxFrame
 	dst = append(dst, 0, 0, 0, 0)
-	packed := 0
-	if h.lz4 && len(data) >= minCompressed {
+	packed, flags := 0, byte(frameLZ4)
+	if h.zstd != nil {
+		dst, packed = appendZstd(h.zstd, dst, data)
+		flags = frameZstd
+	} else if h.lz4 && len(data) >= minCompressed {
 		dst, packed = appendLZ4(dst, data)
 	}
 	if packed == 0 {
 		dst = append(dst, data...)
 	} else {
-		dst[first+copyHeader+1] |= frameLZ4
+		dst[first+copyHeader+1] = flags
 	}
 	head := dst[first+copyHeader+1:]
 	binary.BigEndian.PutUint32(head[frameSum:], checksum(head, data))
@@ -172,11 +178,14 @@ func checksum(head, data []byte) uint32 {
 	return crc32.Update(crc32.Checksum(data, castagnoli), castagnoli, head[:frameSum])
 }
 
-// appendLZ4 appends data as one LZ4 block and returns its length. If that saves less than
-// an eighth, it returns dst unchanged and 0.
+// mostPacked returns the greatest compressed size of data that is worth sending: it saves an eighth.
+func mostPacked(data []byte) int { return len(data) - len(data)/8 }
+
+// appendLZ4 appends data as one LZ4 block and returns its length. If that is more than
+// mostPacked, it returns dst unchanged and 0.
 func appendLZ4(dst, data []byte) ([]byte, int) {
 	at := len(dst)
-	most := len(data) - len(data)/8
+	most := mostPacked(data)
 	if need := at + most; cap(dst) < need {
 		dst = append(make([]byte, 0, max(need, at+lz4.CompressBlockBound(len(data)))), dst...)
 	}
@@ -191,6 +200,7 @@ func appendLZ4(dst, data []byte) ([]byte, int) {
 
 // A frameReader decodes frames.
 type frameReader struct {
+	zstd   Codec // nil if the relay has not asked for Zstandard
 	head   [frameHeader]byte
 	packed []byte
 	raw    []byte
@@ -212,7 +222,7 @@ type arriving struct {
 	received
 	length int // bytes of WAL
 	packed int // bytes that follow the header: the WAL, perhaps compressed
-	lz4    bool
+	flags  byte
 	sum    uint32
 }
 
@@ -231,8 +241,9 @@ func (r *frameReader) begin(in io.Reader, size int) (arriving, error) {
 	f.start = wal.LSN(binary.BigEndian.Uint64(r.head[13:]))
 	f.end = wal.LSN(binary.BigEndian.Uint64(r.head[21:]))
 	f.length, f.sum = int(binary.BigEndian.Uint32(r.head[37:])), binary.BigEndian.Uint32(r.head[frameSum:])
-	f.packed, f.lz4 = size-frameHeader, flags&frameLZ4 != 0
-	if f.length == 0 || f.length > maxFrame || f.packed > f.length || flags&^frameLZ4 != 0 || !f.lz4 && f.packed != f.length {
+	f.packed, f.flags = size-frameHeader, flags
+	valid := flags == 0 && f.packed == f.length || flags == frameLZ4 || flags == frameZstd && r.zstd != nil
+	if f.length == 0 || f.length > maxFrame || f.packed > f.length || !valid {
 		return f, fmt.Errorf("%w at %s: %d bytes of WAL in %d, flags %d", errFrame, f.start, f.length, f.packed, flags)
 	}
 	return f, nil
@@ -242,14 +253,19 @@ func (r *frameReader) begin(in io.Reader, size int) (arriving, error) {
 // checksum.
 func (r *frameReader) fill(in io.Reader, f arriving, p []byte) error {
 	into := p
-	if f.lz4 {
+	if f.flags != 0 {
 		r.packed = grown(r.packed, f.packed)
 		into = r.packed
 	}
 	if _, err := io.ReadFull(in, into); err != nil {
 		return err
 	}
-	if f.lz4 {
+	switch f.flags {
+	case frameZstd:
+		if err := r.zstd.Decompress(p, r.packed); err != nil {
+			return fmt.Errorf("%w at %s: %w", errFrame, f.start, err)
+		}
+	case frameLZ4:
 		if n, err := lz4.UncompressBlock(r.packed, p); err != nil || n != f.length {
 			return fmt.Errorf("%w at %s: %d bytes of LZ4 do not decompress to %d bytes of WAL", errFrame, f.start, f.packed, f.length)
 		}
@@ -303,12 +319,15 @@ func grown(buf []byte, n int) []byte {
 
 // frameOptions returns the options for START_REPLICATION at the server with this identity. There
 // are none if the server is not a relay or uses another frame version.
-func frameOptions(id replication.Identity, compress bool) string {
-	if id.Parameters[frameParameter] != frameVersion {
+func frameOptions(id replication.Identity, cfg *Config) string {
+	switch {
+	case id.Parameters[frameParameter] != frameVersion:
 		return ""
-	}
-	if !compress {
+	case !cfg.Compression:
 		return fmt.Sprintf(" (%s '%s')", frameOption, frameVersion)
+	case cfg.Zstd == nil:
+		return fmt.Sprintf(" (%s '%s', %s '1')", frameOption, frameVersion, lz4Option)
+	default:
+		return fmt.Sprintf(" (%s '%s', %s '1', %s '1')", frameOption, frameVersion, lz4Option, zstdOption)
 	}
-	return fmt.Sprintf(" (%s '%s', %s '1')", frameOption, frameVersion, lz4Option)
 }

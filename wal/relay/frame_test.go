@@ -305,7 +305,7 @@ func readFrames(c *frameCache, seed uint64) error {
 
 func TestFramesAreRequestedFromRelaysOnly(t *testing.T) {
 	asked := func(version string, compress bool) string {
-		return frameOptions(replication.Identity{Parameters: map[string]string{frameParameter: version}}, compress)
+		return frameOptions(replication.Identity{Parameters: map[string]string{frameParameter: version}}, &Config{Compression: compress})
 	}
 	for name, tt := range map[string]struct{ got, want string }{
 		"PostgreSQL":              {asked("", true), ""},

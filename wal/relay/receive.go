@@ -30,7 +30,7 @@ type receiver struct {
 
 // receive reads WAL until the timeline ends, and returns the next timeline.
 func (r *Relay) receive(ctx context.Context, c *candidate) (wal.Position, error) {
-	in := &receiver{r: r, c: c, reply: make(chan struct{}, 1)}
+	in := &receiver{r: r, c: c, frames: frameReader{zstd: r.cfg.Zstd}, reply: make(chan struct{}, 1)}
 	in.heard.Store(time.Now().UnixNano())
 	telling, stop := context.WithCancel(ctx)
 	defer stop()

@@ -61,6 +61,7 @@ func (r *Relay) session(ctx context.Context, l net.Listener, conn net.Conn) {
 	defer conn.Close()                                        //nolint:errcheck // it has ended
 	stop := context.AfterFunc(ctx, func() { r.hangUp(conn) }) // only during login; later, Relay.drain ends the session with an error message
 	setQuickRetransmits(conn)
+	limitUnsent(conn)
 	accepted, err := r.server.Accept(ctx, conn)
 	stop()
 	if err != nil {
@@ -419,6 +420,9 @@ func (s *session) prepare(ctx context.Context, c replication.StartReplication) (
 			}
 		}
 		st.frames, st.lz4, st.size = true, c.Options[lz4Option] == "1", s.r.cfg.BatchSize
+		if c.Options[zstdOption] == "1" {
+			st.zstd = s.r.cfg.Zstd
+		}
 	}
 	if err := s.awaitHead(ctx, c.At); err != nil {
 		return nil, err

@@ -22,8 +22,10 @@ type stream struct {
 	t          wal.Timeline
 	generation int
 	slot       string
-	frames     bool // the subscriber is a relay
-	lz4        bool // the subscriber accepts LZ4 frames
+	frames     bool  // the subscriber is a relay
+	lz4        bool  // the subscriber accepts LZ4 frames
+	zstd       Codec // nil unless both relays have Zstandard
+	budget     zstdBudget
 	chooser    compressionChooser
 	size       int // maximum WAL in one message
 
@@ -259,7 +261,11 @@ func (st *stream) deliver(from wal.LSN, data []byte, state string) error {
 func (st *stream) deliverFrame(from wal.LSN, data []byte, head wal.LSN, state string) error {
 	began := time.Now()
 	compress := st.lz4 && st.chooser.compress(from.Behind(head), began)
-	f := st.r.frames.get(frameHead{timeline: st.t, epoch: st.reader.epoch, start: from, end: head, lz4: compress}, data)
+	h := frameHead{timeline: st.t, epoch: st.reader.epoch, start: from, end: head, lz4: compress}
+	if compress && st.budget.allows(len(data)) {
+		h.zstd = st.zstd
+	}
+	f := st.r.frames.get(h, data)
 	defer f.release()
 	encoding := time.Since(began)
 	sub := st.s.sub
@@ -269,6 +275,11 @@ func (st *stream) deliverFrame(from wal.LSN, data []byte, head wal.LSN, state st
 	}
 	n := int(from.Behind(f.end)) //nolint:gosec // at most maxFrame
 	sub.count(len(f.buf), n)
+	st.budget.earn(time.Since(began) - encoding)
+	if h.zstd != nil {
+		st.budget.spend(encoding)
+		encoding = 0 // the link is the limit, so a trial without compression would only lose time
+	}
 	st.chooser.note(n, len(f.buf), encoding)
 	st.reader.seek(f.end)
 	return nil

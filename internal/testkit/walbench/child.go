@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/heliosdb/helios/wal/relay"
 )
 
 // Environment variables of a child process.
@@ -31,12 +33,12 @@ type role interface {
 
 // Child runs the role of this process if a benchmark has started the process as a child. Afterwards
 // it returns the exit status and true. In any other process, it returns false at once. The main
-// function must call Child first.
-func Child() (code int, is bool) {
+// function must call Child first. The relays of the benchmark use zstd.
+func Child(zstd relay.Codec) (code int, is bool) {
 	var r role
 	switch os.Getenv(roleVariable) {
 	case "relay":
-		r = &relayRole{}
+		r = &relayRole{zstd: zstd}
 	case "drain":
 		r = &drainRole{}
 	default:

@@ -22,6 +22,7 @@ import (
 // relayRole runs a relay. The first request configures it; every other request returns its
 // status.
 type relayRole struct {
+	zstd    relay.Codec
 	relay   *relay.Relay
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -57,7 +58,7 @@ func (r *relayRole) start(ctx context.Context, want relayRequest) error {
 	if cfg.Source, err = relay.ParseSource(want.Source); err != nil {
 		return err
 	}
-	cfg.Name, cfg.BufferSize, cfg.Compression = want.Name, want.Buffer, !want.Raw
+	cfg.Name, cfg.BufferSize, cfg.Compression, cfg.Zstd = want.Name, want.Buffer, !want.Raw, r.zstd
 	cfg.SenderTimeout, cfg.SourceTimeout = forever, forever
 	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if r.relay, err = relay.New(cfg); err != nil {

@@ -18,6 +18,20 @@ const rtoMax = 44
 // it may be down at every attempt, and commits wait for the relay's answer. If the options
 // are not supported, nothing changes.
 func setQuickRetransmits(conn net.Conn) {
+	setTCPOption(conn, thinLinearTimeouts, 1)
+	setTCPOption(conn, rtoMax, 1000)
+}
+
+// notSentLowat is TCP_NOTSENT_LOWAT of linux/tcp.h: a write waits while the socket has more unsent bytes.
+// Bytes that wait for their acknowledgement do not count (tcp_notsent_lowat in the kernel's ip-sysctl.rst).
+const notSentLowat = 25
+
+// limitUnsent keeps the WAL that a subscriber cannot take yet in the relay's buffer. By default the kernel
+// copies up to 4 MiB for each subscriber, which do not stay in the processor's cache.
+func limitUnsent(conn net.Conn) { setTCPOption(conn, notSentLowat, maxMessage) }
+
+// setTCPOption sets an option if conn is a TCP connection and the kernel supports the option.
+func setTCPOption(conn net.Conn, option, value int) {
 	socket, ok := conn.(*net.TCPConn)
 	if !ok {
 		return
@@ -27,7 +41,6 @@ func setQuickRetransmits(conn net.Conn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, thinLinearTimeouts, 1)
-		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, rtoMax, 1000)
+		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, option, value)
 	})
 }
