@@ -71,23 +71,22 @@ type Call struct {
 	Warned         bool                      // a commit may not have waited for its standbys: the server has sent a warning, or was not able to send one
 	Unconfirmed    bool                      // the answer to Confirm is still missing
 
-	endKnown   bool                // findEnd was called
-	dropped    []byte              // rows that Next does not return, and the messages after them, because the connection broke before the commit was answered
-	recalled   bool                // Recall has made the dropped rows available
-	left       int                 // number of statements of Batch that are not completed
-	size       int                 // about the number of bytes of Batch
-	copying    bool                // Main is a COPY FROM STDIN, which was refused
-	confirmed  bool                // helperConfirm was executed; the next Sync commits it
-	relaxed    bool                // answer to HelperDurability: the commit does not wait for its flush
-	newNames   [helperCount]string // names of the helpers that this flush prepares; "" for the other helpers
-	sentBefore int64               // bytes sent on the connection before this call
-	endReason  *pgconn.PgError     // the error or warning with which the server ended the session
-	lastWords  *pgconn.PgError     // like endReason, but nil unless the server has certainly rolled back the open transaction
-	unexecuted bool                // lastWords came before the execution of Main or Text
-	steps      [maxSteps]step      // parts of the call that have an answer
-	n          int                 // number of steps
-	at         int                 // index of the step whose answer comes next
-	bound      int                 // index + 1 of the last step whose Bind was accepted
+	endKnown   bool            // findEnd was called
+	dropped    []byte          // rows that Next does not return, and the messages after them, because the connection broke before the commit was answered
+	recalled   bool            // Recall has made the dropped rows available
+	left       int             // number of statements of Batch that are not completed
+	size       int             // about the number of bytes of Batch
+	copying    bool            // Main is a COPY FROM STDIN, which was refused
+	confirmed  bool            // helperConfirm was executed; the next Sync commits it
+	relaxed    bool            // answer to HelperDurability: the commit does not wait for its flush
+	sentBefore int64           // bytes sent on the connection before this call
+	endReason  *pgconn.PgError // the error or warning with which the server ended the session
+	lastWords  *pgconn.PgError // like endReason, but nil unless the server has certainly rolled back the open transaction
+	unexecuted bool            // lastWords came before the execution of Main or Text
+	steps      [maxSteps]step  // parts of the call that have an answer
+	n          int             // number of steps
+	at         int             // index of the step whose answer comes next
+	bound      int             // index + 1 of the last step whose Bind was accepted
 }
 
 // Stage is the part of a call to which an error belongs.

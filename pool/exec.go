@@ -326,7 +326,7 @@ func (c *Conn) keepTag(tag []byte) []byte {
 // takeParsed notes that a helper statement is prepared.
 func (c *Conn) takeParsed() {
 	if s := c.current(); s.kind == stepHelper {
-		c.helpers.names[s.helper] = c.call.newNames[s.helper]
+		c.helpers.names[s.helper] = c.helpers.parsing[s.helper]
 	}
 }
 

@@ -107,6 +107,7 @@ const warningsOff = `pg_catalog.texteq(pg_catalog.current_setting('client_min_me
 // helpers is the state of the helpers on a connection.
 type helpers struct {
 	names         [helperCount]string // names of the prepared statements; "" if not prepared
+	parsing       [helperCount]string // names in the last Parse messages, which the server may not have accepted
 	generation    int                 // part of the names, so that they are not reused after ForgetAll
 	sendsWarnings bool                // the server sends warnings, unless a session has changed client_min_messages
 }
@@ -122,7 +123,7 @@ func (c *Conn) sendHelper(h Helper) {
 	if name == "" {
 		name = "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
 		c.out.parse(name, helperSQL[h])
-		c.call.newNames[h] = name
+		c.helpers.parsing[h] = name
 	}
 	c.out.executeBinary(name)
 }
