@@ -37,10 +37,9 @@ type Cluster struct {
 	statements      *router.Cache
 	catalog         *catalog               // what is known of functions and views, see catalog.go
 	routes          atomic.Pointer[routes] // never nil
-	dbSession       Session                // for statements without a session of their own
-	tail            tail                   // the last writes without a session of their own, see tail.go
 	asking          chan struct{}          // has an element while learnPosition asks for the position of dbSession
 	pursuit         pursuit                // reads that wait for a replica
+	strong          strongReads            // see strong.go
 	named           *named
 	seeds           atomic.Uint64   // for the random numbers of sessions
 	clock           ruleClock       // gives the balancer the time, see fitness.go
@@ -50,6 +49,11 @@ type Cluster struct {
 	primarySnapshot primarySnapshot // the newest known snapshot of the primary
 	counts          counts
 	warnedLostState atomic.Bool // whether warnOfLostState has logged its warning
+
+	_         [64]byte // writes change the next fields, so they get their own cache lines
+	dbSession Session  // for statements without a session of their own
+	tail      tail     // the last writes without a session of their own, see tail.go
+	_         [64]byte
 
 	companionTLS map[string][]*tls.Config // TLS settings to try, best first; by address of the companion
 	reported     map[string]reportedState // last reported state of each node, by name; only for the listener's goroutine

@@ -32,7 +32,8 @@ var (
 	Eventual = Consistency{kind: levelEventual}
 	// PerSession makes reads see the earlier writes of their session. It is the default.
 	PerSession = Consistency{kind: levelSession}
-	// Strong sends all reads to the primary.
+	// Strong makes reads linearizable: they see all acknowledged commits of all programs. The primary
+	// answers them. Replicas do so with catch_up, or if all connections to the primary are in use.
 	Strong = Consistency{kind: levelStrong}
 )
 

@@ -23,8 +23,7 @@ type node struct {
 	pool         *pool.Pool
 	load         *router.Backend
 	fitness      *fitness // decides which reads avoid the node
-	traffic      pool.Traffic
-	counts       nodeCounts
+	strong       *strongChecks
 	onlyReported bool // guarded by the cluster's mu; whether only companions have named the node
 
 	probeDial atomic.Pointer[probeDial]      // the prober's last attempt to connect; never nil
@@ -33,6 +32,11 @@ type node struct {
 	warned    atomic.Int64                   // Unix time in ns of the last warning that the node accepts no further connection
 
 	down atomic.Bool // true while the node does not answer probes
+
+	_       [64]byte // every statement changes the next fields, so they get their own cache line
+	traffic pool.Traffic
+	counts  nodeCounts
+	_       [64]byte
 }
 
 // dialTimeout is the time limit for one connection attempt, including authentication, if the DSN
@@ -45,6 +49,7 @@ func (c *Cluster) newNode(name string, config *pgx.ConnConfig, decl topology.Nod
 	c.declared++
 	n.load = &router.Backend{Name: name, Zone: decl.Zone, Weight: decl.Weight}
 	n.fitness = newFitness(n.load, &c.clock)
+	n.strong = c.newStrongChecks(n)
 	n.probeDial.Store(&probeDial{next: make(chan struct{})})
 	timeout := dialTimeout
 	if config.ConnectTimeout > 0 {

@@ -23,6 +23,12 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 			r.dropAnswer(ctx)
 		}
 		return r.awaitVisible(ctx, t)
+	case errors.Is(err, errUnconfirmed):
+		if r.conn != nil && !r.released {
+			r.dropAnswer(ctx)
+		}
+		t.strong = nil
+		return nil
 	case r.levelRefused(err):
 		t.toPrimary = true
 		return nil
@@ -31,8 +37,8 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 	}
 }
 
-// afterError does the work of retry() for all errors except errHidden and a refused isolation
-// level.
+// afterError does the work of retry() for all errors except errHidden, errUnconfirmed and a refused
+// isolation level.
 func (r *run) afterError(ctx context.Context, t *tries, err error) error {
 	t.last = err
 	n := r.place.node
@@ -159,7 +165,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 // none, the application gets the error of the server, which says more than ErrNoReplica.
 func (r *run) othersMayAnswer(t *tries) bool {
 	c := r.dc.cluster
-	return !c.config.replicasOnly() && c.config.ReplicaFallback == FallbackPrimary || len(t.tried)+1 < len(c.routes.Load().replicas)
+	return c.fallsBack() || t.strong != nil || len(t.tried)+1 < len(c.routes.Load().replicas)
 }
 
 // recordServerError updates prepared statements and the position of the session after an error of

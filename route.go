@@ -42,6 +42,8 @@ type tries struct {
 	catchUpBy        time.Time    // end of the wait for a replica to catch up; zero before the first wait
 	impatient        bool         // whether the statement does not wait any more for a replica to catch up
 	last             error        // error of the last attempt
+
+	strong *primaryState // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
 }
 
 // maxBehind is the number of replicas that are asked to prove a position. After that, the read
@@ -103,6 +105,12 @@ func (c *Cluster) decide(r *routes, q *query, t *tries, p *place) error {
 			return err
 		}
 	}
+	if t.strong != nil {
+		if err := c.decideStrong(r, q, t, p); err == nil || t.canWait(q, err) {
+			return err
+		}
+		t.strong = nil
+	}
 	why, primary := c.needsPrimary(q, t)
 	if !primary {
 		err := c.decideReplica(r, q, t, p)
@@ -131,7 +139,7 @@ func (c *Cluster) needsPrimary(q *query, t *tries) (string, bool) {
 	case q.hint() == router.HintPrimary:
 		return "hint", true
 	case q.beginsOnReplica():
-		return "consistency strong", q.level.kind == levelStrong
+		return reasonStrong, q.level.kind == levelStrong
 	case q.writingTx:
 		return "a transaction that may write", true
 	case q.hint() == router.HintReplica && q.stmt.Class <= router.Write:
@@ -141,7 +149,7 @@ func (c *Cluster) needsPrimary(q *query, t *tries) (string, bool) {
 	case q.treatAsWrite:
 		return "a replica has refused this text before", true
 	case q.level.kind == levelStrong:
-		return "consistency strong", true
+		return reasonStrong, true
 	default:
 		return "", false
 	}

@@ -54,10 +54,18 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 		return pool.EventEnd, errAborted()
 	case dc.held != nil:
 		return r.executeHeld(ctx)
+	case r.q.level.kind == levelStrong && dc.cluster.offloads(&r.q):
+		return r.executeOffloaded(ctx)
+	default:
+		return r.tryNodes(ctx, &tries{})
 	}
-	var t tries
+}
+
+// tryNodes chooses a node and sends the statement, until an attempt succeeds or must not be repeated.
+func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err error) {
+	dc := r.dc
 	for {
-		if err := dc.cluster.locate(ctx, &r.q, &t, &r.place); err != nil {
+		if err := dc.cluster.locate(ctx, &r.q, t, &r.place); err != nil {
 			return pool.EventEnd, err
 		}
 		if n := r.place.node; r.absentFrom != nil && !r.absentFrom.matches(n, dc.cluster.routes.Load()) {
@@ -65,12 +73,16 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 			return pool.EventEnd, unknown(n.name, errOtherHistory)
 		}
 		r.q.placed(r.place.replica)
-		event, err := r.attempt(ctx, &t)
+		if t.strong != nil {
+			event, err = r.attemptStrong(ctx, t)
+		} else {
+			event, err = r.attempt(ctx, t)
+		}
 		if err == nil {
 			dc.hold(r)
 			return event, nil
 		}
-		err = r.retry(ctx, &t, err)
+		err = r.retry(ctx, t, err)
 		switch {
 		case err == nil && r.committed:
 			dc.lost = touchesState(r.q.stmt) // its session state ended with the connection

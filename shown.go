@@ -197,14 +197,8 @@ func (c *Cluster) mustCheckVisible(q *query) bool {
 func (r *run) checkVisible(ctx context.Context) error {
 	call := r.dc.cluster.newCall(r.conn)
 	call.Committed, call.Shown = true, true
-	if err := r.conn.Send(ctx); err != nil {
+	if err := exchange(ctx, r.conn); err != nil {
 		return err
-	}
-	if err := r.conn.Drain(ctx); err != nil {
-		return err
-	}
-	if call.Err != nil {
-		return call.Err
 	}
 	return r.isVisible(call)
 }

@@ -212,7 +212,11 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Route, error) {
 	q.session = q.session.clone() // ErrWriteLost is returned once: leave it to a statement of the session
 	route := Route{SQL: sql, Class: q.stmt.Class.String(), Why: q.stmt.Reason, Pins: q.stmt.Class == router.Session}
 	var p place
-	err := c.locate(ctx, &q, &tries{}, &p)
+	var t tries
+	if c.offloads(&q) {
+		t.strong = c.currentState(ctx)
+	}
+	err := c.locate(ctx, &q, &t, &p)
 	if c.listener != nil {
 		route.Companion = c.companionStatus(c.board.Peek().Told).String()
 	}

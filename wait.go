@@ -116,9 +116,7 @@ func (c *Cluster) askForPosition(ctx context.Context, session *Session) error {
 	guard := c.guard(n, conn)
 	call := c.newCall(conn)
 	call.Committed, call.Relaxed = true, session.mayBeUnflushed()
-	if err = conn.Send(ctx); err == nil {
-		err = conn.Drain(ctx)
-	}
+	err = exchange(ctx, conn)
 	guard.end()
 	if err != nil || call.CommitLSN == 0 {
 		return errUnknownPosition

@@ -61,26 +61,30 @@ func budget(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 }
 
-// Where commits wait for a standby, registers are linearizable through every kind of failover.
+// Where commits wait for a standby, registers are linearizable through every kind of failover. Half of
+// the clients read on replicas.
 func TestRegistersAreLinearizableThroughFailovers(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
 	k := startLedgerWriters(t, c, 1)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	history := histcheck.NewRegisters()
-	var values atomic.Int64
+	var values, onReplicas atomic.Int64
 	r := startRegisterClients(ctx, k, 4, func(ctx context.Context, r *registerClients, me int) {
 		ctx, cancel := budget(helios.WithConsistency(ctx, helios.Strong))
 		defer cancel()
+		ctx = helios.WithCatchUp(ctx, time.Duration(me%2)*time.Second)
 		register := rand.IntN(3)
 		if rand.IntN(2) == 0 {
 			op := history.Read(me, register)
 			var v int64
-			if err := r.db.QueryRowContext(ctx, "SELECT v FROM registers WHERE k = $1", register).Scan(&v); err != nil {
+			var replica int64
+			if err := r.db.QueryRowContext(ctx, "SELECT v, pg_is_in_recovery()::int FROM registers WHERE k = $1", register).Scan(&v, &replica); err != nil {
 				r.t.Errorf("read: %v", err)
 				return
 			}
 			op.Done(v)
+			onReplicas.Add(replica)
 		} else {
 			v := values.Add(1)
 			op := history.Write(me, register, v)
@@ -98,10 +102,11 @@ func TestRegistersAreLinearizableThroughFailovers(t *testing.T) {
 		}
 		r.done.Add(1)
 	})
+	await(t, "strong reads on replicas", func() bool { return onReplicas.Load() >= 10 })
 	goThroughFailovers(t, c, k, r)
 	stop()
 	r.running.Wait()
-	t.Logf("FIGURES %d operations", r.done.Load())
+	t.Logf("FIGURES %d operations, %d of them reads on replicas", r.done.Load(), onReplicas.Load())
 	if err := history.Check(awaitLimit, filepath.Join(t.ArtifactDir(), "registers.html")); err != nil {
 		t.Error(err)
 	}

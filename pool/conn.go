@@ -97,7 +97,6 @@ type connecting struct{}
 func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 	c := &Conn{
 		status:   o.OnStatus,
-		born:     time.Now(),
 		txStatus: 'I',
 		prepared: newStatements(o.StatementCapacity),
 	}
@@ -125,6 +124,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.born = time.Now()
 	c.pgx, c.pg, c.fe, c.hooks = conn, conn.PgConn(), conn.PgConn().Frontend(), &config.Config
 	if err := c.prepareSession(ctx, o.AfterConnect); err != nil {
 		c.Abort(err)
@@ -303,7 +303,7 @@ func (c *Conn) Clean() bool {
 	return c.owed == 0 && c.txStatus == 'I' && !c.dirty
 }
 
-// Born returns when the connection was made.
+// Born returns a time just after the server had accepted the connection.
 func (c *Conn) Born() time.Time { return c.born }
 
 // Received returns the number of received bytes. Any goroutine may call it.

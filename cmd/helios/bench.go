@@ -35,7 +35,8 @@ affects all of them. pgx uses the primary; helios reads from the nodes that the 
   transaction  the same between BEGIN and COMMIT
   mixed        of ten operations: eight reads, a write, a transaction
   token        helios: a write that gets its WAL position, and one that does not
-  strong       helios: a read from any replica, and one with consistency=strong
+  strong       helios: a read from any replica, one with consistency=strong, and
+               one that also has catch_up, so that a replica answers it
   check        helios: a read for which a replica must prove its WAL position, and
                one from any replica
   crowd        concurrent reads by --goroutines, all on the primary; takes

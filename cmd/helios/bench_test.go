@@ -48,7 +48,7 @@ func TestBenchMeasuresInMemory(t *testing.T) {
 	for _, clients := range []int{1, 2} {
 		for workload, want := range map[string][]string{
 			"read": three, "list": three, "write": three, "transaction": three, "mixed": three,
-			"token": {"lsn=off", "lsn=eager"}, "strong": {"eventual", "strong"}, "check": {"eventual", "session"},
+			"token": {"lsn=off", "lsn=eager"}, "strong": {"eventual", "strong", "strong+catch_up"}, "check": {"eventual", "session"},
 		} {
 			if got := r.drivers(t, workload, clients); !slices.Equal(got, want) {
 				t.Errorf("%s with %d clients: drivers %q, want %q", workload, clients, got, want)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/rivals"
@@ -158,12 +159,16 @@ func tokens(_ context.Context, a *benchTarget, clients int) (*driverSet, error) 
 }
 
 // strongReads() compares reads that any replica may answer with reads that see the acknowledged writes
-// of all programs.
+// of all programs. With catch_up, replicas answer these reads too.
 func strongReads(_ context.Context, a *benchTarget, clients int) (*driverSet, error) {
 	f := &driverSet{}
-	for _, level := range []helios.Consistency{helios.Eventual, helios.Strong} {
-		d, err := a.options(clients).Helios(func(cfg *helios.Config) { cfg.Consistency = level })
-		if err := f.add(d, err, level.String(), func(d *rivals.Driver) rivals.Operation { return d.Read }); err != nil {
+	for _, way := range []struct {
+		name    string
+		level   helios.Consistency
+		catchUp time.Duration
+	}{{"eventual", helios.Eventual, 0}, {"strong", helios.Strong, 0}, {"strong+catch_up", helios.Strong, 10 * time.Millisecond}} {
+		d, err := a.options(clients).Helios(func(cfg *helios.Config) { cfg.Consistency, cfg.CatchUp = way.level, way.catchUp })
+		if err := f.add(d, err, way.name, func(d *rivals.Driver) rivals.Operation { return d.Read }); err != nil {
 			return f, err
 		}
 	}

@@ -1,0 +1,141 @@
+package helios
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
+)
+
+// strongChecks holds the questions that strong reads ask one node.
+type strongChecks struct {
+	state     sharedQuestion[*primaryState] // to a primary, see askState
+	shown     sharedQuestion[time.Time]     // to a replica, see awaitShown
+	connected sharedQuestion[struct{}]      // to a replica, see connectTwice
+
+	// slots has an element for each strong read that may hold a connection while it waits for the field
+	// shown. There is one slot less than connections, because that question needs a connection too.
+	slots chan struct{}
+}
+
+// newStrongChecks returns the questions to n.
+func (c *Cluster) newStrongChecks(n *node) *strongChecks {
+	s := &strongChecks{slots: make(chan struct{}, max(c.config.PoolMaxConns-1, 0))}
+	s.state.ask = func(ctx context.Context) (*primaryState, error) { return c.askState(ctx, n) }
+	s.shown.ask = func(ctx context.Context) (time.Time, error) { return c.awaitShown(ctx, n) }
+	s.connected.ask = func(ctx context.Context) (struct{}, error) { return struct{}{}, n.connectTwice(ctx) }
+	return s
+}
+
+// A primaryState describes the commits that a primary showed at one moment. It is immutable.
+type primaryState struct {
+	node     *node
+	inserted wal.Position // the insert position, which is after all these commits
+	snapshot []byte       // as returned by pg_current_snapshot
+}
+
+// leads reports whether s comes from the primary and the timeline of r. s may be nil.
+func (s *primaryState) leads(r *routes) bool {
+	return s != nil && s.node == r.primary && s.inserted.Timeline == r.view.Timeline && !r.guess
+}
+
+// currentState returns a state that the primary had during this call, or nil if there is no answer.
+func (c *Cluster) currentState(ctx context.Context) *primaryState {
+	n := c.routes.Load().primary
+	if n == nil {
+		return nil
+	}
+	state, err := n.strong.state.answer(ctx, c)
+	if err != nil {
+		return nil
+	}
+	return state
+}
+
+// askState asks the primary n for its state. A node in recovery answers with an error.
+func (c *Cluster) askState(ctx context.Context, n *node) (*primaryState, error) {
+	conn, err := n.pool.Acquire(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer n.giveBack(conn, nil)
+	call := c.newCall(conn)
+	call.Committed, call.Shown, call.Relaxed = true, true, true
+	if err := exchange(ctx, conn); err != nil {
+		return nil, err
+	}
+	c.primarySnapshot.update(call.CommitTimeline, call.Snapshot)
+	return &primaryState{n, wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}, bytes.Clone(call.Snapshot)}, nil
+}
+
+// longestHidden is how long strong reads wait for a commit that the primary hides. After that the primary
+// answers them, without this commit.
+const longestHidden = 20 * time.Millisecond
+
+// awaitShown waits until the primary shows all commits that the replica n shows at the time of the call.
+// It returns when its connection to n was made. The replica has not been restarted since then.
+func (c *Cluster) awaitShown(ctx context.Context, n *node) (connectedAt time.Time, err error) {
+	l, connectedAt, err := c.askSnapshot(ctx, n)
+	if err != nil || c.primarySnapshot.includes(&l) {
+		return connectedAt, err
+	}
+	for pause, begun := shortPause, c.now(); !c.primaryShows(ctx, n, &l); pause *= 2 {
+		if c.now().Sub(begun)+pause > longestHidden || wait.For(ctx, pause) != nil {
+			return connectedAt, errUnconfirmed
+		}
+	}
+	return connectedAt, nil
+}
+
+// askSnapshot asks the replica n for its snapshot. It also returns when the connection was made.
+func (c *Cluster) askSnapshot(ctx context.Context, n *node) (l replicaSnapshot, connectedAt time.Time, err error) {
+	conn, err := n.pool.Acquire(ctx, nil)
+	if err != nil {
+		return l, connectedAt, err
+	}
+	defer n.giveBack(conn, nil)
+	call := c.newCall(conn)
+	call.Look = true
+	if err := exchange(ctx, conn); err != nil {
+		return l, connectedAt, err
+	}
+	s := &call.Sight
+	if !s.Recovering {
+		c.prober.Kick(n.name)
+		return l, connectedAt, errUnconfirmed
+	}
+	return replicaSnapshot{timeline: c.routes.Load().view.Timeline, at: s.At, xmin: s.XMin, xmax: s.XMax}, conn.Born(), nil
+}
+
+// primaryShows reports whether the primary certainly shows all commits in l, a snapshot of the replica n.
+// If transactions are still running on the primary, it asks n whether they have committed.
+func (c *Cluster) primaryShows(ctx context.Context, n *node, l *replicaSnapshot) bool {
+	state := c.currentState(ctx)
+	if state == nil || state.inserted.Timeline != l.timeline {
+		return false
+	}
+	running := l.hiddenBy(state.snapshot)
+	if len(running) == 0 {
+		return true
+	}
+	uncommitted, err := c.queryUncommitted(ctx, n, l, running)
+	l.uncommitted = append(l.uncommitted, uncommitted...)
+	return err == nil && len(l.hiddenBy(state.snapshot)) == 0
+}
+
+// connectTwice makes sure that n has one connection for a read, and one for awaitShown. The result of
+// awaitShown is useless if its connection is younger than the read.
+func (n *node) connectTwice(ctx context.Context) error {
+	first, err := n.pool.Acquire(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer n.giveBack(first, nil)
+	second, err := n.pool.Acquire(ctx, nil)
+	if err == nil {
+		n.giveBack(second, nil)
+	}
+	return err
+}
