@@ -110,6 +110,8 @@ func newCluster(cfg *Config, s extras) (*Cluster, error) {
 		measures:    cfg.Balance == router.Latency,
 		made:        time.Now(),
 	}
+	c.tail.due = time.NewTimer(settleAfter)
+	c.tail.due.Stop()
 	c.catalog = c.newCatalog()
 	c.ended, c.stop = context.WithCancelCause(context.Background())
 	var declared []topology.Node

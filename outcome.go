@@ -216,6 +216,9 @@ func (c *Cluster) recordCommit(n *node, session *Session, call *pool.Call, earli
 	default:
 		c.leaveTail(view) // before located(): the position does not cover writes on the previous timeline
 		session.located(earlier)
+		if session == &c.dbSession {
+			c.tail.answered(asked)
+		}
 	}
 	c.primarySnapshot.update(call.CommitTimeline, call.Snapshot)
 	c.board.SamplePrimary(asked.askedAt, call.CommitLSN)

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -30,6 +29,7 @@ type tail struct {
 	timeline atomic.Pointer[tailTimeline] // nil before the first write
 	left     atomic.Uint32                // timeline that the cluster has left while the tail had writes; 0 if there is none; reset by lostTail
 	settling atomic.Bool                  // whether untilSettled is running
+	due      *time.Timer                  // when untilSettled asks
 }
 
 // A tailTimeline is the timeline of the writes that are added to the tail.
@@ -62,8 +62,9 @@ func (c *Cluster) ask() question { return question{c.now(), c.dbSession.unlocate
 // nothing if the answer came from another timeline than the tail, or if some of the writes may be
 // after the flush position.
 func (c *Cluster) coverTail(q question, on wal.Timeline) {
-	if t := c.tail.timeline.Load(); t != nil && t.number == on && !c.dbSession.mayBeUnflushed() {
+	if t := c.tail.timeline.Load(); t != nil && t.number == on && q.covers != 0 && !c.dbSession.mayBeUnflushed() {
 		c.dbSession.located(q.covers)
+		c.tail.answered(q)
 	}
 }
 
@@ -139,27 +140,29 @@ func (c *Cluster) settleTail() {
 func (t *tail) open(session *Session) bool { return t.last.Load() > session.locatedUpTo.Load() }
 
 // untilSettled returns when the tail is empty. Usually other statements ask for the position.
-// untilSettled asks only in two cases:
-//   - No statement has asked during the last 2*askInterval.
-//   - There was no answer during longestTail, for example because the statements failed.
+// untilSettled asks only if they have brought no answer for settleAfter.
 func (c *Cluster) untilSettled() {
-	awaited, since, failures := uint64(0), c.now(), 0
-	for pause := 2 * askInterval; wait.For(c.ended, pause) == nil; {
-		now := c.now()
-		if c.dbSession.locatedUpTo.Load() >= awaited {
-			if awaited, since = c.tail.last.Load(), now; !c.tail.open(&c.dbSession) {
-				return
-			}
+	defer c.tail.due.Stop()
+	for pause, failures := settleAfter, 0; c.tail.open(&c.dbSession); {
+		c.tail.due.Reset(pause)
+		select {
+		case <-c.tail.due.C:
+		case <-c.ended.Done():
+			return
 		}
-		pause = 2*askInterval - time.Duration(c.elapsed()-c.tail.askedAt.Load())
-		switch {
-		case pause > 0 && pause <= 2*askInterval && now.Sub(since) < longestTail:
-		case c.settled():
-			pause, failures = 2*askInterval, 0
-		default:
-			pause = min(settlePause<<failures, longestSettlePause)
-			failures = min(failures+1, 10)
+		if !c.tail.open(&c.dbSession) || c.settled() {
+			pause, failures = settleAfter, 0
+		} else {
+			pause, failures = min(settlePause<<failures, longestSettlePause), min(failures+1, 10)
 		}
+	}
+}
+
+// answered postpones the question of untilSettled, because the answer to q has covered the older writes
+// of the tail. A goroutine that woke up to find this out would cost a busy writer 5 % more processor time.
+func (t *tail) answered(q question) {
+	if t.settling.Load() && time.Since(q.askedAt) < longestTail {
+		t.due.Reset(settleAfter)
 	}
 }
 
@@ -171,8 +174,11 @@ func (c *Cluster) settled() bool {
 }
 
 const (
-	// longestTail is the time after which the driver asks for the position of the tail although other
-	// statements ask too.
+	// settleAfter is the time without an answer after which the driver asks for the position of the tail.
+	settleAfter = 2 * askInterval
+
+	// An answer that has taken longestTail or more does not count for settleAfter, because it does not
+	// cover the writes of that time.
 	longestTail = 10 * askInterval
 
 	// settlePause is the time before the next question for the position of the tail if there was no

@@ -2,6 +2,7 @@ package helios
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -57,6 +58,32 @@ func TestAnAnswerCoversEarlierWrites(t *testing.T) {
 		s.exec(s.Context(), s.db, insert)
 		if got := s.node(s.Context(), s.db); got != "n2" {
 			s.Errorf("after the position was asked for, a read went to %s, want n2", got)
+		}
+	})
+}
+
+func TestThePositionOfMostWritesIsKnownWithinAMillisecond(t *testing.T) {
+	play(t, 2, rare, func(s *stage) {
+		s.setLatency(200 * time.Microsecond)
+		delays := make([]time.Duration, 100)
+		var watchers sync.WaitGroup
+		for i := range delays {
+			s.exec(s.Context(), s.db, insert)
+			written, at := time.Now(), s.Node(1).Position().LSN
+			watchers.Go(func() {
+				for s.cluster.dbSession.Token().LSN < at && time.Since(written) < longestTail {
+					time.Sleep(50 * time.Microsecond)
+				}
+				delays[i] = time.Since(written)
+			})
+		}
+		watchers.Wait()
+		slices.Sort(delays)
+		if median, longest := delays[50], delays[99]; median > time.Millisecond || longest > 3*time.Millisecond {
+			s.Errorf("positions were known after %v (median) and %v (maximum), want at most 1ms and 3ms", median, longest)
+		}
+		if n := s.questions(); n > 22 {
+			s.Errorf("%d questions in 20 ms, want one in a millisecond and one at the end", n)
 		}
 	})
 }
