@@ -251,7 +251,12 @@ const (
 func (c *Cluster) excludeUncommitted(ctx context.Context, session *Session, xids []uint64) bool {
 	l := session.onReplica.load()
 	for _, n := range c.routes.Load().current {
-		uncommitted, err := c.queryUncommitted(ctx, n, &l, xids)
+		conn, err := n.pool.Acquire(ctx, nil)
+		if err != nil {
+			continue
+		}
+		uncommitted, err := queryUncommitted(ctx, conn, l.at, xids)
+		n.giveBack(conn, nil)
 		if err != nil || uncommitted == nil {
 			continue
 		}
@@ -263,24 +268,19 @@ func (c *Cluster) excludeUncommitted(ctx context.Context, session *Session, xids
 	return false
 }
 
-// queryUncommitted returns those of xids that have not committed on n. It returns nil if there are
-// none, or if n has not replayed the position of l.
-func (c *Cluster) queryUncommitted(ctx context.Context, n *node, l *replicaSnapshot, xids []uint64) (uncommitted []uint64, err error) {
+// queryUncommitted returns those of xids that have not committed on the replica of conn. It returns nil
+// if there are none, or if the replica has not replayed minLSN.
+func queryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids []uint64) (uncommitted []uint64, err error) {
 	const query = `SELECT CASE WHEN pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_last_wal_replay_lsn() >= $1::pg_catalog.pg_lsn THEN` +
 		` (SELECT pg_catalog.string_agg(xid, ',') FROM pg_catalog.unnest(pg_catalog.string_to_array($2, ',')) xid` +
 		` WHERE pg_catalog.pg_xact_status(xid::pg_catalog.xid8) <> 'committed') END`
-	conn, err := n.pool.Acquire(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { n.giveBack(conn, nil) }()
 	list := make([]string, len(xids))
 	for i, xid := range xids {
 		list[i] = strconv.FormatUint(xid, 10)
 	}
 	call := conn.NewCall()
 	call.Main = pool.OneShot(query)
-	if err := conn.Bind(call.Main, []any{l.at.String(), strings.Join(list, ",")}, nil); err != nil {
+	if err := conn.Bind(call.Main, []any{minLSN.String(), strings.Join(list, ",")}, nil); err != nil {
 		return nil, err
 	}
 	if err := conn.Send(ctx); err != nil {

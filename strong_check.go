@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -70,48 +71,42 @@ func (c *Cluster) askState(ctx context.Context, n *node) (*primaryState, error) 
 	return &primaryState{n, wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}, bytes.Clone(call.Snapshot)}, nil
 }
 
-// longestHidden is how long strong reads wait for a commit that the primary hides. After that the primary
-// answers them, without this commit.
-const longestHidden = 20 * time.Millisecond
+// Strong reads wait for a commit that the primary hides, with pauses that double up to longestHiddenPause.
+// After that the primary answers them, without this commit.
+const longestHiddenPause = 10 * time.Millisecond
 
 // awaitShown waits until the primary shows all commits that the replica n shows at the time of the call.
-// It returns when its connection to n was made. The replica has not been restarted since then.
+// The result is the time at which its connection was made. The replica has not been restarted since then.
 func (c *Cluster) awaitShown(ctx context.Context, n *node) (connectedAt time.Time, err error) {
-	l, connectedAt, err := c.askSnapshot(ctx, n)
-	if err != nil || c.primarySnapshot.includes(&l) {
-		return connectedAt, err
-	}
-	for pause, begun := shortPause, c.now(); !c.primaryShows(ctx, n, &l); pause *= 2 {
-		if c.now().Sub(begun)+pause > longestHidden || wait.For(ctx, pause) != nil {
-			return connectedAt, errUnconfirmed
-		}
-	}
-	return connectedAt, nil
-}
-
-// askSnapshot asks the replica n for its snapshot. It also returns when the connection was made.
-func (c *Cluster) askSnapshot(ctx context.Context, n *node) (l replicaSnapshot, connectedAt time.Time, err error) {
 	conn, err := n.pool.Acquire(ctx, nil)
 	if err != nil {
-		return l, connectedAt, err
+		return time.Time{}, err
 	}
 	defer n.giveBack(conn, nil)
 	call := c.newCall(conn)
 	call.Look = true
 	if err := exchange(ctx, conn); err != nil {
-		return l, connectedAt, err
+		return time.Time{}, err
 	}
-	s := &call.Sight
-	if !s.Recovering {
+	if !call.Sight.Recovering {
 		c.prober.Kick(n.name)
-		return l, connectedAt, errUnconfirmed
+		return time.Time{}, errUnconfirmed
 	}
-	return replicaSnapshot{timeline: c.routes.Load().view.Timeline, at: s.At, xmin: s.XMin, xmax: s.XMax}, conn.Born(), nil
+	l := replicaSnapshot{timeline: c.routes.Load().view.Timeline, xmin: call.Sight.XMin, xmax: call.Sight.XMax}
+	for pause := shortPause; !c.primaryShows(ctx, conn, &l); pause *= 2 {
+		if pause > longestHiddenPause || !conn.Idle() || wait.For(ctx, pause) != nil {
+			return time.Time{}, errUnconfirmed
+		}
+	}
+	return conn.Born(), nil
 }
 
-// primaryShows reports whether the primary certainly shows all commits in l, a snapshot of the replica n.
-// If transactions are still running on the primary, it asks n whether they have committed.
-func (c *Cluster) primaryShows(ctx context.Context, n *node, l *replicaSnapshot) bool {
+// primaryShows reports whether the primary certainly shows all commits in l, a snapshot from the connection
+// replica. If transactions are still running on the primary, it asks the replica whether they have committed.
+func (c *Cluster) primaryShows(ctx context.Context, replica *pool.Conn, l *replicaSnapshot) bool {
+	if c.primarySnapshot.includes(l) {
+		return true
+	}
 	state := c.currentState(ctx)
 	if state == nil || state.inserted.Timeline != l.timeline {
 		return false
@@ -120,7 +115,7 @@ func (c *Cluster) primaryShows(ctx context.Context, n *node, l *replicaSnapshot)
 	if len(running) == 0 {
 		return true
 	}
-	uncommitted, err := c.queryUncommitted(ctx, n, l, running)
+	uncommitted, err := queryUncommitted(ctx, replica, 0, running)
 	l.uncommitted = append(l.uncommitted, uncommitted...)
 	return err == nil && len(l.hiddenBy(state.snapshot)) == 0
 }

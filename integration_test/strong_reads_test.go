@@ -39,10 +39,12 @@ func numberOfStrongReads(t *testing.T) int64 {
 // readers wait for it, and one asks the primary.
 func TestStrongReadsSeeTheWritesOfOtherPrograms(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	writer, direct, waiting := open(t, c), open(t, c, "consistency=strong"), open(t, c, "consistency=strong", "catch_up=1s", "pool_max_conns=10")
+	writer, direct := open(t, c), open(t, c, "consistency=strong")
+	waiting := open(t, c, "consistency=strong", "catch_up=1s", "pool_min_conns=10", "pool_max_conns=10")
 	exec(t, pgtest.Context(t), writer, "CREATE TABLE counter (n bigint)")
 	exec(t, pgtest.Context(t), writer, "INSERT INTO counter VALUES (0)")
 	pgtest.OK(t, c.Lag(pgtest.Context(t), c.Nodes[1], time.Millisecond))
+	await(t, "a strong read on the replica", func() bool { return value[bool](t, t.Context(), waiting, "SELECT pg_is_in_recovery()") })
 	holdTransactions(t, c, 2)
 
 	var acknowledged, reads, stale atomic.Int64
