@@ -217,7 +217,7 @@ func (c *Cluster) recordCommit(n *node, session *Session, call *pool.Call, earli
 		c.leaveTail(view) // before located(): the position does not cover writes on the previous timeline
 		session.located(earlier)
 		if session == &c.dbSession {
-			c.tail.answered(asked)
+			c.postponeSettling(asked)
 		}
 	}
 	c.primarySnapshot.update(call.CommitTimeline, call.Snapshot)

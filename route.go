@@ -204,7 +204,7 @@ func (c *Cluster) decidePrimary(r *routes, q *query, why string, p *place) error
 	}
 	*p = place{node: r.primary, reason: why}
 	if !q.writes() {
-		if n, some := q.session.unlocatedWrites(); some && c.asksPosition(q.session) {
+		if n, some := q.session.unlocatedWrites(); some && c.asksPosition(q.session, askInterval) {
 			p.unlocated, p.unflushed = n, q.session.mayBeUnflushed()
 		}
 	}

@@ -57,7 +57,7 @@ func (r *run) autocommit() frame {
 	case !eager && !all:
 		return frame{}
 	}
-	if eager && !q.stmt.Invalidates && !r.dc.cluster.asksPosition(q.session) {
+	if eager && !q.stmt.Invalidates && !r.dc.cluster.writeAsksPosition(q.session) {
 		r.tailOn, eager = routes.view.Timeline, false
 		if !all {
 			return frame{}

@@ -16,8 +16,8 @@ import (
 const askInterval = time.Millisecond
 
 // A tail holds the newest writes without a session of their own, as long as their WAL positions are
-// unknown. A write gets into the tail if another write has asked for its position less than
-// askInterval before. The next question covers the whole tail. Its writes count among the unlocated
+// unknown. A write gets into the tail if another write has asked for its position a moment
+// before. The next question covers the whole tail. Its writes count among the unlocated
 // writes of Cluster.dbSession.
 //
 // If the cluster leaves the timeline of the tail before the next question, it is not known whether
@@ -30,6 +30,7 @@ type tail struct {
 	left     atomic.Uint32                // timeline that the cluster has left while the tail had writes; 0 if there is none; reset by lostTail
 	settling atomic.Bool                  // whether untilSettled is running
 	due      *time.Timer                  // when untilSettled asks
+	dueLate  atomic.Bool                  // whether due was set to longestTail, because the primary was busy
 }
 
 // A tailTimeline is the timeline of the writes that are added to the tail.
@@ -39,14 +40,39 @@ type tailTimeline struct {
 	before uint64 // number of the last write on an earlier timeline
 }
 
-// asksPosition reports whether a write of session asks for its position. Writes in a session of the
-// application always do, so that the session learns exactly what a failover has lost.
-func (c *Cluster) asksPosition(session *Session) bool {
+// asksPosition reports whether a statement asks for the position of the session's writes. In a session
+// of the application it always does, so that the session learns exactly what a failover has lost. Other
+// statements do if the last question is older than interval.
+func (c *Cluster) asksPosition(session *Session, interval time.Duration) bool {
 	now, last := c.elapsed(), c.tail.askedAt.Load()
-	if session == &c.dbSession && last != 0 && now-last < int64(askInterval) {
+	if session == &c.dbSession && last != 0 && now-last < int64(interval) {
 		return false
 	}
 	return c.tail.askedAt.CompareAndSwap(last, now) || session != &c.dbSession
+}
+
+// writeAsksPosition is like asksPosition, for a write. The more statements run on the primary, the less
+// often writes ask. Reads that need the position still ask once in askInterval.
+func (c *Cluster) writeAsksPosition(session *Session) bool {
+	return c.asksPosition(session, min(askInterval*time.Duration(1+c.primaryLoad()/busyFrom), longestAskInterval))
+}
+
+const (
+	// busyFrom is the number of running statements from which the primary counts as busy.
+	busyFrom = 4
+	// longestAskInterval is the time after which a write asks even on a very busy primary.
+	longestAskInterval = 4 * askInterval
+)
+
+// busy reports whether so many statements run on the primary that another write is likely to follow.
+func (c *Cluster) busy() bool { return c.primaryLoad() >= busyFrom }
+
+// primaryLoad returns the number of statements that run on the primary, or wait for a connection to it.
+func (c *Cluster) primaryLoad() int {
+	if n := c.routes.Load().primary; n != nil {
+		return n.load.Inflight()
+	}
+	return 0
 }
 
 // A question asks the primary for its WAL position.
@@ -64,7 +90,7 @@ func (c *Cluster) ask() question { return question{c.now(), c.dbSession.unlocate
 func (c *Cluster) coverTail(q question, on wal.Timeline) {
 	if t := c.tail.timeline.Load(); t != nil && t.number == on && q.covers != 0 && !c.dbSession.mayBeUnflushed() {
 		c.dbSession.located(q.covers)
-		c.tail.answered(q)
+		c.postponeSettling(q)
 	}
 }
 
@@ -77,6 +103,10 @@ func (c *Cluster) addToTail(on wal.Timeline, unflushed bool) {
 	raise(&c.tail.last, n)
 	if c.tail.timeline.Load().number != on {
 		c.tail.left.Store(uint32(on)) // the cluster has left this timeline while the write was running
+	}
+	if c.tail.dueLate.Load() && !c.busy() { // this may be the last write
+		c.tail.dueLate.Store(false)
+		c.tail.due.Reset(settleAfter)
 	}
 	c.settleTail()
 }
@@ -158,11 +188,16 @@ func (c *Cluster) untilSettled() {
 	}
 }
 
-// answered postpones the question of untilSettled, because the answer to q has covered the older writes
+// postponeSettling postpones the question of untilSettled, because the answer to q has covered the older writes
 // of the tail. A goroutine that woke up to find this out would cost a busy writer 5 % more processor time.
-func (t *tail) answered(q question) {
-	if t.settling.Load() && time.Since(q.askedAt) < longestTail {
-		t.due.Reset(settleAfter)
+func (c *Cluster) postponeSettling(q question) {
+	switch {
+	case !c.tail.settling.Load() || time.Since(q.askedAt) >= longestTail: // a late answer leaves old writes in the tail
+	case c.busy():
+		c.tail.due.Reset(longestTail)
+		c.tail.dueLate.Store(true)
+	default:
+		c.tail.due.Reset(settleAfter)
 	}
 }
 
@@ -177,8 +212,8 @@ const (
 	// settleAfter is the time without an answer after which the driver asks for the position of the tail.
 	settleAfter = 2 * askInterval
 
-	// An answer that has taken longestTail or more does not count for settleAfter, because it does not
-	// cover the writes of that time.
+	// longestTail replaces settleAfter while the primary is busy. A timer that is always about to expire
+	// costs processor time even if it never does.
 	longestTail = 10 * askInterval
 
 	// settlePause is the time before the next question for the position of the tail if there was no

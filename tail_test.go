@@ -88,6 +88,29 @@ func TestThePositionOfMostWritesIsKnownWithinAMillisecond(t *testing.T) {
 	})
 }
 
+func TestManyWritersAskLessOftenAndTheirTailIsSettledAsSoon(t *testing.T) {
+	play(t, 2, rare, func(s *stage) {
+		s.setLatency(200 * time.Microsecond)
+		var writers sync.WaitGroup
+		for range 2 * busyFrom {
+			writers.Go(func() {
+				for range 100 {
+					s.exec(s.Context(), s.db, insert)
+				}
+			})
+			s.pass(10 * time.Microsecond)
+		}
+		writers.Wait()
+		if n := s.questions(); n > 13 {
+			s.Errorf("%d questions in about 20 ms, want at most one in 2 ms", n)
+		}
+		s.pass(settleAfter + askInterval)
+		if s.cluster.tail.open(&s.cluster.dbSession) {
+			s.Error("3 ms after the last write, its position is not known")
+		}
+	})
+}
+
 func TestWritesOfASessionAlwaysAskForTheirPosition(t *testing.T) {
 	play(t, 2, rare, func(s *stage) {
 		s.burst(2)

@@ -329,7 +329,7 @@ func (t *tx) commit(ctx context.Context) error {
 	call.End = pool.HelperCommit
 	call.Committed = t.wrote && dc.cluster.config.LSN == LSNEager
 	var tailOn wal.Timeline
-	if routes := dc.cluster.routes.Load(); call.Committed && !t.invalidates && routes.primary == n && !dc.cluster.asksPosition(t.session) {
+	if routes := dc.cluster.routes.Load(); call.Committed && !t.invalidates && routes.primary == n && !dc.cluster.writeAsksPosition(t.session) {
 		call.Committed, tailOn = false, routes.view.Timeline
 	}
 	call.Shown = dc.cluster.primarySnapshot.requested.Load()
