@@ -12,7 +12,7 @@ type Bound struct {
 	Prepared *Prepared
 
 	formats  []int16 // of the result columns
-	messages []byte  // execute the statement
+	messages []byte  // Bind and Execute
 }
 
 // Encode encodes args for p. The parameter formats has the formats of the result columns. If it is

@@ -53,7 +53,9 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 		if err := c.builder.Build(c.TypeMap(), desc, args); err != nil {
 			return b, err
 		}
-		withArgs = appendBuilt(b, &c.builder)
+		if withArgs = appendBuilt(b, &c.builder); len(withArgs) > keptOutbox {
+			c.builder = pgx.ExtendedQueryBuilder{} // it would keep the large arguments until its next use
+		}
 	}
 	b = appendFormats(withArgs, formats)
 	if err := endMessage(b[start:]); err != nil {
@@ -65,7 +67,7 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 	return append(b, executeMessage...), nil
 }
 
-// sizeOf returns the size of the long arguments in bytes.
+// sizeOf returns the total length of the strings and byte slices in args.
 func sizeOf(args []any) int {
 	size := 0
 	for _, arg := range args {

@@ -94,7 +94,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 		c.out.parse(p.desc.Name, p.desc.SQL)
 		c.out.describe(p.desc.Name)
 	}
-	if len(all) > 1 { // the server reads a whole message before it answers
+	if len(all) > 1 { // the server may answer the first while the others are being sent
 		r.size = len(c.out.buf)
 	}
 	c.sendSync(r)
