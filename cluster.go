@@ -443,5 +443,5 @@ const drainPoll = 5 * time.Millisecond
 // now returns the time on the driver's clock.
 func (c *Cluster) now() time.Time { return time.Now() }
 
-// elapsed returns the time since c was made in ns. It is never 0, and takes half as long as now.
+// elapsed returns the time since c was made in ns. It is never 0. It is faster than time.Now.
 func (c *Cluster) elapsed() int64 { return int64(time.Since(c.made)) + 1 }

@@ -33,7 +33,7 @@ var (
 	// PerSession makes reads see the earlier writes of their session. It is the default.
 	PerSession = Consistency{kind: levelSession}
 	// Strong makes reads linearizable: they see all acknowledged commits of all programs. The primary
-	// answers them. Replicas do so with catch_up, or if all connections to the primary are in use.
+	// answers them. Replicas do so with catch_up, or if the connections to the primary run out.
 	Strong = Consistency{kind: levelStrong}
 )
 

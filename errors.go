@@ -108,6 +108,7 @@ const (
 	codeNoStatement     = "26000" // invalid_sql_statement_name
 	codeTooMany         = "53300" // too_many_connections
 	codeCannotConnect   = "57P03" // cannot_connect_now
+	codeCanceled        = "57014" // query_canceled; also for statement_timeout
 	codeAdminShutdown   = "57P01" // admin_shutdown
 	codeNoDatabase      = "3D000" // invalid_catalog_name
 )

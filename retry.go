@@ -165,7 +165,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 // none, the application gets the error of the server, which says more than ErrNoReplica.
 func (r *run) othersMayAnswer(t *tries) bool {
 	c := r.dc.cluster
-	return c.fallsBack() || t.strong != nil || len(t.tried)+1 < len(c.routes.Load().replicas)
+	return c.fallsBack() || len(t.tried)+1 < len(c.routes.Load().replicas)
 }
 
 // recordServerError updates prepared statements and the position of the session after an error of

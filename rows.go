@@ -50,7 +50,7 @@ type cursor struct {
 	err     error      // error with which the result ended; nil if it ended normally
 }
 
-// newRows returns the rows of c. It allocates several at once, but uses each only for one result.
+// newRows returns a driver.Rows for c. It allocates several at once, but uses each only for one result.
 func (dc *Conn) newRows(c *cursor) *rows {
 	if len(dc.spareRows) == 0 {
 		dc.spareRows = make([]rows, rowsAtOnce)
@@ -61,7 +61,7 @@ func (dc *Conn) newRows(c *cursor) *rows {
 	return r
 }
 
-// rowsAtOnce is the number of rows that are allocated together, 8 bytes each.
+// rowsAtOnce is the number of values that newRows allocates together, 8 bytes each.
 const rowsAtOnce = 16
 
 // newCursor returns an empty cursor. It reuses a released one if there is one.

@@ -92,6 +92,9 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			return pool.EventEnd, nil
 		case err == nil:
 			continue
+		case t.strong != nil && primaryMayHelp(ctx, err):
+			t.strong = nil
+			continue
 		}
 		if _, ok := err.(*argumentError); dc.tx != nil && dc.held == nil && !ok { //nolint:errorlint // retry returns it unwrapped
 			dc.tx.failed = true // as in PostgreSQL, where an error ends the transaction
@@ -118,7 +121,7 @@ func (r *run) executeToEnd(ctx context.Context) (affected int64, err error) {
 func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	t.attempts++
 	n := r.place.node
-	conn, err := n.acquire(ctx, r.dc.hintFor(n))
+	conn, err := r.acquire(ctx, t)
 	if err != nil {
 		return pool.EventEnd, err
 	}
@@ -152,6 +155,21 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	f := r.autocommit()
 	f.bufferRows = !r.place.replica && r.q.atomic() // the statement may be repeated as long as the application has received no row
 	return r.send(ctx, f)
+}
+
+// acquire takes a connection to the node in r.place.
+func (r *run) acquire(ctx context.Context, t *tries) (*pool.Conn, error) {
+	n := r.place.node
+	if t.strong == nil {
+		return n.acquire(ctx, r.dc.hintFor(n))
+	}
+	ctx, cancel := context.WithTimeout(ctx, strongConnWait)
+	defer cancel()
+	conn, err := n.acquire(ctx, r.dc.hintFor(n))
+	if err != nil {
+		return nil, errUnconfirmed
+	}
+	return conn, nil
 }
 
 // writesOnHold reports whether q must wait because companions have put writes on hold. This may

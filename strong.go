@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/heliosdb/helios/pool"
 )
 
@@ -27,34 +29,39 @@ const (
 	longestStrongRest = time.Second
 )
 
-// reasonStrong is the reason of a read that needs the primary only because of its consistency level.
+// strongConnWait limits each wait for a connection while a strong read tries a replica. Transactions and
+// open rows may hold all connections, and may themselves be waiting for this read.
+const strongConnWait = 100 * time.Millisecond
+
+// reasonStrong is the result of needsPrimary if only the consistency level requires the primary.
 const reasonStrong = "consistency strong"
 
 // errUnconfirmed means that a replica's answer to a strong read cannot be used.
 var errUnconfirmed = errors.New("the primary is not known to show all commits that the replica shows")
 
-// offloads reports whether q is a strong read that should try a replica. The primary answers sooner as
-// long as it has a free connection, so until then only reads with catch_up use replicas.
+// offloads reports whether q is a strong read that should try a replica. Without catch_up, it does so only
+// if at most one connection to the primary is free. This connection is left for the questions.
 func (c *Cluster) offloads(q *query) bool {
-	if !q.takesOneSnapshot() || q.wish.node != "" {
+	if !c.checkable(q) || q.wish.node != "" {
 		return false
 	}
 	r, conns := c.routes.Load(), c.config.PoolMaxConns
 	if r.primary == nil || r.guess || !r.view.Settled || len(r.current) == 0 || conns < 2 {
 		return false
 	}
-	if q.catchUp <= 0 && (r.primary.load.Inflight() < conns || c.strong.offloaded.Load() >= int64(len(r.current)*conns)) {
+	if q.catchUp <= 0 && (r.primary.load.Inflight() < conns-1 || c.strong.offloaded.Load() >= int64(len(r.current)*conns)) {
 		return false
 	}
 	why, _ := c.needsPrimary(q, &tries{})
 	return why == reasonStrong && c.elapsed() >= c.strong.restUntil.Load()
 }
 
-// takesOneSnapshot reports whether the read q has taken its only snapshot when its first row arrives.
-// A function in read_functions may be VOLATILE, and then takes a snapshot for each of its queries
-// (https://www.postgresql.org/docs/current/xfunc-volatility.html).
-func (q *query) takesOneSnapshot() bool {
-	return q.stmt.Count == 1 && q.batch == nil && !q.readOnlyTx && !q.stmt.ByCatalog
+// checkable reports whether the read q is known to use only replicated data, and to have taken its only
+// snapshot when its first row arrives. A view may call a function in read_functions. If that is VOLATILE, it
+// takes a snapshot for each of its queries (https://www.postgresql.org/docs/current/xfunc-volatility.html).
+func (c *Cluster) checkable(q *query) bool {
+	return q.stmt.Count == 1 && q.batch == nil && !q.readOnlyTx &&
+		!q.stmt.ByCatalog && !q.stmt.HasUnknown() && len(c.config.ReadFunctions) == 0
 }
 
 // executeOffloaded executes a strong read on a replica if possible, and otherwise on the primary.
@@ -65,7 +72,7 @@ func (r *run) executeOffloaded(ctx context.Context) (pool.Event, error) {
 	begun := c.elapsed()
 	t := tries{strong: c.currentState(ctx)}
 	event, err := r.tryNodes(ctx, &t)
-	if !r.place.replica {
+	if err == nil && !r.place.replica {
 		now := c.elapsed()
 		c.strong.restUntil.Store(now + min(strongRestFactor*(now-begun), int64(longestStrongRest)))
 	}
@@ -82,8 +89,7 @@ func (c *Cluster) decideStrong(r *routes, q *query, t *tries, p *place) error {
 }
 
 // attemptStrong is like attempt, for a strong read on a replica. It returns errUnconfirmed unless the
-// primary shows every commit that the read can have seen. An error of the server is checked too, because
-// it may depend on the data.
+// primary shows every commit that the read can have seen.
 func (r *run) attemptStrong(ctx context.Context, t *tries) (pool.Event, error) {
 	c, n := r.dc.cluster, r.place.node
 	if !c.takeStrongSlot(ctx, n) {
@@ -92,14 +98,14 @@ func (r *run) attemptStrong(ctx context.Context, t *tries) (pool.Event, error) {
 	defer func() { <-n.strong.slots }()
 	begun := c.now()
 	event, err := r.attempt(ctx, t)
-	if err != nil && !isServerError(err) {
+	if err != nil {
 		return event, err
 	}
-	connectedAt, hidden := n.strong.shown.answer(ctx, c)
-	if hidden != nil || connectedAt.After(begun) || !t.strong.leads(c.routes.Load()) {
+	connectedAt, err := n.strong.shown.answer(ctx, c)
+	if err != nil || connectedAt.After(begun) || !t.strong.leads(c.routes.Load()) {
 		return pool.EventEnd, errUnconfirmed
 	}
-	return event, err
+	return event, nil
 }
 
 // takeStrongSlot waits until one more strong read may take a connection to n. It returns false if ctx
@@ -117,4 +123,12 @@ func (c *Cluster) takeStrongSlot(ctx context.Context, n *node) bool {
 	case <-ctx.Done():
 	}
 	return false
+}
+
+// primaryMayHelp reports whether the primary should execute a strong read that has failed on a replica. The
+// cause may be the replica itself, or a commit that the primary hides. A cancelled read is not repeated.
+func primaryMayHelp(ctx context.Context, err error) bool {
+	_, invalid := errors.AsType[*argumentError](err)
+	refused, answered := errors.AsType[*pgconn.PgError](err)
+	return ctx.Err() == nil && !invalid && (!answered || refused.Code != codeCanceled)
 }

@@ -16,8 +16,8 @@ type strongChecks struct {
 	shown     sharedQuestion[time.Time]     // to a replica, see awaitShown
 	connected sharedQuestion[struct{}]      // to a replica, see connectTwice
 
-	// slots has an element for each strong read that may hold a connection while it waits for the field
-	// shown. There is one slot less than connections, because that question needs a connection too.
+	// slots has an element for each strong read that may hold a connection while it waits for
+	// awaitShown. There is one slot less than connections, because awaitShown needs a connection too.
 	slots chan struct{}
 }
 
@@ -57,7 +57,7 @@ func (c *Cluster) currentState(ctx context.Context) *primaryState {
 
 // askState asks the primary n for its state. A node in recovery answers with an error.
 func (c *Cluster) askState(ctx context.Context, n *node) (*primaryState, error) {
-	conn, err := n.pool.Acquire(ctx, nil)
+	conn, err := n.acquireSoon(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -76,9 +76,9 @@ func (c *Cluster) askState(ctx context.Context, n *node) (*primaryState, error) 
 const longestHiddenPause = 10 * time.Millisecond
 
 // awaitShown waits until the primary shows all commits that the replica n shows at the time of the call.
-// The result is the time at which its connection was made. The replica has not been restarted since then.
+// connectedAt is when the connection for the question was made. The replica has been running since then.
 func (c *Cluster) awaitShown(ctx context.Context, n *node) (connectedAt time.Time, err error) {
-	conn, err := n.pool.Acquire(ctx, nil)
+	conn, err := n.acquireSoon(ctx)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -101,9 +101,9 @@ func (c *Cluster) awaitShown(ctx context.Context, n *node) (connectedAt time.Tim
 	return conn.Born(), nil
 }
 
-// primaryShows reports whether the primary certainly shows all commits in l, a snapshot from the connection
-// replica. If transactions are still running on the primary, it asks the replica whether they have committed.
-func (c *Cluster) primaryShows(ctx context.Context, replica *pool.Conn, l *replicaSnapshot) bool {
+// primaryShows reports whether the primary certainly shows all commits in l, a snapshot of a replica. If
+// transactions are still running on the primary, it asks this replica on conn whether they have committed.
+func (c *Cluster) primaryShows(ctx context.Context, conn *pool.Conn, l *replicaSnapshot) bool {
 	if c.primarySnapshot.includes(l) {
 		return true
 	}
@@ -115,7 +115,7 @@ func (c *Cluster) primaryShows(ctx context.Context, replica *pool.Conn, l *repli
 	if len(running) == 0 {
 		return true
 	}
-	uncommitted, err := queryUncommitted(ctx, replica, 0, running)
+	uncommitted, err := queryUncommitted(ctx, conn, 0, running)
 	l.uncommitted = append(l.uncommitted, uncommitted...)
 	return err == nil && len(l.hiddenBy(state.snapshot)) == 0
 }
@@ -123,14 +123,21 @@ func (c *Cluster) primaryShows(ctx context.Context, replica *pool.Conn, l *repli
 // connectTwice makes sure that n has one connection for a read, and one for awaitShown. The result of
 // awaitShown is useless if its connection is younger than the read.
 func (n *node) connectTwice(ctx context.Context) error {
-	first, err := n.pool.Acquire(ctx, nil)
+	first, err := n.acquireSoon(ctx)
 	if err != nil {
 		return err
 	}
 	defer n.giveBack(first, nil)
-	second, err := n.pool.Acquire(ctx, nil)
+	second, err := n.acquireSoon(ctx)
 	if err == nil {
 		n.giveBack(second, nil)
 	}
 	return err
+}
+
+// acquireSoon takes a connection for a question. It fails after strongConnWait.
+func (n *node) acquireSoon(ctx context.Context) (*pool.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, strongConnWait)
+	defer cancel()
+	return n.pool.Acquire(ctx, nil)
 }

@@ -13,6 +13,26 @@ import (
 // strongOnReplicas makes all strong reads try a replica.
 const strongOnReplicas = "consistency=strong&catch_up=200ms"
 
+// playStrong is like play, but calls lookUpTables first.
+func playStrong(t *testing.T, n int, params string, f func(s *stage)) {
+	t.Helper()
+	play(t, n, params, func(s *stage) {
+		s.lookUpTables()
+		f(s)
+	})
+}
+
+// lookUpTables lets the driver find the tables of the tests in the catalog. Until then they might be views
+// or sequences, so strong reads must use the primary.
+func (s *stage) lookUpTables() {
+	s.Helper()
+	s.node(s.Context(), s.db)
+	s.seen(s.Context(), s.db)
+	s.wantExecuted(where, "n1")
+	s.pass(3 * catalogPause)
+	s.ResetLog()
+}
+
 // readTogether runs n reads at the same time, and returns how many of them each node has answered.
 func (s *stage) readTogether(n int) map[string]int {
 	var mu sync.Mutex
@@ -44,15 +64,16 @@ func (s *stage) whileReplicaReads(f func()) {
 
 func TestWhereAStrongReadRuns(t *testing.T) {
 	for name, tt := range map[string]struct{ params, want string }{
-		"the primary has a free connection": {"consistency=strong", "n1"},
-		"with catch_up":                     {strongOnReplicas, "n2"},
-		"without positions of writes":       {strongOnReplicas + "&lsn=off", "n2"},
-		"two connections":                   {strongOnReplicas + "&pool_max_conns=2", "n2"},
-		"no connection for the check":       {strongOnReplicas + "&pool_max_conns=1", "n1"},
-		"only the primary is allowed":       {strongOnReplicas + "&target_session_attrs=primary", "n1"},
+		"the primary has a free connection":   {"consistency=strong", "n1"},
+		"with catch_up":                       {strongOnReplicas, "n2"},
+		"without positions of writes":         {strongOnReplicas + "&lsn=off", "n2"},
+		"a view may call a volatile function": {strongOnReplicas + "&read_functions=report", "n1"},
+		"two connections":                     {strongOnReplicas + "&pool_max_conns=2", "n2"},
+		"no connection for the check":         {strongOnReplicas + "&pool_max_conns=1", "n1"},
+		"only the primary is allowed":         {strongOnReplicas + "&target_session_attrs=primary", "n1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, tt.params, func(s *stage) {
+			playStrong(t, 2, tt.params, func(s *stage) {
 				s.exec(s.Context(), s.db, insert)
 				if route, err := s.cluster.Explain(s.Context(), where); err != nil || route.Node != tt.want+":5432" {
 					s.Errorf("Explain() = %+v, %v; want %s", route, err, tt.want)
@@ -65,11 +86,7 @@ func TestWhereAStrongReadRuns(t *testing.T) {
 }
 
 func TestStrongReadsWithSeveralSnapshotsStayOnThePrimary(t *testing.T) {
-	play(t, 2, strongOnReplicas+"&read_functions=report", func(s *stage) {
-		const report = "SELECT report()"
-		s.Handle(report, pgfake.Row("ok"))
-		s.exec(s.Context(), s.db, report)
-		s.wantExecuted(report, "n1")
+	playStrong(t, 2, strongOnReplicas, func(s *stage) {
 		s.exec(s.Context(), s.db, where+"; "+where)
 		tx, err := s.db.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
 		if err != nil {
@@ -82,17 +99,17 @@ func TestStrongReadsWithSeveralSnapshotsStayOnThePrimary(t *testing.T) {
 }
 
 func TestStrongReadsUseReplicasWhenThePrimaryHasNoFreeConnection(t *testing.T) {
-	play(t, 2, "consistency=strong&pool_max_conns=2", func(s *stage) {
+	playStrong(t, 2, "consistency=strong&pool_max_conns=2", func(s *stage) {
 		s.exec(s.Context(), s.db, insert)
 		if got := s.readTogether(5); got["n1"] != 3 || got["n2"] != 2 {
-			s.Errorf("reads by node: %v, want 2 for the connections of each node, and the last one on n1", got)
+			s.Errorf("reads by node: %v, want 2 on n2, one for each connection, and the others on n1", got)
 		}
 	})
 }
 
 // There are more reads than connections, and the checks must still get one.
 func TestStrongReadsShareTheQuestionToThePrimary(t *testing.T) {
-	play(t, 2, rare+"&pool_max_conns=10&"+strongOnReplicas, func(s *stage) {
+	playStrong(t, 2, rare+"&pool_max_conns=10&"+strongOnReplicas, func(s *stage) {
 		s.exec(s.Context(), s.db, insert)
 		s.readTogether(100) // makes the connections
 		s.pass(longestStrongRest)
@@ -116,9 +133,12 @@ func TestAStrongReadSeesAWriteThatTheReplicaLacks(t *testing.T) {
 		"the write has no flush": {"", "off", time.Millisecond, "n1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			playPrepared(t, "15.18", 2, strongOnReplicas+"&lsn=off"+tt.params, func(s *stage) { s.SyncCommit = tt.syncCommit }, func(s *stage) {
+			playStrong(t, 2, strongOnReplicas+"&lsn=off"+tt.params, func(s *stage) {
 				s.Node(2).FollowAfter(tt.lag)
-				s.exec(s.Context(), s.db, insert)
+				writer := s.session()
+				defer s.finish(writer)
+				s.exec(s.Context(), writer, "SET synchronous_commit = "+tt.syncCommit)
+				s.exec(s.Context(), writer, insert)
 				if got, want := s.seen(s.Context(), s.db), s.Node(1).Position().LSN; got < want {
 					s.Errorf("the read saw the WAL up to %s, want %s", got, want)
 				}
@@ -131,7 +151,7 @@ func TestAStrongReadSeesAWriteThatTheReplicaLacks(t *testing.T) {
 }
 
 func TestStrongReadsLeaveAReplicaAloneThatWasBehind(t *testing.T) {
-	play(t, 2, rare+"&"+strongOnReplicas, func(s *stage) {
+	playStrong(t, 2, rare+"&"+strongOnReplicas, func(s *stage) {
 		s.Node(2).StopReplay()
 		s.exec(s.Context(), s.db, insert)
 		s.node(s.Context(), s.db)
@@ -155,7 +175,7 @@ func TestAStrongReadShowsNoCommitThatThePrimaryHides(t *testing.T) {
 		"only open transactions": {0, "600,650", "n2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare+"&"+strongOnReplicas, func(s *stage) {
+			playStrong(t, 2, rare+"&"+strongOnReplicas, func(s *stage) {
 				s.setLatency(200 * time.Microsecond)
 				s.hideCommit(tt.hidden, tt.open)
 				saw := s.seen(s.Context(), s.db)
@@ -177,6 +197,7 @@ func TestThePrimaryAnswersAStrongReadThatCannotBeChecked(t *testing.T) {
 		"the check hangs":   func(s *stage) { s.Node(2).Inject(snapshotOfReplica, 1, pgfake.Fault{Hang: true}) },
 		"the replica dies":  func(s *stage) { time.AfterFunc(2*trip+time.Millisecond, s.Node(2).Kill) },
 		"replay cancels it": func(s *stage) { s.Node(2).Inject(where, 0, pgfake.Fail("40001", "conflict with recovery")) },
+		"its disk is full":  func(s *stage) { s.Node(2).Inject(where, 1, pgfake.Fail("53100", "no space left")) },
 		"there is no position": func(s *stage) {
 			s.Node(1).Inject("SELECT pg_catalog.pg_current_wal_flush_lsn()*", 1, pgfake.Fail("53200", "out of memory"))
 		},
@@ -190,7 +211,7 @@ func TestThePrimaryAnswersAStrongReadThatCannotBeChecked(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare+"&replica_fallback=error&"+strongOnReplicas, func(s *stage) {
+			playStrong(t, 2, rare+"&replica_fallback=error&retry=off&"+strongOnReplicas, func(s *stage) {
 				s.exec(s.Context(), s.db, insert)
 				before := s.node(s.Context(), s.db)
 				fault(s)
@@ -203,15 +224,42 @@ func TestThePrimaryAnswersAStrongReadThatCannotBeChecked(t *testing.T) {
 	}
 }
 
+// Open transactions leave no connection to the replica for the check, and then none for the read.
+func TestAStrongReadDoesNotWaitForConnectionsOfItsCaller(t *testing.T) {
+	playStrong(t, 2, strongOnReplicas+"&pool_max_conns=2", func(s *stage) {
+		s.exec(s.Context(), s.db, insert)
+		for open := 1; open <= 2; open++ {
+			tx, err := s.db.BeginTx(WithConsistency(s.Context(), Eventual), &sql.TxOptions{ReadOnly: true})
+			if err != nil {
+				s.Fatal(err)
+			}
+			s.node(s.Context(), tx)
+			s.pass(2 * longestStrongRest)
+			begun := time.Now()
+			if got := s.node(s.Context(), s.db); got != "n1" || time.Since(begun) > 3*strongConnWait {
+				s.Errorf("with %d open transactions the read took %v on %s, want n1 within %v", open, time.Since(begun), got, 3*strongConnWait)
+			}
+		}
+	})
+}
+
+func TestAStrongReadIsNotRepeatedAfterItsStatementTimeout(t *testing.T) {
+	playStrong(t, 2, strongOnReplicas, func(s *stage) {
+		s.exec(s.Context(), s.db, insert)
+		s.Node(2).Inject(where, 1, pgfake.Fail(codeCanceled, "canceling statement due to statement timeout"))
+		s.wantCode("the read", s.db.QueryRow(where).Scan(new(string)), codeCanceled)
+	})
+}
+
 // The answer of the replica may contain commits that the new primary lacks.
 func TestAStrongReadIsRepeatedAfterAFailover(t *testing.T) {
-	play(t, 3, strongOnReplicas+"&probe_interval=100ms&zone=a&zones=a,a,b", func(s *stage) {
+	playStrong(t, 3, strongOnReplicas+"&probe_interval=100ms&zone=a&zones=a,a,b", func(s *stage) {
 		s.exec(s.Context(), s.db, insert)
 		s.node(s.Context(), s.db)
 		s.whileReplicaReads(func() {
 			s.Node(1).Kill()
 			s.Promote(s.Node(3))
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 		})
 		s.node(s.Context(), s.db)
 		s.wantExecuted(where, "n2", "n2", "n3")
@@ -219,7 +267,7 @@ func TestAStrongReadIsRepeatedAfterAFailover(t *testing.T) {
 }
 
 func TestAStrongReadEndsWithItsContext(t *testing.T) {
-	play(t, 2, rare+"&"+strongOnReplicas, func(s *stage) {
+	playStrong(t, 2, rare+"&"+strongOnReplicas, func(s *stage) {
 		s.exec(s.Context(), s.db, insert)
 		for limit := trip / 2; limit < 3*trip; limit += trip { // during each of its round trips
 			s.node(s.Context(), s.db)

@@ -29,7 +29,7 @@ type tail struct {
 	timeline atomic.Pointer[tailTimeline] // nil before the first write
 	left     atomic.Uint32                // timeline that the cluster has left while the tail had writes; 0 if there is none; reset by lostTail
 	settling atomic.Bool                  // whether untilSettled is running
-	due      *time.Timer                  // when untilSettled asks
+	due      *time.Timer                  // wakes untilSettled
 	dueLate  atomic.Bool                  // whether due was set to longestTail, because the primary was busy
 }
 
@@ -189,7 +189,7 @@ func (c *Cluster) untilSettled() {
 }
 
 // postponeSettling postpones the question of untilSettled, because the answer to q has covered the older writes
-// of the tail. A goroutine that woke up to find this out would cost a busy writer 5 % more processor time.
+// of the tail. So untilSettled sleeps as long as other statements ask.
 func (c *Cluster) postponeSettling(q question) {
 	switch {
 	case !c.tail.settling.Load() || time.Since(q.askedAt) >= longestTail: // a late answer leaves old writes in the tail
@@ -212,8 +212,8 @@ const (
 	// settleAfter is the time without an answer after which the driver asks for the position of the tail.
 	settleAfter = 2 * askInterval
 
-	// longestTail replaces settleAfter while the primary is busy. A timer that is always about to expire
-	// costs processor time even if it never does.
+	// longestTail replaces settleAfter while the primary is busy. The shorter timer costs busy writers
+	// 3 % more processor time, even if it is always postponed.
 	longestTail = 10 * askInterval
 
 	// settlePause is the time before the next question for the position of the tail if there was no

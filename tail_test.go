@@ -72,7 +72,7 @@ func TestThePositionOfMostWritesIsKnownWithinAMillisecond(t *testing.T) {
 			written, at := time.Now(), s.Node(1).Position().LSN
 			watchers.Go(func() {
 				for s.cluster.dbSession.Token().LSN < at && time.Since(written) < longestTail {
-					time.Sleep(50 * time.Microsecond)
+					<-time.After(50 * time.Microsecond)
 				}
 				delays[i] = time.Since(written)
 			})

@@ -159,7 +159,7 @@ func (bal Balance) Pick(backends []*Backend, need *Need, seed *uint64) int {
 	return c.relieve(bal, best)
 }
 
-// usual returns what Pick returns in the usual case, without the state that Pick needs for the others:
+// usual is a faster way to the result of Pick in the usual case:
 // all backends have the same weight, no rule needs the time, and a backend drawn at random is idle and
 // eligible. Otherwise usual returns -1.
 func (bal Balance) usual(backends []*Backend, need *Need, random uint64) int {

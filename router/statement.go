@@ -133,6 +133,9 @@ func (s *Statement) TakeUnknown() []Name {
 	return s.unknown.names
 }
 
+// HasUnknown reports whether the class may still change, because the [Catalog] does not know all names yet.
+func (s *Statement) HasUnknown() bool { return s.unknown != nil }
+
 // wants records an unknown name.
 func (s *Statement) wants(name Name) {
 	if s.unknown == nil {

@@ -48,7 +48,7 @@ func TestBenchMeasuresInMemory(t *testing.T) {
 	for _, clients := range []int{1, 2} {
 		for workload, want := range map[string][]string{
 			"read": three, "list": three, "write": three, "transaction": three, "mixed": three,
-			"token": {"lsn=off", "lsn=eager"}, "strong": {"eventual", "strong", "strong+catch_up"}, "check": {"eventual", "session"},
+			"token": {"lsn=off", "lsn=eager"}, "strong": {"eventual", "strong"}, "check": {"eventual", "session"},
 		} {
 			if got := r.drivers(t, workload, clients); !slices.Equal(got, want) {
 				t.Errorf("%s with %d clients: drivers %q, want %q", workload, clients, got, want)
@@ -69,6 +69,9 @@ func TestBenchMeasuresOnACluster(t *testing.T) {
 		if got := r.drivers(t, workload, clients); !slices.Equal(got, []string{"stdlib", "helios", "pgxpool"}) {
 			t.Errorf("%s: drivers %q", workload, got)
 		}
+	}
+	if got := r.drivers(t, "strong", 2); !slices.Equal(got, []string{"eventual", "strong", "strong+catch_up"}) {
+		t.Errorf("strong: drivers %q", got)
 	}
 	if got := r.drivers(t, "check", 1); !slices.Equal(got, []string{"eventual", "session"}) {
 		t.Errorf("check: drivers %q", got)

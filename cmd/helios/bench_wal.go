@@ -23,7 +23,8 @@ processes, so that the CPU time of each part is known.
   live         a load on the primary while --subscribers receive its WAL
   catchup      missed WAL: from the primary, from a cascading standby, through one
                relay, and through two with LZ4
-  slow         over a network of 200 Mbit/s and 10 ms
+  slow         over a network of 200 Mbit/s and 10 ms, where relays with LZ4 change
+               to Zstandard
   compression  compression ratio of different kinds of WAL
   decode       records per second of one core, with checksums
   memory       of a relay with 1000 subscribers

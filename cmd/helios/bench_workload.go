@@ -167,6 +167,9 @@ func strongReads(_ context.Context, a *benchTarget, clients int) (*driverSet, er
 		level   helios.Consistency
 		catchUp time.Duration
 	}{{"eventual", helios.Eventual, 0}, {"strong", helios.Strong, 0}, {"strong+catch_up", helios.Strong, 10 * time.Millisecond}} {
+		if way.catchUp > 0 && len(a.replicas) == 0 {
+			continue // also in memory, where the missing catalog keeps strong reads on the primary
+		}
 		d, err := a.options(clients).Helios(func(cfg *helios.Config) { cfg.Consistency, cfg.CatchUp = way.level, way.catchUp })
 		if err := f.add(d, err, way.name, func(d *rivals.Driver) rivals.Operation { return d.Read }); err != nil {
 			return f, err

@@ -10,7 +10,7 @@ import (
 // Codec implements relay.Codec. The zero value is ready for use, and safe for concurrent use.
 type Codec struct{}
 
-// window is the longest distance of a repetition. No frame of a relay has more WAL.
+// window is the maximum match offset. No frame of a relay has more WAL.
 const window = 1 << 20
 
 // Encoders and decoders are in pools, so that a relay without a slow link keeps no memory for them. With a

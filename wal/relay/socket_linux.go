@@ -22,7 +22,7 @@ func setQuickRetransmits(conn net.Conn) {
 	setTCPOption(conn, rtoMax, 1000)
 }
 
-// notSentLowat is TCP_NOTSENT_LOWAT of linux/tcp.h: a write waits while the socket has more unsent bytes.
+// notSentLowat is TCP_NOTSENT_LOWAT of linux/tcp.h: the maximum number of unsent bytes in a socket.
 // Bytes that wait for their acknowledgement do not count (tcp_notsent_lowat in the kernel's ip-sysctl.rst).
 const notSentLowat = 25
 

@@ -6,7 +6,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if code, is := Child(); is {
+	if code, is := Child(nil); is {
 		os.Exit(code)
 	}
 	os.Exit(m.Run())
