@@ -255,14 +255,14 @@ func TestAStrongReadIsNotRepeatedAfterItsStatementTimeout(t *testing.T) {
 func TestAStrongReadIsRepeatedAfterAFailover(t *testing.T) {
 	playStrong(t, 3, strongOnReplicas+"&probe_interval=100ms&zone=a&zones=a,a,b", func(s *stage) {
 		s.exec(s.Context(), s.db, insert)
-		s.node(s.Context(), s.db)
+		s.pass(time.Second) // until a probe has found the write on n2
 		s.whileReplicaReads(func() {
 			s.Node(1).Kill()
 			s.Promote(s.Node(3))
 			<-time.After(time.Second)
 		})
 		s.node(s.Context(), s.db)
-		s.wantExecuted(where, "n2", "n2", "n3")
+		s.wantExecuted(where, "n2", "n3")
 	})
 }
 
