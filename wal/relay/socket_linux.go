@@ -27,7 +27,7 @@ func setQuickRetransmits(conn net.Conn) {
 const notSentLowat = 25
 
 // limitUnsent keeps the WAL that a subscriber cannot take yet in the relay's buffer. By default the kernel
-// copies up to 4 MiB for each subscriber, which do not stay in the processor's cache.
+// takes up to 4 MiB for each subscriber, and zstdBudget would notice a slow link only after that.
 func limitUnsent(conn net.Conn) { setTCPOption(conn, notSentLowat, maxMessage) }
 
 // setTCPOption sets an option if conn is a TCP connection and the kernel supports the option.
