@@ -45,7 +45,6 @@ func TestStrongReadsSeeTheWritesOfOtherPrograms(t *testing.T) {
 	exec(t, pgtest.Context(t), writer, "INSERT INTO counter VALUES (0)")
 	pgtest.OK(t, c.Lag(pgtest.Context(t), c.Nodes[1], time.Millisecond))
 	await(t, "a strong read on the replica", func() bool { return value[bool](t, t.Context(), waiting, "SELECT pg_is_in_recovery() FROM counter") })
-	holdTransactions(t, c, 2)
 
 	var acknowledged, reads, stale atomic.Int64
 	total := numberOfStrongReads(t)
