@@ -50,7 +50,8 @@ It creates the schema helios_bench on the cluster of the DSN, with a table of 10
 rows, and drops it at the end, also after Ctrl-C. The role needs CREATE on the
 database. With --local it starts a primary and a replica on this machine instead.
 With --canned there is no cluster: a server in memory answers at once, so that only
-the time of the drivers is measured.
+the time of the drivers is measured. The driver "empty" does no work there: it shows
+the time of database/sql itself.
 
 ` + aboutBenchScale + "\n\n" + aboutBenchWAL,
 		flags: func(fs *flag.FlagSet) action {

@@ -44,10 +44,10 @@ func (r *benchReport) drivers(t *testing.T, workload string, clients int) []stri
 
 func TestBenchMeasuresInMemory(t *testing.T) {
 	r, _ := runBench(t, "--canned", "--concurrency", "1,2")
-	three := []string{"stdlib", "helios", "pgxpool"}
+	all := []string{"stdlib", "helios", "pgxpool", "empty"}
 	for _, clients := range []int{1, 2} {
 		for workload, want := range map[string][]string{
-			"read": three, "list": three, "write": three, "transaction": three, "mixed": three,
+			"read": all, "list": all, "write": all, "transaction": all, "mixed": all,
 			"token": {"lsn=off", "lsn=eager"}, "strong": {"eventual", "strong"}, "check": {"eventual", "session"},
 		} {
 			if got := r.drivers(t, workload, clients); !slices.Equal(got, want) {

@@ -100,9 +100,15 @@ func (f *driverSet) close() error {
 }
 
 // drivers returns a function that opens all drivers for a comparison. The DSN configures helios.
+// In memory, the empty driver shows the time of database/sql itself.
 func drivers(choose func(*rivals.Driver) rivals.Operation) func(context.Context, *benchTarget, int) (*driverSet, error) {
 	return func(ctx context.Context, a *benchTarget, clients int) (*driverSet, error) {
-		return all(ctx, a.options(clients), nil, choose)
+		o := a.options(clients)
+		f, err := all(ctx, o, nil, choose)
+		if err != nil || a.db != nil {
+			return f, err
+		}
+		return f, f.add(o.Empty(), nil, rivals.NameEmpty, choose)
 	}
 }
 

@@ -28,6 +28,7 @@ const (
 	NameHeliosPgx = "heliospgx"
 	NameStdlib    = "stdlib"
 	NamePool      = "pgxpool"
+	NameEmpty     = "empty"
 )
 
 // Options describe the servers and the resources for the drivers.
