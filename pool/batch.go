@@ -127,9 +127,13 @@ func (c *Conn) write(size int) error {
 // written waits for the end of write. After a failed write, the server may have received a part of
 // a message, so the connection cannot be used any more.
 func (c *Conn) written() {
-	if !c.writing {
-		return
+	if c.writing {
+		c.awaitWriter()
 	}
+}
+
+// awaitWriter waits for the goroutine that sends a large batch.
+func (c *Conn) awaitWriter() {
 	c.writer.Wait()
 	if c.writing = false; c.writeErr != nil {
 		c.Abort(c.writeErr)

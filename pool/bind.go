@@ -35,27 +35,20 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 	if size := sizeOf(args); size > longestMessage {
 		return b, tooLong(size)
 	}
-	if formats == nil {
-		formats = p.formats
+	if p.head == nil {
+		c.planBind(p)
 	}
 	start := len(b)
-	b = append(beginMessage(b, 'B'), 0) // the unnamed portal
-	b = append(append(b, p.desc.Name...), 0)
-	if p.text == "" && p.params == nil {
-		p.params = paramKinds(c.TypeMap(), p.desc.ParamOIDs)
-	}
+	b = append(b, p.head...)
 	withArgs, simple := appendSimple(b, p.params, args)
 	if !simple {
-		desc := &p.desc
-		if p.text != "" {
-			desc = nil // the server has not described the parameters
-		}
-		if err := c.builder.Build(c.TypeMap(), desc, args); err != nil {
+		var err error
+		if withArgs, err = c.appendEncoded(b, p, args); err != nil {
 			return b, err
 		}
-		if withArgs = appendBuilt(b, &c.builder); len(withArgs) > keptOutbox {
-			c.builder = pgx.ExtendedQueryBuilder{} // it would keep the large arguments until its next use
-		}
+	}
+	if formats == nil {
+		formats = p.formats
 	}
 	b = appendFormats(withArgs, formats)
 	if err := endMessage(b[start:]); err != nil {
@@ -65,6 +58,39 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 		b = append(b, describePortal...)
 	}
 	return append(b, executeMessage...), nil
+}
+
+// planBind does the work of appendBound that is the same for all executions of p.
+func (c *Conn) planBind(p *Prepared) {
+	if p.text != "" {
+		p.head = unnamedHead
+		return
+	}
+	p.head = bindHead(p.desc.Name)
+	p.params = paramKinds(c.TypeMap(), p.desc.ParamOIDs)
+}
+
+// bindHead returns the beginning of a Bind message for a statement and the unnamed portal.
+func bindHead(name string) []byte {
+	return append(append(append(beginMessage(nil, 'B'), 0), name...), 0)
+}
+
+// unnamedHead is the bindHead of the unnamed statement.
+var unnamedHead = bindHead("")
+
+// appendEncoded lets pgx encode the arguments, and appends them.
+func (c *Conn) appendEncoded(b []byte, p *Prepared, args []any) ([]byte, error) {
+	desc := &p.desc
+	if p.text != "" {
+		desc = nil // the server has not described the parameters
+	}
+	if err := c.builder.Build(c.TypeMap(), desc, args); err != nil {
+		return b, err
+	}
+	if b = appendBuilt(b, &c.builder); len(b) > keptOutbox {
+		c.builder = pgx.ExtendedQueryBuilder{} // it would keep the large arguments until its next use
+	}
+	return b, nil
 }
 
 // sizeOf returns the total length of the strings and byte slices in args.

@@ -185,11 +185,15 @@ func (c *Conn) Send(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return &InterruptedError{Err: context.Cause(ctx)}
 	}
-	c.closeDiscarded()
+	if len(c.discarded) > 0 {
+		c.closeDiscarded()
+	}
 	c.sendBefore(r)
 	c.sendMain(r)
 	c.sendAfter(r)
-	c.keepFresh()
+	if c.fresh != nil {
+		c.keepFresh()
+	}
 	c.arm(ctx)
 	if err := c.write(r.size); err != nil {
 		c.giveUp(ctx)
@@ -343,8 +347,8 @@ func (c *Conn) failure(ctx context.Context, err error) error {
 		switch {
 		case ctx.Err() != nil:
 			return &InterruptedError{Sent: sent, Err: context.Cause(ctx)}
-		case c.limit != nil:
-			return &InterruptedError{Sent: sent, Err: c.limit}
+		case c.limit.cause != nil:
+			return &InterruptedError{Sent: sent, Err: c.limit.cause}
 		}
 	}
 	c.Abort(nil)

@@ -72,10 +72,18 @@ type Conn struct {
 	snapshot []byte // buffer of call.Snapshot
 	tag      []byte // buffer of call.Tag
 	watch    watch
+	limit    limit
 	writing  bool           // whether a goroutine was started to send a large batch
 	writer   sync.WaitGroup // waits for this goroutine
 	writeErr error          // the error of this goroutine; nil if it has sent the batch
-	limit    error          // the error of calls that take longer than Limit allows; nil without a limit
+}
+
+// useFirstBuffers makes the buffers that every statement writes. They are whole cache lines. If they
+// grew from nothing, they would share cache lines with those of other connections, and processors
+// would slow each other down.
+func (c *Conn) useFirstBuffers() {
+	c.out.buf, c.bound, c.tag = make([]byte, 0, 512), make([]byte, 0, 256), make([]byte, 0, 64)
+	c.row = make([][]byte, 0, 8)
 }
 
 // DialOptions are the options of Dial.
@@ -100,6 +108,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		txStatus: 'I',
 		prepared: newStatements(o.StatementCapacity),
 	}
+	c.useFirstBuffers()
 	config := o.Config.Copy()
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -324,6 +333,7 @@ func (c *Conn) Abort(cause error) {
 	if c.socket != nil {
 		c.socket.Close() //nolint:errcheck // the connection is not used any more
 	}
+	c.limit.stopTimer()
 }
 
 // Cause returns the cause of Abort.
@@ -389,70 +399,4 @@ func (c *Conn) Absorb() bool {
 		}
 	}
 	return !c.broken.Load()
-}
-
-// Limit sets a time limit for all following calls together. After the time d, they return an
-// *[InterruptedError] with the given cause. A context with a timeout would do the same, but
-// allocates nine objects. Unlimit removes the limit.
-func (c *Conn) Limit(d time.Duration, cause error) {
-	c.limit = cause
-	c.socket.SetDeadline(time.Now().Add(d)) //nolint:errcheck // a closed socket fails at its next use
-}
-
-// Unlimit removes the limit that Limit has set.
-func (c *Conn) Unlimit() {
-	c.limit = nil
-	c.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
-}
-
-// A watch interrupts reads and writes when the context of a call ends.
-type watch struct {
-	mu    sync.Mutex
-	armed uint64 // guarded by mu; number of the current call; 0 if there is none
-	fired bool   // guarded by mu; interrupt has set the socket's deadline
-	calls uint64 // number of calls so far
-	stop  func() bool
-}
-
-// arm lets the end of ctx interrupt reads and writes, until disarm is called.
-func (c *Conn) arm(ctx context.Context) {
-	if ctx.Done() == nil {
-		return
-	}
-	c.watch.calls++
-	call := c.watch.calls
-	c.watch.mu.Lock()
-	c.watch.armed = call
-	c.watch.mu.Unlock()
-	c.watch.stop = context.AfterFunc(ctx, func() { c.interrupt(call) })
-}
-
-// interrupt ends the reads and writes of a call. It may run late. If the call has already ended,
-// interrupt does nothing, so that it cannot end the next call.
-func (c *Conn) interrupt(call uint64) {
-	c.watch.mu.Lock()
-	defer c.watch.mu.Unlock()
-	if c.watch.armed == call {
-		c.watch.fired = true
-		c.socket.SetDeadline(longAgo) //nolint:errcheck // a closed socket has no reader or writer
-	}
-}
-
-// longAgo is a deadline in the past.
-var longAgo = time.Unix(1, 0)
-
-// disarm undoes arm.
-func (c *Conn) disarm() {
-	if c.watch.stop == nil {
-		return
-	}
-	c.watch.stop()
-	c.watch.stop = nil
-	c.watch.mu.Lock()
-	defer c.watch.mu.Unlock()
-	c.watch.armed = 0
-	if c.watch.fired {
-		c.watch.fired = false
-		c.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
-	}
 }

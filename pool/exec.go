@@ -140,7 +140,7 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 		return EventRow, found, err
 	case kindCommandComplete:
 		found = c.current().kind == stepBatch
-		c.takeComplete(bytes.TrimSuffix(body, []byte{0}))
+		c.takeComplete(body[:max(len(body)-1, 0)]) // without the zero byte at its end
 		return EventComplete, found, nil
 	case kindEmptyQuery:
 		found = c.current().kind == stepBatch
@@ -151,23 +151,28 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 			return EventEnd, false, errors.New("the server sent an invalid ReadyForQuery")
 		}
 		found = c.takeReady(body[0])
-		if c.in.release() {
+		if len(c.in.buf) > keptInbox && c.in.release() {
 			clear(c.row[:cap(c.row)]) // the columns were parts of the released buffer
 		}
 		return EventEnd, found, nil
 	default:
-		msg, err := decode(kind, body)
-		if err != nil {
-			return EventEnd, false, err
-		}
-		if m, ok := msg.(*pgproto3.RowDescription); ok {
-			c.call.Fields = fieldDescriptions(m)
-			c.takeDescription(c.call.Fields)
-			return EventResult, c.current().kind == stepSimple, nil
-		}
-		return EventEnd, false, c.take(msg)
+		return c.receiveRare(kind, body)
 	}
 	return EventEnd, false, nil
+}
+
+// receiveRare is receive() for the messages that pgproto3 decodes.
+func (c *Conn) receiveRare(kind byte, body []byte) (event Event, found bool, err error) {
+	msg, err := decode(kind, body)
+	if err != nil {
+		return EventEnd, false, err
+	}
+	if m, ok := msg.(*pgproto3.RowDescription); ok {
+		c.call.Fields = fieldDescriptions(m)
+		c.takeDescription(c.call.Fields)
+		return EventResult, c.current().kind == stepSimple, nil
+	}
+	return EventEnd, false, c.take(msg)
 }
 
 // AwaitPosition reads the answer to a HelperPosition that has a Sync of its own. Next reads the
@@ -326,7 +331,7 @@ func (c *Conn) keepTag(tag []byte) []byte {
 // takeParsed notes that a helper statement is prepared.
 func (c *Conn) takeParsed() {
 	if s := c.current(); s.kind == stepHelper {
-		c.helpers.names[s.helper] = c.helpers.parsing[s.helper]
+		c.helpers.prepared[s.helper] = true
 	}
 }
 

@@ -106,8 +106,8 @@ const warningsOff = `pg_catalog.texteq(pg_catalog.current_setting('client_min_me
 
 // helpers is the state of the helpers on a connection.
 type helpers struct {
-	names         [helperCount]string // names of the prepared statements; "" if not prepared
-	parsing       [helperCount]string // names in the last Parse messages, which the server may not have accepted
+	prepared      [helperCount]bool   // whether the server has accepted the last Parse message
+	execute       [helperCount]string // the messages that execute the statement of the last Parse message
 	generation    int                 // part of the names, so that they are not reused after ForgetAll
 	sendsWarnings bool                // the server sends warnings, unless a session has changed client_min_messages
 }
@@ -119,13 +119,19 @@ func (c *Conn) Warns() bool { return c.helpers.sendsWarnings }
 
 // sendHelper sends h, and prepares it first if necessary.
 func (c *Conn) sendHelper(h Helper) {
-	name := c.helpers.names[h]
-	if name == "" {
-		name = "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
-		c.out.parse(name, helperSQL[h])
-		c.helpers.parsing[h] = name
+	if !c.helpers.prepared[h] {
+		c.parseHelper(h)
 	}
-	c.out.executeBinary(name)
+	c.out.add(c.helpers.execute[h])
+}
+
+// parseHelper prepares h. It counts as prepared only when the server has accepted it.
+func (c *Conn) parseHelper(h Helper) {
+	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
+	c.out.parse(name, helperSQL[h])
+	var execute outbox
+	execute.executeBinary(name)
+	c.helpers.execute[h] = string(execute.buf)
 }
 
 // takeHelperRow stores the answer to h in the call.

@@ -113,7 +113,9 @@ func (in *inbox) rest() []byte { return bytes.Clone(in.buf[in.rp:in.wp]) }
 // length in a message's header.
 func (in *inbox) fill(need int) error {
 	if in.empty() {
-		in.release()
+		if len(in.buf) > keptInbox {
+			in.release()
+		}
 		in.rp, in.wp = 0, 0
 		if len(in.buf) == 0 {
 			in.buf = make([]byte, inboxSize)

@@ -41,7 +41,7 @@ const (
 	describePortal   = "D\x00\x00\x00\x06P\x00"                // the unnamed portal
 )
 
-// add appends one of these messages.
+// add appends encoded messages, such as one of these.
 func (o *outbox) add(message string) { o.buf = append(o.buf, message...) }
 
 // addTexts appends a message that consists of texts. Each ends with a zero byte.

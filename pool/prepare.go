@@ -19,7 +19,8 @@ type Prepared struct {
 	desc    pgconn.StatementDescription
 	text    string      // SQL text of a OneShot, sent with every execution; "" for other statements
 	formats []int16     // of the result columns, as chosen by the driver
-	params  []paramKind // how to encode the arguments; nil before the first execution
+	head    []byte      // the Bind message up to the arguments; nil before the first execution
+	params  []paramKind // how to encode the arguments; set together with head
 }
 
 // ParamCount returns how many parameters the statement takes.
@@ -171,7 +172,7 @@ func (c *Conn) ForgetStatements() {
 func (c *Conn) ForgetPlans() {
 	for _, e := range c.prepared.byText {
 		p := statement(e)
-		p.Plan, p.params = nil, nil
+		p.Plan, p.head = nil, nil
 	}
 }
 
@@ -180,7 +181,7 @@ func (c *Conn) ForgetPlans() {
 func (c *Conn) ForgetAll() {
 	c.prepared.clear()
 	c.discarded, c.fresh = nil, nil
-	c.helpers.names = [helperCount]string{}
+	c.helpers.prepared = [helperCount]bool{}
 	c.helpers.generation++
 }
 
