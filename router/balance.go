@@ -139,7 +139,12 @@ func (bal Balance) Pick(backends []*Backend, need *Need, seed *uint64) int {
 	if i := bal.usual(backends, need, *seed); i >= 0 {
 		return i
 	}
-	c := choice{backends: backends, need: need, random: *seed, turn: *seed}
+	return bal.choose(backends, need, *seed)
+}
+
+// choose is Pick for all cases. There must be at least one backend.
+func (bal Balance) choose(backends []*Backend, need *Need, seed uint64) int {
+	c := choice{backends: backends, need: need, random: seed, turn: seed}
 	best := c.first(bal)
 	if best < 0 || len(backends) == 1 || bal != Latency && c.idle(best) {
 		return best
@@ -160,15 +165,15 @@ func (bal Balance) Pick(backends []*Backend, need *Need, seed *uint64) int {
 }
 
 // usual is a faster way to the result of Pick in the usual case:
-// all backends have the same weight, no rule needs the time, and a backend drawn at random is idle and
-// eligible. Otherwise usual returns -1.
+// all backends have the same weight, no rule needs the time, and a backend drawn at random is
+// eligible, and idle or the only one. Otherwise usual returns -1.
 func (bal Balance) usual(backends []*Backend, need *Need, random uint64) int {
 	if bal == RoundRobin || bal == Latency || need.MaxWeight != 1 || need.Now != 0 || need.Zone != "" {
 		return -1
 	}
 	high, _ := bits.Mul64(mix(random+step), uint64(len(backends)))
 	i := int(high)
-	if b := backends[i]; b.inflight.Load() != 0 || b.blocked.Load() || need.Tried.Has(i) || !b.suits(need) {
+	if b := backends[i]; len(backends) > 1 && b.inflight.Load() != 0 || b.blocked.Load() || need.Tried.Has(i) || !b.suits(need) {
 		return -1
 	}
 	return i
