@@ -41,7 +41,7 @@ type Cluster struct {
 	pursuit         pursuit                // reads that wait for a replica
 	strong          strongReads            // see strong.go
 	named           *named
-	seeds           atomic.Uint64   // for the random numbers of sessions
+	conns           atomic.Uint64   // number of Conns made so far
 	clock           ruleClock       // gives the balancer the time, see fitness.go
 	serialUntil     atomic.Int64    // until this Unix time in ns, the driver treats sessions as serializable by default; 0 if no time is set
 	schema          atomic.Uint64   // counts statements that may have made prepared statements invalid
@@ -62,6 +62,7 @@ type Cluster struct {
 
 	statementCapacity int               // maximum number of prepared statements on a connection
 	execMode          pgx.QueryExecMode // how pgx executes statements whose arguments name no mode
+	mayTrace          bool              // whether there is a tracer or a logger
 	measures          bool              // whether the driver measures latencies, for balance=latency
 
 	mu          sync.Mutex
@@ -107,6 +108,7 @@ func newCluster(cfg *Config, s extras) (*Cluster, error) {
 		warnedAbout: map[string]bool{},
 		members:     members{},
 		asking:      make(chan struct{}, 1),
+		mayTrace:    s.tracer != nil || s.pgxTracer != nil || s.log.Handler() != slog.DiscardHandler,
 		measures:    cfg.Balance == router.Latency,
 		made:        time.Now(),
 	}

@@ -20,13 +20,18 @@ import (
 // *pool.Conn.
 type Conn struct {
 	cluster     *Cluster
+	number      uint64      // counts the Conns of the cluster; chooses the shard of counters
 	seed        uint64      // state of the balancer's random numbers for this Conn
 	hints       []pool.Hint // the physical connection used last on each node, by node.ordinal
 	args        []any       // buffer for the arguments of the current statement
 	execRun     run         // the run of ExecContext; each call reuses it
-	spareCursor *cursor     // a released cursor for reuse; nil if there is none
-	spareRows   []rows      // unused elements of an array that newRows has allocated
 	ownsCluster bool        // whether Close also closes the cluster
+
+	// Memory for later statements and transactions, so that they allocate nothing.
+	spareCursor  *cursor // a released cursor; nil if there is none
+	spareTx      *tx     // an ended transaction; nil if there is none
+	spareRows    spares[rows]
+	spareHandles spares[txHandle]
 
 	tx       *tx        // the open transaction of database/sql; nil if there is none
 	held     *pool.Conn // the physical connection that the Conn keeps between statements; nil if there is none
@@ -140,7 +145,9 @@ func (dc *Conn) ResetSession(context.Context) error {
 // IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
 // so IsValid releases what the Conn holds.
 func (dc *Conn) IsValid() bool {
-	dc.warnOfLostState()
+	if dc.sessionStatement != "" {
+		dc.warnOfLostState()
+	}
 	dc.endSession()
 	return !dc.cluster.closed.Load()
 }

@@ -1,6 +1,7 @@
 package helios
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"log/slog"
@@ -35,7 +36,7 @@ type ClusterOption func(*extras)
 // each statement, with its node and the reason for this node, but without the arguments. Without a
 // logger the driver logs nothing.
 func WithLogger(log *slog.Logger) ClusterOption {
-	return func(s *extras) { s.log = log }
+	return func(s *extras) { s.log = cmp.Or(log, s.log) }
 }
 
 // WithBeforeConnect calls f before each attempt to connect to any node, for any purpose. f gets a

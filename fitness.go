@@ -254,10 +254,14 @@ func (c *ruleClock) needUntil(t time.Time) {
 
 // now returns the Unix time in ns; 0 if no rule needs it.
 func (c *ruleClock) now() int64 {
-	until := c.until.Load()
-	if until == 0 {
-		return 0
+	if until := c.until.Load(); until != 0 {
+		return c.read(until)
 	}
+	return 0
+}
+
+// read reads the clock, and notes if the last rule has ended. That rule lasts until the given time.
+func (c *ruleClock) read(until int64) int64 {
 	now := time.Now().UnixNano()
 	if now > until {
 		c.until.CompareAndSwap(until, 0)

@@ -36,6 +36,11 @@ func (c *Cluster) guard(n *node, conn *pool.Conn) *guard {
 	if !n.down.Load() {
 		return nil
 	}
+	return c.startGuard(n, conn)
+}
+
+// startGuard starts a guard for conn.
+func (c *Cluster) startGuard(n *node, conn *pool.Conn) *guard {
 	g := &guard{node: n, conn: conn, silence: silentProbes * c.config.ProbeTimeout, received: conn.Received()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -60,9 +65,13 @@ func (g *guard) check() {
 
 // end stops the guard. It may be called for a nil guard.
 func (g *guard) end() {
-	if g == nil {
-		return
+	if g != nil {
+		g.stop()
 	}
+}
+
+// stop stops the timer.
+func (g *guard) stop() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ended = true

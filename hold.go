@@ -38,7 +38,7 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 	dc.heldNode.load.Begin()
 	f := r.heldFrame()
 	dc.ownBlock = dc.tx == nil && f.begin != ""
-	event, err := r.send(ctx, f)
+	event, err := r.send(ctx, &f)
 	if err == nil || dc.pinned { // a failed statement may have left state too
 		dc.pin(r.q.stmt)
 	}
@@ -220,12 +220,12 @@ func takesLocks(stmt *router.Statement) bool {
 }
 
 // asksForLocks reports whether the call must check that the session has no advisory locks left.
-// The statement may have released the last one, or may have failed to take one. In a transaction the
-// driver does not ask: without the permission to read pg_locks, the query would make the
-// transaction fail.
+// The statement must have the class Session. It may have released the last lock, or may have failed
+// to take one. In a transaction the driver does not ask: without the permission to read pg_locks,
+// the query would make the transaction fail.
 func (r *run) asksForLocks() bool {
 	stmt := r.q.stmt
-	return stmt.Class == router.Session && stmt.Count == 1 && r.dc.tx == nil && r.conn.TxStatus() == 'I' &&
+	return stmt.Count == 1 && r.dc.tx == nil && r.conn.TxStatus() == 'I' &&
 		(mentions(stmt.SQL, "_advisory_unlock") || mentions(stmt.SQL, "_try_advisory")) && takesLocks(stmt)
 }
 
@@ -311,10 +311,10 @@ func needsLaterStatements(stmt *router.Statement) bool {
 	}
 }
 
-// warnOfLostState logs that the effect of a statement such as SET has ended with the statement,
-// because the application executed it on the *sql.DB. It logs this once for each cluster.
+// warnOfLostState logs that the effect of dc.sessionStatement has ended with the statement, because
+// the application executed it on the *sql.DB. It logs this once for each cluster.
 func (dc *Conn) warnOfLostState() {
-	if dc.sessionStatement == "" || dc.cluster.warnedLostState.Load() || closesConn() || dc.cluster.warnedLostState.Swap(true) {
+	if dc.cluster.warnedLostState.Load() || closesConn() || dc.cluster.warnedLostState.Swap(true) {
 		return
 	}
 	dc.cluster.log.Warn("session state ended with its statement", "statement", dc.sessionStatement, "remedy", "execute it on a session of db.Conn")

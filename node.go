@@ -33,10 +33,7 @@ type node struct {
 
 	down atomic.Bool // true while the node does not answer probes
 
-	_       [64]byte // every statement changes the next fields, so they get their own cache line
-	traffic pool.Traffic
-	counts  nodeCounts
-	_       [64]byte
+	counts nodeCounts
 }
 
 // dialTimeout is the time limit for one connection attempt, including authentication, if the DSN
@@ -79,7 +76,7 @@ func (c *Cluster) dial(ctx context.Context, n *node) (*pool.Conn, error) {
 	}
 	conn, err := pool.Dial(ctx, pool.DialOptions{
 		Config:            config,
-		Traffic:           &n.traffic,
+		Traffic:           n.counts.nextTraffic(),
 		OnStatus:          func(conn *pool.Conn) { c.roleReported(n, conn) },
 		AfterConnect:      c.extras.afterConnect,
 		StatementCapacity: c.statementCapacity,

@@ -161,10 +161,10 @@ func (r *run) recordExecution() {
 		r.dc.alters = r.dc.tx == nil && r.conn.TxStatus() != 'I'
 		r.dc.cluster.schemaChanged(r.place.node, r.conn.Result())
 	}
-	if r.q.writes() {
-		r.place.node.counts.writes.Add(1)
+	if shard := &r.place.node.counts.statements[r.dc.number%shards]; r.q.writes() {
+		shard.writes.Add(1)
 	} else {
-		r.place.node.counts.reads.Add(1)
+		shard.reads.Add(1)
 	}
 }
 

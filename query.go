@@ -45,21 +45,11 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	q.args = args
 	q.mode, q.level, q.session, q.seed = c.execMode, c.config.Consistency, &c.dbSession, &dc.seed
 	q.catchUp = c.config.CatchUp
-	if w := wishOf(ctx); w != nil {
-		q.wish = *w
-	}
-	if slices.ContainsFunc(args, isOption) {
-		if err := q.takeOptions(); err != nil {
+	if w := wishOf(ctx); w != nil || dc.tx != nil && dc.tx.wish != nil || !plainArguments(args) {
+		var err error
+		if sql, err = dc.applyOptions(ctx, q, w, sql); err != nil {
 			return err
 		}
-	}
-	if dc.tx != nil {
-		q.wish.follow(dc.tx.wish)
-	}
-	c.applyWish(q)
-	sql, err := q.takePgxOptions(ctx, sql)
-	if err != nil {
-		return err
 	}
 	q.stmt = c.statements.Get(sql)
 	q.treatAsWrite = q.stmt.Learned()
@@ -73,6 +63,37 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	}
 	q.tracked = c.tracksRead(q)
 	return nil
+}
+
+// plainArguments reports whether args certainly contains no [Option] and no option of pgx.
+func plainArguments(args []any) bool {
+	if len(args) == 0 {
+		return true
+	}
+	switch args[0].(type) { // pgx accepts its options only as leading arguments
+	case int, int64, string:
+		return !slices.ContainsFunc(args[1:], isOption)
+	default:
+		return false
+	}
+}
+
+// applyOptions applies all options to q, and returns the text to execute. The options of the context
+// are in w, which may be nil.
+func (dc *Conn) applyOptions(ctx context.Context, q *query, w *wish, sql string) (string, error) {
+	if w != nil {
+		q.wish = *w
+	}
+	if slices.ContainsFunc(q.args, isOption) {
+		if err := q.takeOptions(); err != nil {
+			return "", err
+		}
+	}
+	if dc.tx != nil {
+		q.wish.follow(dc.tx.wish)
+	}
+	dc.cluster.applyWish(q)
+	return q.takePgxOptions(ctx, sql)
 }
 
 // values returns the values of named. They are in a buffer of dc, which the next statement reuses.
@@ -176,7 +197,12 @@ func (c *Cluster) applyWish(q *query) {
 // consistency level session or strong, and a session of the application. The session of the
 // whole *sql.DB is excluded: each read would have to wait for the data that any other read has seen.
 func (c *Cluster) tracksRead(q *query) bool {
-	return q.session != &c.dbSession && (q.level.kind == levelSession || q.level.kind == levelStrong) && c.config.LSN != LSNOff &&
+	return q.session != &c.dbSession && c.config.LSN != LSNOff && q.readsInSession()
+}
+
+// readsInSession reports whether q is a read of data that must be consistent with its session.
+func (q *query) readsInSession() bool {
+	return (q.level.kind == levelSession || q.level.kind == levelStrong) &&
 		q.wish.node == "" && q.repeatable() && q.stmt.Count > 0 && !precedesSnapshot(q.stmt)
 }
 

@@ -26,7 +26,8 @@ func (c *Cluster) newConn() (*Conn, error) {
 	if err := c.start(); err != nil {
 		return nil, err
 	}
-	return &Conn{cluster: c, seed: c.seeds.Add(seedStep)}, nil
+	number := c.conns.Add(1)
+	return &Conn{cluster: c, number: number, seed: number * seedStep, args: make([]any, 0, 4)}, nil
 }
 
 // Exec implements bridge.Conn.
@@ -73,8 +74,17 @@ type rawPlan struct {
 func (q *query) pgxFormats() bool { return q.raw && q.formats == nil && q.formatsByOID == nil }
 
 // resultFormats returns the result formats for an execution of p. A nil result means the driver's
-// choice. resultFormats remembers what pgx has chosen.
+// choice.
 func (r *run) resultFormats(p *pool.Prepared) []int16 {
+	if !r.q.raw && r.q.formatsByOID == nil {
+		return nil
+	}
+	return r.chosenFormats(p)
+}
+
+// chosenFormats returns the result formats that the caller or pgx has chosen for an execution of p. It
+// remembers the choice of pgx.
+func (r *run) chosenFormats(p *pool.Prepared) []int16 {
 	if !r.q.pgxFormats() {
 		return r.q.resultFormats(p.Fields, r.conn.TypeMap())
 	}
@@ -127,7 +137,7 @@ func (c rawConn) Begin(ctx context.Context, o pgx.TxOptions) (driver.Tx, error) 
 	if o.BeginQuery != "" || o.CommitQuery != "" {
 		return nil, errors.New("helios: BeginQuery and CommitQuery are not supported: use the other fields of pgx.TxOptions")
 	}
-	t := &tx{begin: "BEGIN"}
+	t := c.newTx()
 	switch o.IsoLevel {
 	case "":
 	case pgx.Serializable, pgx.RepeatableRead, pgx.ReadCommitted, pgx.ReadUncommitted:

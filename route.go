@@ -164,11 +164,16 @@ const serializableFor = time.Second
 // default.
 func (c *Cluster) serializable() bool {
 	until := c.serialUntil.Load()
-	if until != 0 && c.now().UnixNano() >= until {
-		c.serialUntil.CompareAndSwap(until, 0)
+	return until != 0 && !c.endSerializable(until)
+}
+
+// endSerializable clears serialUntil if its value until has passed, and reports whether it has passed.
+func (c *Cluster) endSerializable(until int64) bool {
+	if c.now().UnixNano() < until {
 		return false
 	}
-	return until != 0
+	c.serialUntil.CompareAndSwap(until, 0)
+	return true
 }
 
 // decideNode returns the node that the caller has named.
@@ -306,7 +311,8 @@ func (c *Cluster) pickFresh(r *routes, p *place, q *query, t *tries) error {
 
 // pick lets the balancer choose one of nodes.
 func (c *Cluster) pick(r *routes, nodes []*node, loads []*router.Backend, p *place, q *query, t *tries) error {
-	need := router.Need{Zone: c.config.Zone, MaxLag: c.config.MaxLag, Now: c.clock.now(), MaxWeight: r.heaviest}
+	var need router.Need // the compiler would build a literal elsewhere and copy it
+	need.Zone, need.MaxLag, need.Now, need.MaxWeight = c.config.Zone, c.config.MaxLag, c.clock.now(), r.heaviest
 	if len(t.tried) > 0 || p.mustProve {
 		exclude(nodes, &need, p, t)
 	}

@@ -50,19 +50,12 @@ type cursor struct {
 	err     error      // error with which the result ended; nil if it ended normally
 }
 
-// newRows returns a driver.Rows for c. It allocates several at once, but uses each only for one result.
+// newRows returns a driver.Rows for c.
 func (dc *Conn) newRows(c *cursor) *rows {
-	if len(dc.spareRows) == 0 {
-		dc.spareRows = make([]rows, rowsAtOnce)
-	}
-	r := &dc.spareRows[0]
-	dc.spareRows = dc.spareRows[1:]
+	r := dc.spareRows.next()
 	r.cursor = c
 	return r
 }
-
-// rowsAtOnce is the number of values that newRows allocates together, 8 bytes each.
-const rowsAtOnce = 16
 
 // newCursor returns an empty cursor. It reuses a released one if there is one.
 func (dc *Conn) newCursor(ctx context.Context) *cursor {

@@ -129,7 +129,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		n.load.End(0)
 		n.giveBack(conn, r.dc.hintFor(n))
 		r.conn = nil
-		return pool.EventEnd, unsent(n.name, fmt.Errorf("%w: %w", ErrNoPrimary, errWritesOnHold))
+		return pool.EventEnd, unsent(n.name, errHeldWrite)
 	}
 	r.conn, r.released, r.sentAt = conn, false, 0
 	if schema := r.dc.cluster.schema.Load(); conn.Schema != schema {
@@ -150,19 +150,25 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		r.sentAt = time.Now().UnixNano()
 	}
 	if tx := r.dc.tx; tx != nil {
-		return r.send(ctx, tx.openingFrame(r))
+		f := tx.openingFrame(r)
+		return r.send(ctx, &f)
 	}
 	f := r.autocommit()
 	f.bufferRows = !r.place.replica && r.q.atomic() // the statement may be repeated as long as the application has received no row
-	return r.send(ctx, f)
+	return r.send(ctx, &f)
 }
 
 // acquire takes a connection to the node in r.place.
 func (r *run) acquire(ctx context.Context, t *tries) (*pool.Conn, error) {
-	n := r.place.node
-	if t.strong == nil {
-		return n.acquire(ctx, r.dc.hintFor(n))
+	if t.strong != nil {
+		return r.acquireSoon(ctx)
 	}
+	return r.place.node.acquire(ctx, r.dc.hintFor(r.place.node))
+}
+
+// acquireSoon is acquire() for a strong read on a replica, which waits only for strongConnWait.
+func (r *run) acquireSoon(ctx context.Context) (*pool.Conn, error) {
+	n := r.place.node
 	ctx, cancel := context.WithTimeout(ctx, strongConnWait)
 	defer cancel()
 	conn, err := n.acquire(ctx, r.dc.hintFor(n))
@@ -171,6 +177,9 @@ func (r *run) acquire(ctx context.Context, t *tries) (*pool.Conn, error) {
 	}
 	return conn, nil
 }
+
+// errHeldWrite is the error of an attempt that writesOnHold has stopped.
+var errHeldWrite = fmt.Errorf("%w: %w", ErrNoPrimary, errWritesOnHold)
 
 // writesOnHold reports whether q must wait because companions have put writes on hold. This may
 // have happened after decide, while q waited for a connection.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
 )
 
 // A frame lists the driver's own queries that are sent before and after a statement, in the same
@@ -93,17 +94,19 @@ func (r *run) heldFrame() frame {
 }
 
 // send prepares the statement, sends it in the frame f, and waits for its first event.
-func (r *run) send(ctx context.Context, f frame) (pool.Event, error) {
+func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	conn, q := r.conn, &r.q
 	r.guard = r.dc.cluster.guard(r.place.node, conn)
-	r.trace.connected(ctx, conn, q)
+	if r.trace != nil {
+		r.trace.connected(ctx, conn, q)
+	}
 	switch {
 	case q.batch != nil:
-		if err := r.prepareBatch(ctx, &f); err != nil {
+		if err := r.prepareBatch(ctx, f); err != nil {
 			return pool.EventEnd, err
 		}
 	case q.stmt.Count == 1:
-		if err := r.prepare(ctx, &f); err != nil {
+		if err := r.prepare(ctx, f); err != nil {
 			if _, refused := err.(*pgconn.PgError); refused { //nolint:errorlint // the server's answer is not wrapped
 				r.trace.sent(&r.place)
 			}
@@ -123,12 +126,12 @@ func (r *run) send(ctx context.Context, f frame) (pool.Event, error) {
 	call.Look, call.Identify = f.snapshotLSN, f.identify
 	call.EarlyAnswer = f.end != pool.HelperNone && r.dc.cluster.config.Resolve == ResolveAll
 	call.Whole = f.bufferRows
-	call.Locks = r.asksForLocks()
+	call.Locks = q.stmt.Class == router.Session && r.asksForLocks()
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
 	call.Shown = r.place.checkVisible || f.commitLSN && r.dc.cluster.primarySnapshot.requested.Load()
 	call.Relaxed = f.separateSync && q.stmt.SetsLocal || (f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed ||
 		q.stmt.ByCatalog && q.session != &r.dc.cluster.dbSession // the session must see commits that the functions have seen before their flush
-	call.Confirm = r.mustConfirmCommit()
+	call.Confirm = q.writes() && r.mustConfirmCommit()
 	switch {
 	case q.batch != nil:
 		call.Batch = q.batch.bound
@@ -182,15 +185,14 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	default:
 		r.prepared, err = r.conn.Prepare(ctx, q.stmt.SQL, q.unnamed())
 	}
-	if errors.Is(err, pool.ErrUnwanted) {
+	switch {
+	case err == nil:
+		return r.encode(func() error { return r.conn.Bind(r.prepared, q.args, r.resultFormats(r.prepared)) })
+	case errors.Is(err, pool.ErrUnwanted):
 		return errBehind
-	}
-	if err != nil {
+	default:
 		return err
 	}
-	return r.encode(func() error {
-		return r.conn.Bind(r.prepared, q.args, r.resultFormats(r.prepared))
-	})
 }
 
 // encode calls f, which encodes the arguments. If the application's code for an argument panics, encode
@@ -217,7 +219,7 @@ type argumentError struct{ err error }
 func (e *argumentError) Error() string { return "helios: " + e.err.Error() }
 func (e *argumentError) Unwrap() error { return e.err }
 
-// mustConfirmCommit reports whether the call must check that the commit has waited for its standbys.
+// mustConfirmCommit reports whether the call of a write must check that the commit has waited for its standbys.
 // Normally the server sends a warning if the commit has not waited. But client_min_messages=error
 // suppresses this warning.
 func (r *run) mustConfirmCommit() bool {
@@ -225,7 +227,7 @@ func (r *run) mustConfirmCommit() bool {
 	switch {
 	case r.conn.Warns() && !r.touchedBefore && !stmt.SetsLocal:
 		return false
-	case !r.q.writes() || r.dc.tx != nil || r.place.replica || copiesToClient(stmt) || endsWithSession(stmt):
+	case r.dc.tx != nil || r.place.replica || copiesToClient(stmt) || endsWithSession(stmt):
 		return false
 	case stmt.TxControl:
 		return endsWithCommit.MatchString(stmt.SQL)

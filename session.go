@@ -323,11 +323,13 @@ func (s *Session) keptLSN(view *topology.View) wal.LSN {
 // lack what the session has seen.
 func (s *Session) ahead(view *topology.View) bool {
 	cur := s.seen.Load()
-	if cur == nil || cur.timeline <= view.Timeline || cur.systemID != view.SystemID {
-		return false
-	}
+	return cur != nil && cur.timeline > view.Timeline && cur.counts(view)
+}
+
+// counts reports whether cur belongs to the cluster of view, on a timeline that was not given up.
+func (cur *seenPosition) counts(view *topology.View) bool {
 	_, gone := abandoned(view, cur.timeline)
-	return !gone
+	return cur.systemID == view.SystemID && !gone
 }
 
 // abandoned reports whether the cluster has given up timeline t, which is newer than the timeline

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/pool"
@@ -12,23 +11,6 @@ import (
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
-
-// counts has the counters of a cluster. They never decrease.
-type counts struct {
-	retries        atomic.Uint64
-	behind         atomic.Uint64
-	learned        atomic.Uint64
-	conflicts      atomic.Uint64
-	waits          atomic.Uint64
-	writesLost     atomic.Uint64
-	resolved       atomic.Uint64
-	primaryChanges atomic.Uint64
-}
-
-// nodeCounts has the counters of one node.
-type nodeCounts struct {
-	reads, writes, failures atomic.Uint64
-}
 
 // NodeStatus describes one node at one moment.
 type NodeStatus struct {
@@ -121,8 +103,9 @@ func (c *Cluster) Status() Status {
 // describe adds the counters of the node and its connections.
 func (n *node) describe(s *NodeStatus) {
 	s.Conns = n.pool.Stats()
-	s.BytesSent, s.BytesReceived = n.traffic.Sent.Load(), n.traffic.Received.Load()
-	s.Reads, s.Writes, s.Failures = n.counts.reads.Load(), n.counts.writes.Load(), n.counts.failures.Load()
+	s.BytesSent, s.BytesReceived = n.counts.bytes()
+	s.Reads, s.Writes = n.counts.executed()
+	s.Failures = n.counts.failures.Load()
 	s.ReplayLSN = max(s.ReplayLSN, n.load.Replay())
 }
 
@@ -145,7 +128,7 @@ func (c *Cluster) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, n := range c.nodes {
-		st.Reads[name], st.Writes[name] = n.counts.reads.Load(), n.counts.writes.Load()
+		st.Reads[name], st.Writes[name] = n.counts.executed()
 	}
 	return st
 }
@@ -244,7 +227,7 @@ func (c *Cluster) ReplicaForRead(ctx context.Context, strategy router.Balance) (
 	if err := c.start(); err != nil {
 		return "", err
 	}
-	s := Conn{cluster: c, seed: c.seeds.Add(1)}
+	s := Conn{cluster: c, seed: c.conns.Add(1)}
 	var q query
 	if err := s.newQuery(ctx, &q, "SELECT", nil); err != nil {
 		return "", err

@@ -72,15 +72,23 @@ type trace struct {
 // newTrace returns the trace of a statement that begins now; nil if there is no tracer and the logger
 // ignores the level DEBUG.
 func (c *Cluster) newTrace(sql string, args int) *trace {
+	if !c.mayTrace {
+		return nil
+	}
+	return c.beginTrace(sql, args)
+}
+
+// beginTrace is newTrace for a cluster with a tracer or a logger.
+func (c *Cluster) beginTrace(sql string, args int) *trace {
 	if c.extras.tracer == nil && c.extras.pgxTracer == nil && !c.log.Enabled(context.Background(), slog.LevelDebug) {
 		return nil
 	}
 	return &trace{log: c.log, report: c.extras.tracer, pgx: c.extras.pgxTracer, Execution: Execution{SQL: sql, Args: args, Database: c.database, Begun: time.Now()}}
 }
 
-// connected notes that the statement has got a connection. t may be nil.
+// connected notes that the statement has got a connection.
 func (t *trace) connected(ctx context.Context, conn *pool.Conn, q *query) {
-	if t == nil || t.pgx == nil {
+	if t.pgx == nil {
 		return
 	}
 	t.conn = conn.Peek()
@@ -109,9 +117,13 @@ func (t *trace) batchQuery(b *rawBatch, tag pgconn.CommandTag, err error) {
 
 // sent notes that the statement is sent to p. t may be nil.
 func (t *trace) sent(p *place) {
-	if t == nil {
-		return
+	if t != nil {
+		t.addAttempt(p)
 	}
+}
+
+// addAttempt is sent() for a trace that is not nil.
+func (t *trace) addAttempt(p *place) {
 	t.Waited, t.Node, t.Reason = time.Since(t.Begun), p.node.name, p.reason
 	t.Host, t.Port = p.node.config.Host, p.node.config.Port
 	t.Attempts++
@@ -126,9 +138,13 @@ func (t *trace) completed(tag string) {
 
 // end reports the statement with its result. t may be nil.
 func (t *trace) end(ctx context.Context, err error) {
-	if t == nil {
-		return
+	if t != nil {
+		t.reportEnd(ctx, err)
 	}
+}
+
+// reportEnd is end() for a trace that is not nil.
+func (t *trace) reportEnd(ctx context.Context, err error) {
 	t.Took, t.Err = time.Since(t.Begun), err
 	t.write(ctx)
 	if t.report != nil {

@@ -170,3 +170,9 @@ func TestTheLogHasNoPasswordsOfRoles(t *testing.T) {
 		}
 	}
 }
+
+func TestANilLoggerIsIgnored(t *testing.T) {
+	play(t, 1, rare, func(s *stage) {
+		s.costs(2, "a first write", func() { s.exec(s.Context(), s.db, insert) })
+	}, WithLogger(nil))
+}

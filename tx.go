@@ -85,11 +85,25 @@ func (dc *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, 
 	if err != nil {
 		return nil, err
 	}
-	t := &tx{begin: "BEGIN" + isolation}
+	t := dc.newTx()
+	if isolation != "" {
+		t.begin += isolation
+	}
 	if opts.ReadOnly {
 		t.declareReadOnly(level == sql.LevelSerializable)
 	}
 	return dc.open(ctx, t)
+}
+
+// newTx returns a transaction without options. It reuses an ended one if there is one.
+func (dc *Conn) newTx() *tx {
+	t := dc.spareTx
+	if t == nil {
+		t = new(tx)
+	}
+	dc.spareTx = nil
+	t.begin = "BEGIN"
+	return t
 }
 
 // declareReadOnly makes t a read-only transaction. It can run on a replica unless it is serializable,
@@ -121,7 +135,9 @@ func (dc *Conn) open(ctx context.Context, t *tx) (driver.Tx, error) {
 	}
 	t.dc, t.ctx, t.wish = dc, ctx, wishOf(ctx)
 	dc.tx = t
-	return t, nil
+	h := dc.spareHandles.next()
+	h.tx = t
+	return h, nil
 }
 
 // isolationClause returns the options of BEGIN for an isolation level.
@@ -272,14 +288,6 @@ func (t *tx) beforeSend(q *query) {
 	t.session = q.session
 }
 
-// Commit implements driver.Tx.
-func (t *tx) Commit() error {
-	trace := t.newTrace("COMMIT")
-	err := t.tryCommit()
-	trace.end(t.ctx, err)
-	return err
-}
-
 // newTrace returns the trace of the end of the transaction. It returns nil if there is nothing to
 // end on the server, or if neither a tracer nor the log needs the trace.
 func (t *tx) newTrace(sql string) *trace {
@@ -391,16 +399,13 @@ func (t *tx) invalidatePrepared(n *node, commit *pool.Call) {
 	}
 }
 
-// Rollback implements driver.Tx. It always succeeds. If the server does not answer, the driver
-// closes the connection, and the server rolls the transaction back.
-func (t *tx) Rollback() error {
-	defer t.newTrace("ROLLBACK").end(t.ctx, nil)
+// abort is Rollback without the tracer.
+func (t *tx) abort() {
 	defer t.end()
 	t.leaveReplica()
 	if (t.begun || t.failed) && t.dc.held != nil {
 		t.rollback()
 	}
-	return nil
 }
 
 // rollback rolls the transaction back on the server and gives the connection back. If a statement

@@ -11,24 +11,20 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/rivals"
 )
 
-// database/sql itself allocates ten objects for a query of one row and three for an Exec (Go 1.26).
-// The rest is allocated by the driver. Unlike durations, numbers of allocations are the same on
-// every machine.
-func TestAllocationsPerStatement(t *testing.T) {
+// The empty driver shows what database/sql and the values of the result allocate. Unlike durations,
+// numbers of allocations are the same on every machine.
+func TestTheDriverAddsNoAllocations(t *testing.T) {
 	ctx := context.Background() // database/sql starts a goroutine for a context that can end
 	c := pgcanned.NewCluster(2)
-	mine, theirs := openHelios(t, c), openStdlib(t, c)
-	for name, tt := range map[string]struct {
-		most         float64
-		mine, theirs rivals.Operation
-	}{
-		"a read of one row":         {12, mine.Read, theirs.Read},
-		"a write with its position": {4, mine.Write, theirs.Write},
+	mine, empty := openHelios(t, c), closing(t)(options(t, c).Empty(), nil)
+	for name, tt := range map[string]struct{ mine, empty rivals.Operation }{
+		"a read of one row": {mine.Read, empty.Read},
+		"a write":           {mine.Write, empty.Write},
+		"a transaction":     {mine.Transaction, empty.Transaction},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, stdlib := allocations(t, ctx, tt.mine), allocations(t, ctx, tt.theirs)
-			if got > tt.most {
-				t.Errorf("%s allocates %.1f objects, want at most %.0f; pgx/stdlib allocates %.1f", name, got, tt.most, stdlib)
+			if got, want := allocations(t, ctx, tt.mine), allocations(t, ctx, tt.empty); got > want {
+				t.Errorf("%s allocates %.0f objects, want the %.0f of the empty driver", name, got, want)
 			}
 		})
 	}
