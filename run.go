@@ -161,13 +161,13 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 // acquire takes a connection to the node in r.place.
 func (r *run) acquire(ctx context.Context, t *tries) (*pool.Conn, error) {
 	if t.strong != nil {
-		return r.acquireSoon(ctx)
+		return r.acquireForStrongRead(ctx)
 	}
 	return r.place.node.acquire(ctx, r.dc.hintFor(r.place.node))
 }
 
-// acquireSoon is acquire() for a strong read on a replica, which waits only for strongConnWait.
-func (r *run) acquireSoon(ctx context.Context) (*pool.Conn, error) {
+// acquireForStrongRead takes a connection to a replica. It waits only for strongConnWait.
+func (r *run) acquireForStrongRead(ctx context.Context) (*pool.Conn, error) {
 	n := r.place.node
 	ctx, cancel := context.WithTimeout(ctx, strongConnWait)
 	defer cancel()
