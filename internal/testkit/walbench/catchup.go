@@ -3,9 +3,6 @@ package walbench
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
@@ -16,95 +13,6 @@ const (
 	pathBackfill = "relay, from its source"
 	unitRecords  = "records/s"
 )
-
-// A chain is a row of relays with a client at its end.
-type chain struct {
-	name   string
-	relays []*relayProcess
-	client *drain
-	feeder []int // PIDs of the primary's walsenders for the chain
-}
-
-// chainBuffer is the size of each relay's buffer. It is small, so that the buffer is soon full and
-// the relay writes only to memory that it has used before. The first write to memory is several
-// times slower, which does not matter for a relay that runs for hours.
-const chainBuffer = 128 << 20
-
-// startChain starts count relays in a row and a client at the end.
-func startChain(ctx context.Context, name string, primary *pgtest.Node, count int, o drainOpen) (_ *chain, err error) {
-	c := &chain{name: name}
-	source := conninfo(primary, "chain")
-	for range count {
-		r, err := startRelay(ctx, relayRequest{Name: chainName(name), Source: source, Buffer: chainBuffer})
-		if err != nil {
-			return nil, errors.Join(err, c.close())
-		}
-		c.relays = append(c.relays, r)
-		source = r.conninfo("chain")
-	}
-	o.Source, o.Count = source, 1
-	if c.client, err = startDrain(ctx, o); err != nil {
-		return nil, errors.Join(err, c.close())
-	}
-	if err := c.client.start(ctx); err != nil {
-		return nil, errors.Join(err, c.close())
-	}
-	if c.feeder, err = senders(ctx, primary, chainName(name)); err != nil {
-		return nil, errors.Join(err, c.close())
-	}
-	return c, nil
-}
-
-// chainName returns the application_name of the chain's relays.
-func chainName(name string) string {
-	return strings.NewReplacer(" ", "_", ",", "").Replace(name)
-}
-
-func (c *chain) close() error {
-	errs := []error{c.refill()}
-	if c.client != nil {
-		errs = append(errs, c.client.close())
-	}
-	for _, r := range slices.Backward(c.relays) {
-		errs = append(errs, r.close())
-	}
-	return errors.Join(errs...)
-}
-
-// each() calls the function do for every process of the chain.
-func (c *chain) each(do func(*child) error) error {
-	errs := []error{do(c.client.child)}
-	for _, r := range c.relays {
-		errs = append(errs, do(r.child))
-	}
-	return errors.Join(errs...)
-}
-
-func (c *chain) thaw() error { return c.each((*child).thaw) }
-
-// starve stops the primary's walsender for the chain, and refill continues it. The
-// receivers are not stopped: a connection whose receiver sleeps with full buffers loses
-// packets, and may take seconds to recover.
-func (c *chain) starve() error { return c.signal(syscall.SIGSTOP) }
-func (c *chain) refill() error { return c.signal(syscall.SIGCONT) }
-
-func (c *chain) signal(s syscall.Signal) error {
-	for _, pid := range c.feeder {
-		if err := syscall.Kill(pid, s); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// pids returns the process IDs of the relays.
-func (c *chain) pids() []int {
-	var pids []int
-	for _, r := range c.relays {
-		pids = append(pids, r.pid())
-	}
-	return pids
-}
 
 // catchup measures how fast a client receives WAL that it has missed: from the primary,
 // from a cascading standby, and through relays that have missed the same WAL.

@@ -11,45 +11,8 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
+	"github.com/heliosdb/helios/wal/relay"
 )
-
-// idle() measures the CPU time of a relay while nothing is written.
-func (b *bench) idle(ctx context.Context) (err error) {
-	c, err := b.start(ctx, 1, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, c.Close()) }()
-	r, err := startRelay(ctx, relayRequest{Name: "relay", Source: conninfo(c.Primary(), "relay"), Buffer: 64 << 20})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, r.close()) }()
-	standby := c.Replicas()[0]
-	if err := standby.Server().Configure(ctx, map[string]string{"primary_conninfo": r.conninfo(standby.Name)}); err != nil {
-		return err
-	}
-	if err := c.Primary().Exec(ctx, "CREATE TABLE written ()"); err != nil {
-		return err
-	}
-	at, err := written(ctx, c.Primary())
-	if err != nil {
-		return err
-	}
-	if err := standby.WaitReplayed(ctx, at); err != nil {
-		return err
-	}
-	length := max(10*time.Second, b.Duration)
-	if b.Short {
-		length = time.Second
-	}
-	m := measure{}
-	const unit = "% of a core"
-	err = metered(m, length.Seconds()/100, map[string][]int{unit: {r.pid()}}, func() error { return wait.For(ctx, length) })
-	b.add("idle", "one standby", pathRelay, Figure{Unit: unit, Value: m[unit]})
-	b.report.want("idle relay with one standby", true, 0.5, unit, m[unit])
-	return err
-}
 
 const (
 	unitP50 = "ms p50"
@@ -57,10 +20,25 @@ const (
 )
 
 // latency measures the time from sending a commit until its WAL is at a client, and until
-// its row is visible on a standby. All processes that do not belong to the current path are
-// stopped.
-func (b *bench) latency(ctx context.Context) (err error) {
-	c, err := b.start(ctx, 3, durable)
+// its row is visible on a standby.
+//
+// Only the walsender of the measured path runs. The primary wakes its walsenders one after the other
+// (WalSndWakeup in walsender.c), so with few processors the others would delay the later paths.
+func (b *bench) latency(ctx context.Context) error {
+	if err := b.compareLanes(ctx, "bytes at a client", false, (*lane).arrive); err != nil {
+		return err
+	}
+	return b.compareLanes(ctx, "row seen on a standby", true, (*lane).see)
+}
+
+// compareLanes measures a lane without a relay, with one, and with two. They end in standbys or in
+// clients.
+func (b *bench) compareLanes(ctx context.Context, of string, standbys bool, do func(*lane, context.Context) ([]float64, error)) (err error) {
+	names, replicas := []string{pathDirect, pathRelay, pathTwo}, 0
+	if standbys {
+		replicas = len(names)
+	}
+	c, err := b.start(ctx, replicas, durable)
 	if err != nil {
 		return err
 	}
@@ -70,18 +48,22 @@ func (b *bench) latency(ctx context.Context) (err error) {
 	}
 	l := &lanes{b: b, primary: c.Primary()}
 	defer func() { err = errors.Join(err, l.close()) }()
-	for i, name := range []string{pathDirect, pathRelay, pathTwo} {
-		if err := l.add(ctx, name, i, c.Replicas()[i]); err != nil {
+	for relays, name := range names {
+		one := &lane{lanes: l}
+		if standbys {
+			err = one.startWithStandby(ctx, name, relays, c.Replicas()[relays])
+		} else {
+			one.chain, err = startChain(ctx, name, l.primary, relays, drainOpen{Note: true})
+		}
+		if err != nil {
 			return err
 		}
+		l.all = append(l.all, one)
 	}
 	if l.writer, err = c.Primary().Connect(ctx); err != nil {
 		return err
 	}
-	if err := l.measure(ctx, "bytes at a client", (*lane).arrive); err != nil {
-		return err
-	}
-	return l.measure(ctx, "row seen on a standby", (*lane).see)
+	return l.measure(ctx, of, do)
 }
 
 // lanes are the paths that are compared.
@@ -92,72 +74,48 @@ type lanes struct {
 	all     []*lane
 }
 
-// A lane is one path: relays, with a client and a standby at the end.
+// A lane is one path: relays, with a client or a standby at the end.
 type lane struct {
 	*lanes
 	chain   *chain
-	standby *pgtest.Node
-	reader  *pgx.Conn // connection to the standby
+	standby *pgtest.Node // nil if a client is at the end
 }
 
-// add adds a lane and stops its processes.
-func (l *lanes) add(ctx context.Context, name string, relays int, standby *pgtest.Node) error {
-	chain, err := startChain(ctx, name, l.primary, relays, drainOpen{Note: true})
-	if err != nil {
-		return err
-	}
-	one := &lane{lanes: l, chain: chain, standby: standby}
-	l.all = append(l.all, one)
-	if relays > 0 {
-		source := chain.relays[relays-1].conninfo(standby.Name)
-		if err := standby.Server().Configure(ctx, map[string]string{"primary_conninfo": source}); err != nil {
+// startWithStandby starts the chain of the lane, and makes a standby stream from its end.
+func (l *lane) startWithStandby(ctx context.Context, name string, relays int, standby *pgtest.Node) (err error) {
+	l.standby = standby
+	l.chain, err = startChainTo(ctx, name, l.primary, relays, func(c *chain) error {
+		err := standby.Server().Configure(ctx, map[string]string{"primary_conninfo": c.source()})
+		if err != nil || relays == 0 {
+			return err
+		}
+		return c.relays[relays-1].await(ctx, func(s relay.Status) bool { return len(s.Subscribers) > 0 })
+	})
+	return err
+}
+
+// enter stops the walsenders of the other lanes, and waits until this lane has caught up.
+func (l *lane) enter(ctx context.Context) error {
+	for _, other := range l.all {
+		if err := other.chain.starve(); err != nil {
 			return err
 		}
 	}
-	if one.reader, err = standby.Connect(ctx); err != nil {
-		return err
-	}
-	return one.stop(false, false)
-}
-
-// stop stops the processes of the lane that are not measured. If client is true, the client and the
-// relays continue. If standby is true, the standby and the relays continue.
-func (l *lane) stop(client, standby bool) error {
-	var errs []error
-	if !client {
-		errs = append(errs, l.chain.client.freeze())
-	}
-	if !standby {
-		errs = append(errs, l.standby.Server().Freeze())
-	}
-	if !client && !standby {
-		for _, r := range l.chain.relays {
-			errs = append(errs, r.freeze())
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// enter continues all processes of the lane and waits until they have caught up. Then it stops the
-// processes that are not measured.
-func (l *lane) enter(ctx context.Context, client, standby bool) error {
-	if err := errors.Join(l.chain.thaw(), l.standby.Server().Thaw()); err != nil {
+	if err := l.chain.refill(); err != nil {
 		return err
 	}
 	at, err := written(ctx, l.primary)
 	if err != nil {
 		return err
 	}
+	if l.standby != nil {
+		return l.standby.WaitReplayed(ctx, at)
+	}
 	if err := l.chain.client.await(ctx, at); err != nil {
 		return err
 	}
-	if err := l.standby.WaitReplayed(ctx, at); err != nil {
-		return err
-	}
-	if _, err := l.chain.client.arrivals(ctx); err != nil {
-		return err
-	}
-	return l.stop(client, standby)
+	_, err = l.chain.client.arrivals(ctx)
+	return err
 }
 
 // commits returns the number of commits in a turn.
@@ -189,9 +147,6 @@ const pause = 2 * time.Millisecond
 
 // arrive() makes some commits. It returns how long the WAL of each took to reach the client.
 func (l *lane) arrive(ctx context.Context) (took []float64, err error) {
-	if err := l.enter(ctx, true, false); err != nil {
-		return nil, err
-	}
 	type sent struct {
 		when int64
 		at   wal.LSN
@@ -228,9 +183,11 @@ func (l *lane) arrive(ctx context.Context) (took []float64, err error) {
 // see() makes some commits. It returns how long each took to be replayed on the standby, which is
 // polled without a pause.
 func (l *lane) see(ctx context.Context) (took []float64, err error) {
-	if err := l.enter(ctx, false, true); err != nil {
+	reader, err := l.standby.Connect(ctx)
+	if err != nil {
 		return nil, err
 	}
+	defer reader.Close(ctx) //nolint:errcheck // the connection was only for queries
 	for range l.commits() {
 		begun, at, err := l.commit(ctx)
 		if err != nil {
@@ -238,7 +195,7 @@ func (l *lane) see(ctx context.Context) (took []float64, err error) {
 		}
 		for seen := false; !seen; {
 			const question = "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn"
-			if err := l.reader.QueryRow(ctx, question, at.String()).Scan(&seen); err != nil {
+			if err := reader.QueryRow(ctx, question, at.String()).Scan(&seen); err != nil {
 				return nil, err
 			}
 		}
@@ -255,8 +212,11 @@ func (l *lanes) measure(ctx context.Context, of string, do func(*lane, context.C
 	var paths []path
 	for _, one := range l.all {
 		paths = append(paths, path{one.chain.name, func(ctx context.Context) (measure, error) {
+			if err := one.enter(ctx); err != nil {
+				return nil, err
+			}
 			took, err := do(one, ctx)
-			if err := errors.Join(err, one.stop(false, false)); err != nil {
+			if err != nil {
 				return nil, err
 			}
 			return measure{unitP50: median(took), unitP99: quantile(took, 0.99)}, nil
@@ -277,10 +237,7 @@ func (l *lanes) measure(ctx context.Context, of string, do func(*lane, context.C
 func (l *lanes) close() error {
 	var errs []error
 	for _, one := range l.all {
-		errs = append(errs, one.chain.thaw(), one.standby.Server().Thaw(), one.chain.close())
-		if one.reader != nil {
-			one.reader.Close(context.Background()) //nolint:errcheck // the connection was only for queries
-		}
+		errs = append(errs, one.chain.close())
 	}
 	if l.writer != nil {
 		l.writer.Close(context.Background()) //nolint:errcheck // all statements have completed
