@@ -179,11 +179,11 @@ func (s *Subscriber) Sent(to wal.LSN, state string) {
 	}
 }
 
-// count adds a message to the counters.
-func (s *Subscriber) count(bytes, raw int) {
+// count adds messages to the counters.
+func (s *Subscriber) count(messages, bytes, raw int) {
 	s.bytes.Add(int64(bytes))
 	s.raw.Add(int64(raw))
-	s.messages.Add(1)
+	s.messages.Add(int64(messages))
 }
 
 // applied returns what the subscriber has applied, or 0 if it has not reported that.

@@ -22,9 +22,10 @@ import (
 // A session is the connection of one subscriber. While it streams, one goroutine sends and
 // another one receives.
 type session struct {
-	r    *Relay
-	conn *replication.Session
-	sub  *Subscriber
+	r      *Relay
+	conn   *replication.Session
+	socket net.Conn // the connection below conn, for its options
+	sub    *Subscriber
 
 	replicates atomic.Bool // Config.Permit has permitted it to replicate
 
@@ -61,7 +62,6 @@ func (r *Relay) session(ctx context.Context, l net.Listener, conn net.Conn) {
 	defer conn.Close()                                        //nolint:errcheck // it has ended
 	stop := context.AfterFunc(ctx, func() { r.hangUp(conn) }) // only during login; later, Relay.drain ends the session with an error message
 	setQuickRetransmits(conn)
-	limitUnsent(conn)
 	accepted, err := r.server.Accept(ctx, conn)
 	stop()
 	if err != nil {
@@ -75,7 +75,7 @@ func (r *Relay) session(ctx context.Context, l net.Listener, conn net.Conn) {
 	if name == "" {
 		name = "walreceiver"
 	}
-	s := &session{r: r, conn: accepted, poke: make(chan struct{}, 1)}
+	s := &session{r: r, conn: accepted, socket: conn, poke: make(chan struct{}, 1)}
 	if !r.enter(s) {
 		accepted.Fatal(errShutdown) //nolint:errcheck // the relay is shutting down
 		return
@@ -411,7 +411,7 @@ func (s *session) prepare(ctx context.Context, c replication.StartReplication) (
 	if c.Slot != "" && !slotName.MatchString(c.Slot) {
 		return nil, badSlotName(c.Slot)
 	}
-	st := &stream{s: s, r: s.r, t: t, generation: b.generation, slot: c.Slot, size: maxMessage}
+	st := &stream{s: s, r: s.r, t: t, generation: b.generation, slot: c.Slot, size: chunkSize}
 	if version, ok := c.Options[frameOption]; ok {
 		if version != frameVersion {
 			return nil, &replication.Error{
@@ -420,8 +420,9 @@ func (s *session) prepare(ctx context.Context, c replication.StartReplication) (
 			}
 		}
 		st.frames, st.lz4, st.size = true, c.Options[lz4Option] == "1", s.r.cfg.BatchSize
-		if c.Options[zstdOption] == "1" {
+		if c.Options[zstdOption] == "1" && s.r.cfg.Zstd != nil {
 			st.zstd = s.r.cfg.Zstd
+			limitUnsent(s.socket)
 		}
 	}
 	if err := s.awaitHead(ctx, c.At); err != nil {

@@ -28,6 +28,7 @@ const notSentLowat = 25
 
 // limitUnsent keeps the WAL that a subscriber cannot take yet in the relay's buffer. By default the kernel
 // takes up to 4 MiB for each subscriber, and zstdBudget would notice a slow link only after that.
+// Only streams with Zstandard need the limit. It makes the relay wake up more often.
 func limitUnsent(conn net.Conn) { setTCPOption(conn, notSentLowat, maxMessage) }
 
 // setTCPOption sets an option if conn is a TCP connection and the kernel supports the option.

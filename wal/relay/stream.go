@@ -27,12 +27,13 @@ type stream struct {
 	zstd       Codec // nil unless both relays have Zstandard
 	budget     zstdBudget
 	chooser    compressionChooser
-	size       int // maximum WAL in one message
+	size       int // maximum WAL in one write
 
 	reader *Reader
 	behind *backfill // not nil while the subscriber needs WAL that is older than the buffer
 
-	header   []byte
+	header   []byte        // of the messages in one write
+	parts    [][]byte      // of one write
 	deadline time.Time     // deadline of the next write
 	probe    time.Duration // interval until the next status request
 	probed   wal.LSN       // what the subscriber had applied at the last status request
@@ -247,13 +248,29 @@ func (st *stream) deliver(from wal.LSN, data []byte, state string) error {
 		return st.deliverFrame(from, data, head, state)
 	}
 	sub.Sent(to, state) // before sending, because the confirmation may arrive at once
-	st.header = replication.AppendDataHeader(st.header[:0], from, head, time.Now(), len(data))
-	if err := st.write(st.header, data); err != nil {
+	st.split(from, data, head)
+	if err := st.write(st.parts...); err != nil {
 		return err
 	}
-	sub.count(len(st.header)+len(data), len(data))
+	sub.count(len(st.parts)/2, len(st.header)+len(data), len(data))
+	clear(st.parts) // data may be a buffer of a backfill
 	st.reader.seek(to)
 	return nil
+}
+
+// split fills st.parts with a header and the WAL of each message for data. Like a walsender, it ends a
+// message after maxMessage bytes at most, at a page boundary (XLogSendPhysical in walsender.c).
+func (st *stream) split(from wal.LSN, data []byte, head wal.LSN) {
+	st.header, st.parts = st.header[:0], st.parts[:0]
+	for now := time.Now(); len(data) > 0; {
+		n, start := len(data), len(st.header)
+		if n > maxMessage {
+			n = maxMessage - int(from%pageSize)
+		}
+		st.header = replication.AppendDataHeader(st.header, from, head, now, n)
+		st.parts = append(st.parts, st.header[start:], data[:n])
+		from, data = from+wal.LSN(n), data[n:] //nolint:gosec // positive
+	}
 }
 
 // deliverFrame is like deliver, but sends data in a frame. If the cache has a shorter frame for the
@@ -274,8 +291,8 @@ func (st *stream) deliverFrame(from wal.LSN, data []byte, head wal.LSN, state st
 		return err
 	}
 	n := int(from.Behind(f.end)) //nolint:gosec // at most maxFrame
-	sub.count(len(f.buf), n)
-	st.budget.earn(time.Since(began) - encoding)
+	sub.count(1, len(f.buf), n)
+	st.budget.earn(n, len(f.buf), time.Since(began)-encoding)
 	if h.zstd != nil {
 		st.budget.spend(encoding)
 		encoding = 0 // the link is the limit, so a trial without compression would only lose time

@@ -96,15 +96,43 @@ func TestAZstdFrameNeedsACodecAndItsChecksum(t *testing.T) {
 	}
 }
 
-func TestZstdEndsSoonAfterAPauseOfThePeer(t *testing.T) {
-	var b zstdBudget
-	b.earn(time.Hour)
-	frames := 0
-	for ; b.allows(64<<10) && frames < 1000; frames++ {
-		b.earn(blockedWrite / 2)
-		b.spend(time.Millisecond)
+func TestOnlyASlowLinkEarnsZstd(t *testing.T) {
+	const frames, n, size = 1000, 64 << 10, 32 << 10
+	const quick = 30 * time.Microsecond
+	// pausing returns write times in which one of every so many writes is long.
+	pausing := func(every int, pause time.Duration) func(int) time.Duration {
+		return func(i int) time.Duration {
+			if i%every == every-1 {
+				return pause
+			}
+			return quick
+		}
 	}
-	if frames != 50 {
-		t.Errorf("%d frames of 1 ms got Zstandard, want 50", frames)
+	for name, tt := range map[string]struct {
+		before      time.Duration // duration of an earlier write
+		writing     func(frame int) time.Duration
+		least, most int // frames with Zstandard
+	}{
+		"200 Mbit/s, with a wait in every other write": {quick, pausing(2, 2*time.Millisecond), 995, frames},
+		"200 Mbit/s after an hour of a fast link":      {-time.Hour, pausing(2, 2*time.Millisecond), 980, frames},
+		"a fast link":                           {quick, pausing(1, quick), 0, 0},
+		"a fast link to a peer that is busy":    {quick, pausing(40, 4*time.Millisecond), 0, 0},
+		"a fast link after a pause of the peer": {time.Hour, pausing(1, quick), 1, 30},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var b zstdBudget
+			b.earn(n, size, tt.before)
+			got := 0
+			for i := range frames {
+				if b.allows(n) {
+					got++
+					b.spend(400 * time.Microsecond)
+				}
+				b.earn(n, size, tt.writing(i))
+			}
+			if got < tt.least || got > tt.most {
+				t.Errorf("%d of %d frames got Zstandard, want %d to %d", got, frames, tt.least, tt.most)
+			}
+		})
 	}
 }
