@@ -41,7 +41,7 @@ type Cluster struct {
 	pursuit         pursuit                // reads that wait for a replica
 	strong          strongReads            // see strong.go
 	named           *named
-	conns           atomic.Uint64   // number of Conns made so far
+	conns           atomic.Uint64   // source of Conn.number and of the seeds for the balancer
 	clock           ruleClock       // gives the balancer the time, see fitness.go
 	serialUntil     atomic.Int64    // until this Unix time in ns, the driver treats sessions as serializable by default; 0 if no time is set
 	schema          atomic.Uint64   // counts statements that may have made prepared statements invalid

@@ -20,14 +20,14 @@ import (
 // *pool.Conn.
 type Conn struct {
 	cluster     *Cluster
-	number      uint64      // counts the Conns of the cluster; chooses the shard of counters
+	number      uint64      // sequence number in the cluster; chooses the shard of counters
 	seed        uint64      // state of the balancer's random numbers for this Conn
 	hints       []pool.Hint // the physical connection used last on each node, by node.ordinal
 	args        []any       // buffer for the arguments of the current statement
 	execRun     run         // the run of ExecContext; each call reuses it
 	ownsCluster bool        // whether Close also closes the cluster
 
-	// Memory for later statements and transactions, so that they allocate nothing.
+	// Memory for later statements and transactions, so that they rarely allocate.
 	spareCursor  *cursor // a released cursor; nil if there is none
 	spareTx      *tx     // an ended transaction; nil if there is none
 	spareRows    spares[rows]

@@ -34,7 +34,7 @@ type ClusterOption func(*extras)
 
 // WithLogger makes the driver report events of the cluster to log. At level DEBUG it also reports
 // each statement, with its node and the reason for this node, but without the arguments. Without a
-// logger the driver logs nothing.
+// logger, or if log is nil, the driver logs nothing.
 func WithLogger(log *slog.Logger) ClusterOption {
 	return func(s *extras) { s.log = cmp.Or(log, s.log) }
 }

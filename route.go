@@ -167,7 +167,7 @@ func (c *Cluster) serializable() bool {
 	return until != 0 && !c.endSerializable(until)
 }
 
-// endSerializable clears serialUntil if its value until has passed, and reports whether it has passed.
+// endSerializable reports whether the Unix time until is in the past. If so, it clears serialUntil.
 func (c *Cluster) endSerializable(until int64) bool {
 	if c.now().UnixNano() < until {
 		return false
@@ -311,7 +311,7 @@ func (c *Cluster) pickFresh(r *routes, p *place, q *query, t *tries) error {
 
 // pick lets the balancer choose one of nodes.
 func (c *Cluster) pick(r *routes, nodes []*node, loads []*router.Backend, p *place, q *query, t *tries) error {
-	var need router.Need // the compiler would build a literal elsewhere and copy it
+	var need router.Need // assigned field by field, because a struct literal costs a copy
 	need.Zone, need.MaxLag, need.Now, need.MaxWeight = c.config.Zone, c.config.MaxLag, c.clock.now(), r.heaviest
 	if len(t.tried) > 0 || p.mustProve {
 		exclude(nodes, &need, p, t)

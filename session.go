@@ -323,11 +323,11 @@ func (s *Session) keptLSN(view *topology.View) wal.LSN {
 // lack what the session has seen.
 func (s *Session) ahead(view *topology.View) bool {
 	cur := s.seen.Load()
-	return cur != nil && cur.timeline > view.Timeline && cur.counts(view)
+	return cur != nil && cur.timeline > view.Timeline && cur.validIn(view)
 }
 
-// counts reports whether cur belongs to the cluster of view, on a timeline that was not given up.
-func (cur *seenPosition) counts(view *topology.View) bool {
+// validIn reports whether cur belongs to the cluster of view, on a timeline that was not given up.
+func (cur *seenPosition) validIn(view *topology.View) bool {
 	_, gone := abandoned(view, cur.timeline)
 	return cur.systemID == view.SystemID && !gone
 }

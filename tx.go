@@ -399,8 +399,8 @@ func (t *tx) invalidatePrepared(n *node, commit *pool.Call) {
 	}
 }
 
-// abort is Rollback without the tracer.
-func (t *tx) abort() {
+// tryRollback is Rollback without the tracer.
+func (t *tx) tryRollback() {
 	defer t.end()
 	t.leaveReplica()
 	if (t.begun || t.failed) && t.dc.held != nil {

@@ -8,7 +8,7 @@ type txHandle struct {
 	tx *tx // nil after Commit or Rollback
 }
 
-// Commit implements driver.Tx.
+// Commit implements driver.Tx. After the end of the transaction it returns sql.ErrTxDone.
 func (h *txHandle) Commit() error {
 	t := h.tx
 	if t == nil {
@@ -29,7 +29,7 @@ func (h *txHandle) Rollback() error {
 		return nil
 	}
 	trace := t.newTrace("ROLLBACK")
-	t.abort()
+	t.tryRollback()
 	trace.end(t.ctx, nil)
 	h.release()
 	return nil

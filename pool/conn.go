@@ -78,10 +78,10 @@ type Conn struct {
 	writeErr error          // the error of this goroutine; nil if it has sent the batch
 }
 
-// useFirstBuffers makes the buffers that every statement writes. They are whole cache lines. If they
+// allocateBuffers makes the buffers that every statement writes. They are whole cache lines. If they
 // grew from nothing, they would share cache lines with those of other connections, and processors
 // would slow each other down.
-func (c *Conn) useFirstBuffers() {
+func (c *Conn) allocateBuffers() {
 	c.out.buf, c.bound, c.tag = make([]byte, 0, 512), make([]byte, 0, 256), make([]byte, 0, 64)
 	c.row = make([][]byte, 0, 8)
 }
@@ -108,7 +108,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		txStatus: 'I',
 		prepared: newStatements(o.StatementCapacity),
 	}
-	c.useFirstBuffers()
+	c.allocateBuffers()
 	config := o.Config.Copy()
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -41,8 +41,8 @@ func (c *Conn) disarm() {
 	}
 }
 
-// stopWatch ends an armed watch. If the context has ended, stopWatch waits for the interrupt. Otherwise
-// a late interrupt could end the next call.
+// stopWatch ends an armed watch. If the context has ended, stopWatch waits for the interrupt. Without
+// the wait, a late interrupt could end the next call.
 func (c *Conn) stopWatch() {
 	if !c.watch.stop() {
 		<-c.watch.interrupted
@@ -72,12 +72,13 @@ type limit struct {
 func (c *Conn) Limit(d time.Duration, cause error) {
 	l := &c.limit
 	l.cause = cause
-	now := time.Since(c.born)
+	now := max(time.Since(c.born), 1) // the time 0 would mean no limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.unlimitLocked()
-	if l.end = max(now+d, 1); l.due == 0 || l.due > l.end || d <= 0 {
-		c.checkLimitLocked(max(now, 1))
+	l.end = now + max(d, 0)
+	if firesInTime := now < l.due && l.due <= l.end; !firesInTime {
+		c.checkLimitLocked(now)
 	}
 }
 

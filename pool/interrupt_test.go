@@ -71,8 +71,9 @@ func TestARemovedLimitInterruptsNothing(t *testing.T) {
 	})
 }
 
-// The context ends after the last read, so its interrupt has not run yet when the call ends.
-func TestAContextThatEndsWithItsCallSparesTheNextCall(t *testing.T) {
+// The whole answer arrives in one read, and the context ends after the first row. So the call ends
+// without an error, and the interrupt may run after that.
+func TestALateInterruptDoesNotEndTheNextCall(t *testing.T) {
 	onWire(t, func(w *wired) {
 		p := w.prepare(many)
 		for range 100 {

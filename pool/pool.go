@@ -113,7 +113,7 @@ func (p *Pool) Release(c *Conn, hint *Hint) {
 		p.Discard(c)
 		return
 	}
-	if hint != nil && hint.slot != c.slot+1 { // hints are small, so a store would disturb other processors
+	if hint != nil && hint.slot != c.slot+1 { // hints of several sessions share a cache line, so store only a change
 		hint.slot = c.slot + 1
 	}
 	if p.waiting.Load() > 0 && p.handOver(c) {

@@ -19,7 +19,7 @@ type Prepared struct {
 	desc    pgconn.StatementDescription
 	text    string      // SQL text of a OneShot, sent with every execution; "" for other statements
 	formats []int16     // of the result columns, as chosen by the driver
-	head    []byte      // the Bind message up to the arguments; nil before the first execution
+	head    []byte      // the Bind message up to the arguments; nil until planBind has set it
 	params  []paramKind // how to encode the arguments; set together with head
 }
 

@@ -14,13 +14,13 @@ import (
 	"github.com/heliosdb/helios/internal/replication"
 )
 
-// A tellingListener also sends each accepted connection to a channel.
-type tellingListener struct {
+// A recordingListener also sends each accepted connection to a channel.
+type recordingListener struct {
 	net.Listener
 	accepted chan net.Conn
 }
 
-func (l tellingListener) Accept() (net.Conn, error) {
+func (l recordingListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err == nil {
 		l.accepted <- conn
@@ -29,7 +29,7 @@ func (l tellingListener) Accept() (net.Conn, error) {
 }
 
 // relayOnLoopback runs a relay with Zstandard on a real socket until the test ends.
-func relayOnLoopback(t *testing.T) tellingListener {
+func relayOnLoopback(t *testing.T) recordingListener {
 	t.Helper()
 	n := newMemNet()
 	cfg := DefaultConfig()
@@ -43,7 +43,7 @@ func relayOnLoopback(t *testing.T) tellingListener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := tellingListener{socket, make(chan net.Conn, 10)}
+	l := recordingListener{socket, make(chan net.Conn, 10)}
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { r.Run(ctx, l) })

@@ -32,8 +32,8 @@ type stream struct {
 	reader *Reader
 	behind *backfill // not nil while the subscriber needs WAL that is older than the buffer
 
-	header   []byte        // of the messages in one write
-	parts    [][]byte      // of one write
+	header   []byte        // headers of the messages in one write
+	parts    [][]byte      // header and WAL of each message in one write, alternating
 	deadline time.Time     // deadline of the next write
 	probe    time.Duration // interval until the next status request
 	probed   wal.LSN       // what the subscriber had applied at the last status request
@@ -219,8 +219,7 @@ func (st *stream) renewed(before time.Time) (time.Time, bool) {
 	return before, false
 }
 
-// write sends complete messages. It fails if the subscriber accepts no data for
-// SenderTimeout.
+// write sends complete messages. It fails if that takes longer than SenderTimeout.
 func (st *stream) write(parts ...[]byte) error {
 	if deadline, is := st.renewed(st.deadline); is {
 		st.deadline = deadline

@@ -109,19 +109,18 @@ func TestOnlyASlowLinkEarnsZstd(t *testing.T) {
 		}
 	}
 	for name, tt := range map[string]struct {
-		before      time.Duration // duration of an earlier write
+		budget      time.Duration // at the start
 		writing     func(frame int) time.Duration
 		least, most int // frames with Zstandard
 	}{
-		"200 Mbit/s, with a wait in every other write": {quick, pausing(2, 2*time.Millisecond), 995, frames},
-		"200 Mbit/s after an hour of a fast link":      {-time.Hour, pausing(2, 2*time.Millisecond), 980, frames},
-		"a fast link":                           {quick, pausing(1, quick), 0, 0},
-		"a fast link to a peer that is busy":    {quick, pausing(40, 4*time.Millisecond), 0, 0},
-		"a fast link after a pause of the peer": {time.Hour, pausing(1, quick), 1, 30},
+		"200 Mbit/s, with a wait in every other write": {0, pausing(2, 2*time.Millisecond), 995, frames},
+		"200 Mbit/s after a fast link":                 {-maxZstdBudget, pausing(2, 2*time.Millisecond), 980, frames},
+		"a fast link":                                  {0, pausing(1, quick), 0, 0},
+		"a fast link to a peer that is busy":           {0, pausing(40, 4*time.Millisecond), 0, 0},
+		"a fast link after a pause of the peer":        {maxZstdBudget, pausing(1, quick), 1, 30},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var b zstdBudget
-			b.earn(n, size, tt.before)
+			b := zstdBudget(tt.budget)
 			got := 0
 			for i := range frames {
 				if b.allows(n) {
@@ -134,5 +133,18 @@ func TestOnlyASlowLinkEarnsZstd(t *testing.T) {
 				t.Errorf("%d of %d frames got Zstandard, want %d to %d", got, frames, tt.least, tt.most)
 			}
 		})
+	}
+}
+
+func TestTheZstdBudgetIsLimited(t *testing.T) {
+	var b zstdBudget
+	if b.earn(minZstd, minZstd, time.Hour); time.Duration(b) != maxZstdBudget {
+		t.Errorf("after a pause of an hour the budget is %v, want %v", time.Duration(b), maxZstdBudget)
+	}
+	for range 1000 {
+		b.earn(minZstd, minZstd, 0)
+	}
+	if time.Duration(b) != -maxZstdBudget {
+		t.Errorf("after many fast writes the budget is %v, want %v", time.Duration(b), -maxZstdBudget)
 	}
 }

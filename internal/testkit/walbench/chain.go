@@ -94,7 +94,8 @@ func (c *chain) close() error {
 
 // starve stops the primary's walsender for the chain, and refill continues it. The
 // receivers are not stopped: a connection whose receiver sleeps with full buffers loses
-// packets, and may take seconds to recover.
+// packets, and may take seconds to recover. Call starve only while the chain is idle: a busy
+// walsender may hold a spinlock that commits need.
 func (c *chain) starve() error { return c.signal(syscall.SIGSTOP) }
 func (c *chain) refill() error { return c.signal(syscall.SIGCONT) }
 

@@ -10,7 +10,7 @@
 //   - A path is a way of sending WAL. In each round of a comparison, all paths are measured one
 //     after the other, so that other load on the machine affects them equally. Ratios are
 //     calculated for each round, and the report has their median.
-//   - Processes that are not measured but would receive the same WAL are stopped (SIGSTOP).
+//   - A path that is not measured receives no WAL: its relay or its walsender is stopped (SIGSTOP).
 //   - A child process ends with its parent, and everything that it has started ends with it.
 //   - Values that could not be measured are left out of the report.
 package walbench

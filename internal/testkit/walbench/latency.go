@@ -97,12 +97,13 @@ func (l *lane) startWithStandby(ctx context.Context, name string, relays int, st
 // enter stops the walsenders of the other lanes, and waits until this lane has caught up.
 func (l *lane) enter(ctx context.Context) error {
 	for _, other := range l.all {
-		if err := other.chain.starve(); err != nil {
+		signal := other.chain.starve
+		if other == l {
+			signal = other.chain.refill
+		}
+		if err := signal(); err != nil {
 			return err
 		}
-	}
-	if err := l.chain.refill(); err != nil {
-		return err
 	}
 	at, err := written(ctx, l.primary)
 	if err != nil {
@@ -188,13 +189,16 @@ func (l *lane) see(ctx context.Context) (took []float64, err error) {
 		return nil, err
 	}
 	defer reader.Close(ctx) //nolint:errcheck // the connection was only for queries
+	const question = "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn"
+	if _, err := reader.Exec(ctx, question, "0/0"); err != nil { // prepares it
+		return nil, err
+	}
 	for range l.commits() {
 		begun, at, err := l.commit(ctx)
 		if err != nil {
 			return nil, err
 		}
 		for seen := false; !seen; {
-			const question = "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn"
 			if err := reader.QueryRow(ctx, question, at.String()).Scan(&seen); err != nil {
 				return nil, err
 			}
