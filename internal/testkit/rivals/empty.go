@@ -9,8 +9,8 @@ import (
 )
 
 // Empty opens database/sql with a driver that has no server and does no work. It returns the expected
-// rows, with the allocations that every driver needs for them. No driver under database/sql can be
-// faster, so Empty is the lower limit in a comparison.
+// rows, with the allocations that every driver needs for them. So its time is the lower limit for drivers
+// under database/sql.
 func (o *Options) Empty() *Driver {
 	db := sql.OpenDB(emptyDriver{})
 	db.SetMaxIdleConns(o.Clients)
