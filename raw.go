@@ -27,7 +27,8 @@ func (c *Cluster) newConn() (*Conn, error) {
 		return nil, err
 	}
 	number := c.conns.Add(1)
-	return &Conn{cluster: c, number: number, seed: number * seedStep, args: make([]any, 0, 4)}, nil
+	args := make([]any, 0, 4) // a whole cache line, so that other Conns do not share it
+	return &Conn{cluster: c, number: number, seed: number * seedStep, args: args}, nil
 }
 
 // Exec implements bridge.Conn.

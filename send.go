@@ -219,9 +219,9 @@ type argumentError struct{ err error }
 func (e *argumentError) Error() string { return "helios: " + e.err.Error() }
 func (e *argumentError) Unwrap() error { return e.err }
 
-// mustConfirmCommit reports whether the call of a write must check that the commit has waited for its standbys.
-// Normally the server sends a warning if the commit has not waited. But client_min_messages=error
-// suppresses this warning.
+// mustConfirmCommit reports whether the call of a write must check that the commit has waited for
+// its standbys. Normally the server sends a warning if the commit has not waited. But
+// client_min_messages=error suppresses this warning.
 func (r *run) mustConfirmCommit() bool {
 	stmt := r.q.stmt
 	switch {
