@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
@@ -45,6 +46,7 @@ func TestALimitPassesOnTimeWhateverCameBefore(t *testing.T) {
 					w.Unlimit()
 				}
 				time.Sleep(tt.pause)
+				synctest.Wait() // for the timer of the earlier limit
 				w.Limit(10*time.Second, errLate)
 				if took, err := w.hang(w.Context(), p); took != 10*time.Second || !errors.Is(err, errLate) {
 					w.Errorf("the call ended after %v with %v, want 10s and %v", took, err, errLate)
