@@ -65,14 +65,18 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	return nil
 }
 
-// plainArguments reports whether args certainly contains no [Option] and no option of pgx.
+// plainArguments reports whether args certainly contains no [Option] and no option of pgx. pgx
+// accepts its options only as leading arguments.
 func plainArguments(args []any) bool {
-	if len(args) == 0 {
-		return true
-	}
-	switch args[0].(type) { // pgx accepts its options only as leading arguments
+	return len(args) == 0 || isCommonValue(args[0]) && !slices.ContainsFunc(args[1:], isOption)
+}
+
+// isCommonValue reports whether arg has one of the most frequent types. That is a faster way to rule
+// out an option of pgx than the search for a QueryRewriter.
+func isCommonValue(arg any) bool {
+	switch arg.(type) {
 	case int, int64, string:
-		return !slices.ContainsFunc(args[1:], isOption)
+		return true
 	default:
 		return false
 	}
@@ -138,10 +142,8 @@ func (q *query) takeOptions() error {
 // be converted from the binary format to text.
 func (q *query) takePgxOptions(ctx context.Context, sql string) (string, error) {
 	var rewriter pgx.QueryRewriter
-	for len(q.args) > 0 {
+	for len(q.args) > 0 && !isCommonValue(q.args[0]) {
 		switch option := q.args[0].(type) {
-		case int, int64, string: // faster than the search for a QueryRewriter below
-			return q.rewrite(ctx, sql, rewriter)
 		case pgx.QueryResultFormats:
 			if q.raw {
 				q.formats = option

@@ -66,17 +66,12 @@ func (c *Conn) planBind(p *Prepared) {
 		p.head = unnamedHead
 		return
 	}
-	p.head = bindHead(p.desc.Name)
+	p.head = beginBind(nil, p.desc.Name)
 	p.params = paramKinds(c.TypeMap(), p.desc.ParamOIDs)
 }
 
-// bindHead returns the beginning of a Bind message for a statement and the unnamed portal.
-func bindHead(name string) []byte {
-	return append(append(append(beginMessage(nil, 'B'), 0), name...), 0)
-}
-
-// unnamedHead is the bindHead of the unnamed statement.
-var unnamedHead = bindHead("")
+// unnamedHead is the beginning of a Bind message for the unnamed statement.
+var unnamedHead = beginBind(nil, "")
 
 // appendEncoded lets pgx encode the arguments, and appends them.
 func (c *Conn) appendEncoded(b []byte, p *Prepared, args []any) ([]byte, error) {

@@ -151,7 +151,7 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 			return EventEnd, false, errors.New("the server sent an invalid ReadyForQuery")
 		}
 		found = c.takeReady(body[0])
-		if len(c.in.buf) > keptInbox && c.in.release() {
+		if c.in.release() {
 			clear(c.row[:cap(c.row)]) // the columns were parts of the released buffer
 		}
 		return EventEnd, found, nil

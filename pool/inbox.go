@@ -113,9 +113,7 @@ func (in *inbox) rest() []byte { return bytes.Clone(in.buf[in.rp:in.wp]) }
 // length in a message's header.
 func (in *inbox) fill(need int) error {
 	if in.empty() {
-		if len(in.buf) > keptInbox {
-			in.release()
-		}
+		in.release()
 		in.rp, in.wp = 0, 0
 		if len(in.buf) == 0 {
 			in.buf = make([]byte, inboxSize)
@@ -150,8 +148,11 @@ func (in *inbox) compact(to []byte) {
 
 // release releases the buffer if it is large and empty, and reports whether it did so. Other
 // connections may use the buffer from then on.
-func (in *inbox) release() bool {
-	if !in.empty() || len(in.buf) <= keptInbox {
+func (in *inbox) release() bool { return len(in.buf) > keptInbox && in.releaseIfEmpty() }
+
+// releaseIfEmpty is release() for a large buffer.
+func (in *inbox) releaseIfEmpty() bool {
+	if !in.empty() {
 		return false
 	}
 	reuseBuffer(in.buf)

@@ -79,11 +79,15 @@ func (o *outbox) forget(name string) { o.addTexts('C', "S"+name) }
 // executeBinary executes a prepared statement without parameters. Its results are in binary format.
 func (o *outbox) executeBinary(name string) {
 	start := len(o.buf)
-	o.buf = append(beginMessage(o.buf, 'B'), 0) // the unnamed portal
-	o.buf = append(o.buf, name...)
-	o.buf = append(o.buf, 0, 0, 0, 0, 0, 0, 1, 0, 1) // no parameters, and one format for all columns
+	o.buf = append(beginBind(o.buf, name), 0, 0, 0, 0, 0, 1, 0, 1) // no parameters, and one format for all columns
 	o.end(start)
 	o.add(executeMessage)
+}
+
+// beginBind appends a Bind message for a prepared statement, up to its parameters.
+func beginBind(b []byte, name string) []byte {
+	b = append(beginMessage(b, 'B'), 0) // the unnamed portal
+	return append(append(b, name...), 0)
 }
 
 // beginMessage appends the header of a message, without its length.
