@@ -3,6 +3,7 @@ package pgcanned_test
 import (
 	"bytes"
 	"context"
+	"runtime"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -37,6 +38,9 @@ func allocations(t *testing.T, ctx context.Context, do rivals.Operation) float64
 		if err := do(ctx, 0); err != nil {
 			t.Fatal(err)
 		}
+		// database/sql starts a goroutine for each transaction. The runtime allocates a new one unless
+		// an earlier one has ended.
+		runtime.Gosched()
 	}
 	for range 10 {
 		f()
