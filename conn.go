@@ -191,7 +191,7 @@ func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
 			return nil, err
 		}
 	}
-	if dc.held == nil {
+	if dc.held == nil || dc.tx != nil && !dc.tx.begun { // BEGIN is sent with the first statement, and pgx would not send it
 		r := run{dc: dc}
 		if err := dc.newQuery(Primary(ctx), &r.q, pinText, nil); err != nil {
 			return nil, err

@@ -1,0 +1,66 @@
+package integration_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/heliospgx"
+	"github.com/heliosdb/helios/internal/testkit/pgtest"
+)
+
+// The connection has state, so the driver holds it before the transaction begins. The first
+// statement of the transaction is executed by pgx, and must be part of the transaction.
+func TestATransactionOnAHeldConnectionIncludesWhatPgxExecutesFirst(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{})
+	ctx := pgtest.Context(t)
+	other := c.Primary().Conn(t)
+	_, err := other.Exec(ctx, "CREATE TABLE t (a int)")
+	pgtest.OK(t, err)
+	pool, err := heliospgx.Open(c.DSN())
+	pgtest.OK(t, err)
+	defer pool.Close()
+
+	writes := map[string]func(pgx.Tx) error{
+		"CopyFrom": func(tx pgx.Tx) error {
+			_, err := tx.CopyFrom(ctx, pgx.Identifier{"t"}, []string{"a"}, pgx.CopyFromRows([][]any{{1}}))
+			return err
+		},
+		"Conn": func(tx pgx.Tx) error {
+			_, err := tx.Conn().Exec(ctx, "INSERT INTO t VALUES (1)")
+			return err
+		},
+	}
+	ends := []struct {
+		name string
+		do   func(pgx.Tx, context.Context) error
+		adds int
+	}{{"Rollback", pgx.Tx.Rollback, 0}, {"Commit", pgx.Tx.Commit, 1}, {"Rollback after Commit", pgx.Tx.Rollback, 0}}
+	count := func() (n int) {
+		pgtest.OK(t, other.QueryRow(ctx, "SELECT count(*) FROM t").Scan(&n))
+		return n
+	}
+	for _, state := range []string{"SELECT pg_advisory_lock(5)", "SET work_mem = '5MB'"} {
+		for name, write := range writes {
+			conn, err := pool.Acquire(ctx)
+			pgtest.OK(t, err)
+			_, err = conn.Exec(ctx, state)
+			pgtest.OK(t, err)
+			for _, end := range ends {
+				before := count()
+				tx, err := conn.Begin(ctx)
+				pgtest.OK(t, err)
+				pgtest.OK(t, write(tx))
+				if n := count() - before; n != 0 {
+					t.Errorf("%s, %s: other sessions see %d new rows before %s, want 0", state, name, n, end.name)
+				}
+				pgtest.OK(t, end.do(tx, ctx))
+				if n := count() - before; n != end.adds {
+					t.Errorf("%s, %s, %s: %d new rows, want %d", state, name, end.name, n, end.adds)
+				}
+			}
+			conn.Release()
+		}
+	}
+}
