@@ -41,6 +41,10 @@ type Report struct {
 	// BoundSlots are the replication slots that exist only on the primary. If another node becomes
 	// the primary, it does not have these slots.
 	BoundSlots []string `json:"bound_slots,omitempty"`
+
+	// Ahead means that the node has WAL or data that the primary lacks, and that may contain
+	// acknowledged commits. The node is rewound or cloned only by force. Reason has the remedy.
+	Ahead bool `json:"ahead,omitempty"`
 }
 
 // A ServerState is the state of a PostgreSQL server as its companion sees it.

@@ -22,6 +22,7 @@ type promise struct {
 	WALEpoch     failover.Epoch `json:"taken"`           // the newest epoch in which WAL may have been written or received; stored before the first byte of this WAL
 	ForeignWAL   bool           `json:"astray"`          // the data comes from a primary that never became ready, whatever WALEpoch says
 	CloneWanted  bool           `json:"clone,omitempty"` // an operator wants the data directory cloned again
+	CloneForced  bool           `json:"force,omitempty"` // the operator wants that even if the node is ahead of the primary
 }
 
 // newest returns the highest known epoch.
