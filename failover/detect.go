@@ -51,6 +51,10 @@ func (e *Engine) suspicion() string {
 	}
 	ours := p.Epoch == s.Epoch && !p.heardAt.Before(e.phaseSince) // reports from before this phase may not be about this epoch
 	switch {
+	case ours && p.Lacks != "":
+		return name + " cannot be the primary: " + p.Lacks
+	case ours && p.Primary && p.Timeline > s.Timeline:
+		return fmt.Sprintf("%s is on timeline %s, not on %s", name, p.Timeline, s.Timeline)
 	case ours && e.returnsLease(p.Report):
 		return withReason(name+" gave its lease back", p.Reason)
 	case ours && p.Postgres == ServerHung:

@@ -19,6 +19,8 @@ type election struct {
 	sealed          map[string]Sealed
 	answeredAt      map[string]time.Time // when each node answered its seal
 	sealAskedAt     map[string]time.Time // when each node was last asked to seal
+	replayed        map[string]wal.LSN   // how far each standby had replayed the timeline when it was first asked
+	refusals        map[string]string    // why a node's last seal has failed
 	enoughSince     time.Time            // when enough nodes had answered
 	electProposedAt time.Time            // when the election was proposed
 
@@ -45,6 +47,10 @@ func (e *Engine) replacePrimary() {
 		e.provenDead(e.state.Primary)
 	}
 	e.sealAll()
+	if why := e.obstacle(); why != "" {
+		e.warn("no candidate", why)
+		return
+	}
 	e.electStandby()
 }
 
@@ -65,7 +71,7 @@ func (e *Engine) sealOne(node string) {
 		every = max(every, min(e.now.Sub(r.fencedAt)/4, time.Second))
 	}
 	if e.sealedRecently(node) {
-		if r.sealed[node].Err == "" {
+		if r.sealed[node].Err == "" && e.doubt(r.sealed[node]) == "" {
 			return
 		}
 		every = time.Second // the node's problem may be solved by now
@@ -76,6 +82,9 @@ func (e *Engine) sealOne(node string) {
 	if !e.dueAgain(r.sealAskedAt[node], every) {
 		return
 	}
+	if r.sealAskedAt[node].IsZero() {
+		r.replayed[node] = e.peer(node).shown.replayed
+	}
 	r.sealAskedAt[node] = e.now
 	e.due(e.now.Add(every))
 	e.out = append(e.out, Seal{Node: node, Epoch: r.epoch})
@@ -84,10 +93,13 @@ func (e *Engine) sealOne(node string) {
 // recordSealed notes the answer to a seal. The node has promised a newer epoch, so it holds no
 // lease. An answer that arrives after the epoch got its primary is ignored.
 func (e *Engine) recordSealed(a SealAnswer) {
-	if a.Epoch != e.state.Epoch || e.state.Phase != PhaseFenced || a.Err != "" {
+	if a.Epoch != e.state.Epoch || e.state.Phase != PhaseFenced {
 		return
 	}
 	if m, ok := e.state.Member(a.Node); !ok || m.Witness {
+		return
+	}
+	if e.election.refusals[a.Node] = a.Err; a.Err != "" {
 		return
 	}
 	a.Sealed.Node = a.Node
@@ -122,22 +134,35 @@ func (e *Engine) sealAnswers() []Sealed {
 	return others
 }
 
-// allAnswers returns the answers of all sealed nodes, sorted by name.
+// allAnswers returns the answers of the sealed nodes, sorted by name. An answer that the evidence
+// puts in doubt counts only in a forced failover: if its node is the target, or if no other node
+// with WAL has answered within a lease.
 func (e *Engine) allAnswers() []Sealed {
-	var all []Sealed
+	s := e.state
+	var all, sound []Sealed
 	for _, m := range e.postgresMembers() {
-		if e.sealedRecently(m.Name) {
-			all = append(all, e.election.sealed[m.Name])
+		if !e.sealedRecently(m.Name) {
+			continue
+		}
+		a := e.election.sealed[m.Name]
+		if id := e.peer(m.Name).SystemID; id == 0 || id == s.SystemID {
+			all = append(all, a)
+		}
+		if e.doubt(a) == "" {
+			sound = append(sound, a)
 		}
 	}
-	return all
+	if s.last().Forced && (s.Switchover != nil || s.furthest(sound).Node == "" && e.due(e.election.fencedAt.Add(s.Settings.Lease))) {
+		return all
+	}
+	return e.atStartOfTimeline(sound)
 }
 
 // answersMissing reports whether a standby has not answered yet.
-func (e *Engine) answersMissing(answers []Sealed) bool {
+func (e *Engine) answersMissing() bool {
 	n := len(e.postgresMembers()) - 1
-	for _, a := range answers {
-		if a.Node != e.state.Primary {
+	for node := range e.election.sealed {
+		if node != e.state.Primary && e.sealedRecently(node) {
 			n--
 		}
 	}
@@ -157,7 +182,7 @@ func (e *Engine) electStandby() {
 	if r.enoughSince.IsZero() {
 		r.enoughSince = e.now
 	}
-	if e.answersMissing(answers) && !e.due(r.enoughSince.Add(s.Settings.SealBudget)) {
+	if e.answersMissing() && !e.due(r.enoughSince.Add(s.Settings.SealBudget)) {
 		return
 	}
 	answers, ranked := e.candidates(answers)
@@ -175,7 +200,7 @@ func (e *Engine) electStandby() {
 	if last.Node != "" {
 		answers = append(answers, last)
 	}
-	elect := Elect{Node: best.Node, Sealed: s.withAbsent(answers), Reason: fmt.Sprintf("%s is at %s", best.Node, best.Position)}
+	elect := Elect{Node: best.Node, Sealed: s.withRulerExcused(s.withAbsent(answers)), Reason: fmt.Sprintf("%s is at %s", best.Node, best.Position)}
 	if far := s.furthest(answers); s.compareSealed(best, far) < 0 && !s.last().Forced {
 		elect.Until = far.Position
 		elect.Reason += fmt.Sprintf(", and first fetches WAL up to %s", far.Position)
@@ -196,7 +221,7 @@ func (e *Engine) enoughAnswers(answers []Sealed) bool {
 		return len(answers) > 0 && (to == nil || slices.ContainsFunc(answers, func(a Sealed) bool { return a.Node == to.To }))
 	}
 	if s.SyncSet.Need() > 0 {
-		return s.enoughSealed(s.withAbsent(s.comparable(answers)))
+		return s.enoughSealed(s.withRulerExcused(s.withAbsent(s.comparable(e.vouching(answers)))))
 	}
 	return len(answers) > 0 && 2*len(answers) >= len(e.postgresMembers())-1
 }
@@ -221,6 +246,8 @@ func (e *Engine) lastPrimaryAnswer(best Sealed) (last Sealed, why string) {
 	}
 	last, promised := e.election.sealed[name]
 	switch {
+	case promised && e.doubt(last) != "":
+		return Sealed{}, ""
 	case !promised || last.Err != "" || s.Astray(last.Reign, last.Position):
 		return Sealed{}, name + " has not reported its WAL position"
 	case s.compareSealed(last, best) <= 0:
@@ -236,7 +263,7 @@ func (e *Engine) lastPrimaryAnswer(best Sealed) (last Sealed, why string) {
 // so the standbys get a short time first.
 func (e *Engine) reelectLastAfterDelay(why string) {
 	if len(e.postgresMembers()) == 1 || e.due(e.election.searchSince.Add(e.state.Settings.SealBudget)) {
-		e.reelectLast(why)
+		e.reelectLast(why + e.remedy())
 	}
 }
 
@@ -249,7 +276,7 @@ func (e *Engine) reelectLast(why string) {
 		}
 		return
 	}
-	if e.lease.holder != s.Primary && !e.due(e.lease.until) || !e.retryDelayOver(s.Primary) {
+	if e.lease.holder != s.Primary && !e.due(e.lease.until) || !e.retryDelayOver(s.Primary) || e.peer(s.Primary).Postgres != ServerUp && e.listening() {
 		return
 	}
 	elect := Elect{Node: s.Primary, Reason: s.Primary + " is back and has every acknowledged commit"}
@@ -259,6 +286,35 @@ func (e *Engine) reelectLast(why string) {
 	e.proposeElect(elect)
 }
 
+// remedy returns the end of the warning about an election that cannot proceed: the nodes that it
+// waits for, and the commands. It is empty during the first lease, when nodes may only be slow.
+func (e *Engine) remedy() string {
+	if !e.due(e.election.searchSince.Add(e.state.Settings.Lease)) {
+		return ""
+	}
+	var text strings.Builder
+	var away []string
+	for _, m := range e.postgresMembers() {
+		a := e.election.sealed[m.Name]
+		a.Node = m.Name
+		switch why := cmp.Or(e.doubt(a), a.Err); {
+		case e.sealedRecently(m.Name) && why != "":
+			fmt.Fprintf(&text, "; %s: %s", m.Name, why)
+		case e.sealedRecently(m.Name) && e.lostWAL(m.Name, a.Position):
+			fmt.Fprintf(&text, "; %s: it has lost WAL that it had replayed", m.Name)
+		case e.sealedRecently(m.Name):
+		case e.heardRecently(m.Name):
+			fmt.Fprintf(&text, "; %s: %s", m.Name, cmp.Or(e.election.refusals[m.Name], "it has not answered"))
+		default:
+			away = append(away, m.Name)
+		}
+	}
+	if len(away) > 0 {
+		fmt.Fprintf(&text, "; waiting for %s: start helios server there", strings.Join(away, ", "))
+	}
+	return text.String() + "; to accept the loss of commits, run helios failover --force"
+}
+
 // lastCanContinue reports whether the last primary can be the primary again.
 func (e *Engine) lastCanContinue() bool {
 	s := e.state
@@ -266,7 +322,9 @@ func (e *Engine) lastCanContinue() bool {
 	a, promised := e.election.sealed[s.Primary]
 	runs := p.Postgres == ServerUp && p.Primary && p.Epoch == s.Epoch && p.Timeline >= s.Timeline
 	other := s.last().Forced && s.Switchover != nil && s.Switchover.To != s.Primary
-	return (promised && a.Err == "" || runs) && s.hasAllCommits() && !other && p.Postgres != ServerHung && e.heardRecently(s.Primary)
+	a.Node = s.Primary
+	sound := e.doubt(a) == "" || slices.Contains(e.allAnswers(), a)
+	return (promised && a.Err == "" || runs) && s.hasAllCommits() && sound && !other && p.Postgres != ServerHung && e.heardRecently(s.Primary)
 }
 
 // retryDelayOver reports whether a node that has failed to take over may be elected again. The
@@ -336,7 +394,7 @@ func (e *Engine) continuesAsPrimary(node string) bool {
 }
 
 // rank returns the sealed nodes that may be promoted, best first. The order is: fewest recent
-// failures, highest timeline and LSN, highest priority, the zone with the most sealed nodes, least
+// failures, an operator's wish, highest timeline and LSN, highest priority, the zone with the most sealed nodes, least
 // WAL to replay, name.
 func (e *Engine) rank(sealed []Sealed) []Sealed {
 	may := slices.DeleteFunc(slices.Clone(sealed), func(a Sealed) bool { return !e.eligible(a, sealed) })
@@ -346,6 +404,7 @@ func (e *Engine) rank(sealed []Sealed) []Sealed {
 		n, _ := e.state.Member(b.Node)
 		return cmp.Or(
 			cmp.Compare(failed[a.Node], failed[b.Node]),
+			cmp.Compare(e.wish(b.Node), e.wish(a.Node)),
 			e.state.compareSealed(b, a),
 			cmp.Compare(n.Priority, m.Priority),
 			cmp.Compare(e.sealedInZone(n, sealed), e.sealedInZone(m, sealed)),
@@ -354,6 +413,14 @@ func (e *Engine) rank(sealed []Sealed) []Sealed {
 		)
 	})
 	return may
+}
+
+// wish returns 1 for the node that an operator wants as the next primary, and 0 for all others.
+func (e *Engine) wish(node string) int {
+	if node == e.wanted {
+		return 1
+	}
+	return 0
 }
 
 // eligible reports whether the node that has given the answer a may be promoted.
@@ -371,7 +438,9 @@ func (e *Engine) eligible(a Sealed, all []Sealed) bool {
 	}
 	far := s.furthest(all)
 	switch {
-	case s.pastFork(a.Position) && a.Position.Timeline < far.Position.Timeline:
+	case far.Parent != 0 && a.Parent == 0:
+		return false // no node has the WAL that this node would ask for
+	case a.Position.Timeline < far.Position.Timeline && (s.pastFork(a.Position) || s.pastPromotion(a.Position, far.Node)):
 		return false // the node cannot fetch the WAL of the furthest node
 	case s.Astray(a.Reign, a.Position):
 		return false
@@ -437,7 +506,10 @@ func (e *Engine) promoteElected() {
 	}
 	if e.dueAgain(r.promoteAskedAt, s.Settings.PromoteBudget/4) {
 		r.promoteAskedAt = e.now
-		e.out = append(e.out, Promote{Node: s.Primary, Epoch: s.Epoch, Until: s.Until, Fetch: s.fetchSources(), Ruler: s.Ruler(), Timeline: s.highestTimeline()})
+		e.out = append(e.out, Promote{
+			Node: s.Primary, Epoch: s.Epoch, Until: s.Until, Fetch: s.fetchSources(), Ruler: s.Ruler(), Timeline: s.highestTimeline(),
+			Marks: e.marksFor(s.Primary), Skipped: s.skipped(), Forced: s.last().Forced,
+		})
 	}
 	e.due(r.promoteAskedAt.Add(s.Settings.PromoteBudget / 4))
 }

@@ -42,6 +42,14 @@ type Report struct {
 	// the primary, it does not have these slots.
 	BoundSlots []string `json:"bound_slots,omitempty"`
 
+	// Evidence about the node's WAL. Companions of earlier releases send none.
+	Mark    Mark    `json:"mark,omitzero"`
+	Reign   Epoch   `json:"reign,omitempty"`   // the last epoch in which the node wrote or received WAL
+	Began   wal.LSN `json:"began,omitempty"`   // switch point of Timeline in the node's history file; 0 if there is none
+	Major   int     `json:"major,omitempty"`   // major version of the data directory
+	Reading bool    `json:"reading,omitempty"` // the companion has just started, and has not read the node's WAL yet
+	Lacks   string  `json:"lacks,omitempty"`   // why the node may not be the primary: it lacks a mark of its assignment
+
 	// Ahead means that the node has WAL or data that the primary lacks, and that may contain
 	// acknowledged commits. The node is rewound or cloned only by force. Reason has the remedy.
 	Ahead bool `json:"ahead,omitempty"`
@@ -92,6 +100,13 @@ type Assignment struct {
 
 	Lease time.Duration `json:"lease"` // duration of the lease, counted from when the report was sent; 0 if none is granted
 	Gate  SyncSet       `json:"gate"`  // for the primary: the standbys whose flushes count; if K is 0, commits wait for none
+
+	// Marks are for the primary, or the last one: it may not be the primary unless its WAL contains them all.
+	Marks []Mark `json:"marks,omitempty"`
+	// Listening means that Marks may be incomplete. A primary that has not served since its
+	// companion started must wait.
+	Listening bool `json:"listening,omitempty"`
+	Major     int  `json:"major,omitempty"` // major version of the cluster's PostgreSQL; 0 if it is not known
 }
 
 // Inputs of an Engine.
@@ -143,16 +158,19 @@ type (
 		Timeline  wal.Timeline
 		SwitchLSN wal.LSN
 		Err       string
+		Lacks     bool // the promotion was refused because the node lacks one of Promote.Marks
 	}
 	// Refused says that a command was not committed and will not be.
 	Refused struct {
 		Command Command
 		Err     string
 	}
-	// Forced is an operator's order to fail over even if acknowledged commits are lost.
+	// Forced is an operator's order to fail over even if acknowledged commits are lost. With Safe, the
+	// order only begins an ordinary failover, which elects To if that loses nothing.
 	Forced struct {
 		To     string
 		Reason string
+		Safe   bool
 	}
 	// Tick has no content. It tells the engine that time has passed.
 	Tick struct{}
@@ -229,6 +247,9 @@ type (
 		Fetch    []Member
 		Ruler    string
 		Timeline wal.Timeline
+		Marks    []Mark     `json:",omitempty"` // the node refuses unless its WAL contains them all
+		Forced   bool       `json:",omitempty"` // the node may lack WAL; if it is stopped, it begins a new timeline
+		Skipped  wal.Switch `json:",omitzero"`  // a timeline of which the node has no WAL, and whose number it must not use
 	}
 	// Transfer moves the leadership of the log to another companion.
 	Transfer struct{ To string }

@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"slices"
 	"time"
+
+	"github.com/heliosdb/helios/wal"
 )
 
 // An Engine makes the decisions of the companion that leads the log. Besides the log, it remembers
@@ -26,6 +28,9 @@ type Engine struct {
 	election         election
 	pending          *proposal
 	forceOrder       *Forced
+	wanted           string    // the node that an operator wants as the next primary; "" if there is none
+	conflict         string    // why the last elected node has refused its marks; "" if it has not
+	conflictAt       time.Time // when it refused them
 
 	gate           SyncSet // the standbys whose flushes the primary's commits must wait for
 	gateNumber     uint64  // number of the first assignment with this gate
@@ -49,6 +54,8 @@ type peer struct {
 	startingSince   time.Time         // when the node's PostgreSQL began to start
 	streamingSince  time.Time         // start of the node's uninterrupted streaming
 	lastStreaming   time.Time         // when the node last reported that it streams
+	readingSince    time.Time         // since when the node's companion reads its WAL
+	shown           evidence
 
 	connectionLost   bool            // the connection to the node broke, and the node has not been reached since
 	lostAt           time.Time       // when the connection broke
@@ -145,6 +152,9 @@ func (e *Engine) handle(in Input) {
 	case Promoted:
 		if in.Epoch == e.state.Epoch && e.state.Phase == PhaseElected && e.election.promoted == nil {
 			e.election.promoted = &in
+			if in.Lacks && e.state.Primary != e.state.Ruler() {
+				e.conflict, e.conflictAt = e.state.Primary+": "+in.Err, e.now
+			}
 		}
 	case Refused:
 		if e.pending != nil && commandKind(e.pending.Command) == commandKind(in.Command) {
@@ -181,6 +191,11 @@ func (e *Engine) setState(s *State) {
 	if e.pending != nil && e.pending.resolvedBy(s) {
 		e.pending = nil
 	}
+	if s.Timeline != before.Timeline || s.SwitchLSN != before.SwitchLSN {
+		for _, p := range e.peers {
+			p.shown = evidence{}
+		}
+	}
 	if s.Epoch != before.Epoch || s.Phase != before.Phase {
 		e.enterPhase()
 	}
@@ -203,7 +218,11 @@ func (e *Engine) enterPhase() {
 		decided := e.election.proposedAt
 		e.election = election{epoch: e.state.Epoch, fencedAt: e.now, proposedAt: decided, planned: true}
 		e.election.sealed, e.election.answeredAt, e.election.sealAskedAt = map[string]Sealed{}, map[string]time.Time{}, map[string]time.Time{}
+		e.election.replayed, e.election.refusals = map[string]wal.LSN{}, map[string]string{}
 		e.gate, e.gateNumber = SyncSet{}, 0
+	}
+	if e.state.Phase == PhaseReady {
+		e.wanted, e.conflict = "", ""
 	}
 	if e.state.Phase == PhaseElected {
 		e.election.electedAt = e.now
@@ -248,9 +267,14 @@ func (e *Engine) fenceForced() {
 	if e.forceOrder == nil || e.pending != nil || e.state.Epoch == 0 {
 		return
 	}
-	e.proposeFence(Fence{Forced: true, To: e.forceOrder.To, Reason: e.forceOrder.Reason})
+	order := e.forceOrder
+	if order.Safe {
+		e.proposeFence(Fence{Reason: order.Reason})
+	} else {
+		e.proposeFence(Fence{Forced: true, To: order.To, Reason: order.Reason})
+	}
 	if e.pending != nil {
-		e.forceOrder = nil
+		e.forceOrder, e.wanted = nil, order.To
 	}
 }
 
@@ -379,6 +403,10 @@ func (e *Engine) assign(node string, r Report, lease time.Duration) {
 	e.peer(node).sent = a
 	e.assignmentNumber++
 	a.Number, a.Run, a.Seq, a.Lease = e.assignmentNumber, r.Run, r.Seq, lease
+	a.Major = e.major()
+	if node == e.state.Ruler() {
+		a.Marks, a.Listening = e.marksFor(node), e.listening()
+	}
 	e.out = append(e.out, Assign{a})
 }
 
@@ -415,6 +443,7 @@ func (e *Engine) receiveReport(r Report) {
 		p.connectionLost = false // the first report may have been sent before the connection broke
 	}
 	p.noteSince(e.now)
+	e.noteEvidence(r)
 	if e.returnsLease(r) {
 		e.clearLease(r.Node)
 	}
@@ -433,6 +462,7 @@ func (p *peer) noteSince(now time.Time) {
 		}
 	}
 	since(&p.startingSince, p.Postgres == ServerStarting)
+	since(&p.readingSince, p.Reading)
 	since(&p.streamingSince, p.Streaming)
 	if p.Streaming {
 		p.lastStreaming = now
@@ -446,6 +476,7 @@ func (e *Engine) grantLease(r Report) time.Duration {
 	switch {
 	case s.Phase != PhaseReady, // before the epoch is ready, an election could miss what the node confirms
 		r.Node != s.Primary, r.Epoch != s.Epoch, !r.Primary, !r.WantsLease, r.GivesBack,
+		r.Lacks != "", r.Timeline > s.Timeline, r.SystemID != 0 && r.SystemID != s.SystemID,
 		e.pending != nil && e.pending.Fence != nil:
 		return 0
 	}

@@ -22,6 +22,18 @@ type LocalData struct {
 	// Foreign means that the data's timeline belongs to a primary that never became ready (see
 	// [State.Astray]). The cluster may have used the same number for another timeline after that.
 	Foreign bool
+
+	// Standby means that the server was last run as a standby, so it has written no WAL of its own.
+	Standby bool
+	// Differs means that the primary lacks WAL of the data, or has other WAL, at a position where the
+	// timelines say that both are the same. One of the two has continued from a snapshot.
+	Differs bool
+}
+
+// Ahead reports whether the data may have acknowledged commits that the primary of timeline target
+// lacks, although no failover has given them up. A standby has only WAL that a primary has sent it.
+func (d LocalData) Ahead(target wal.Timeline) bool {
+	return d.Differs && !d.Foreign && !d.Forgotten && (d.Standby || d.Position.Timeline == target)
 }
 
 // A RejoinStep is how a data directory becomes that of a standby.
@@ -63,7 +75,11 @@ func Rejoin(local LocalData, history wal.History, target wal.Timeline, systemID 
 		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("the data belongs to another cluster: system identifier %d, not %d", local.SystemID, systemID)}
 	case at.Timeline == 0:
 		return RejoinPlan{RejoinClone, "the end of its WAL is not known"}
-	case at.Timeline > target && (!local.Foreign || local.Forgotten):
+	case local.Ahead(target):
+		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("it has WAL up to %s that the primary lacks", at)}
+	case local.Differs:
+		return RejoinPlan{RejoinClone, fmt.Sprintf("it has written other WAL than the cluster on timeline %s", at.Timeline)} // pg_rewind would miss the fork
+	case at.Timeline > target && (!local.Foreign && !local.Standby || local.Forgotten):
 		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("the data is on timeline %s, but the cluster is only on %s", at.Timeline, target)}
 	case at.Timeline > target:
 		return rewindPlan(local, fmt.Sprintf("timeline %s was never part of the cluster's history", at.Timeline))

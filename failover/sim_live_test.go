@@ -31,6 +31,9 @@ func (w *world) checkLiveness() {
 		w.run(100 * time.Millisecond)
 	}
 	if w.counts["acknowledged"] == acked && w.suffice(rest) { // the sync set may have changed meanwhile
+		if w.leader != nil {
+			w.logf("sync set %v, answers %+v", w.state().SyncSet, w.leader.engine.allAnswers())
+		}
 		w.fail("%s are a majority and have every acknowledged commit, but take no writes within %v", strings.Join(rest, " "), livenessLimit)
 	}
 	for _, n := range w.nodes {
@@ -76,5 +79,22 @@ func (w *world) suffice(names []string) bool {
 	if s.Settings.Mode == Semisync || s.SyncSet.K > 0 {
 		need += max(s.Settings.MinReplicas, 1)
 	}
-	return 2*len(names) > len(w.nodes) && servers >= need && current && (synced >= s.SyncSet.Need() || complete)
+	return 2*len(names) > len(w.nodes) && servers >= need && (current && (synced >= s.SyncSet.Need() || complete) || w.allButLastPrimary(names))
+}
+
+// allButLastPrimary reports whether the nodes are all servers except the last ready primary, in
+// semisync, and whether one of them has the WAL with which that primary began.
+func (w *world) allButLastPrimary(names []string) bool {
+	s := w.state()
+	begun := false
+	for _, n := range w.nodes {
+		if w.witness(n.name) || n.name == s.Ruler() {
+			continue
+		}
+		if !slices.Contains(names, n.name) {
+			return false
+		}
+		begun = begun || n.at.branch.number == s.parentTimeline() && n.at.lsn >= s.SwitchLSN && !s.Astray(n.walEpoch, n.at.position())
+	}
+	return begun && s.Settings.Mode == Semisync && s.SyncSet.Need() > 0
 }

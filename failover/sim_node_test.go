@@ -13,6 +13,23 @@ type branch struct {
 	number wal.Timeline
 	parent *branch
 	begin  wal.LSN
+	sum    uint32  // stands for the checksum of the branch's WAL
+	ended  wal.LSN // the most WAL that was written on the branch
+}
+
+// newBranch returns a branch with WAL that no other branch has.
+func (w *world) newBranch(number wal.Timeline, parent *branch, begin wal.LSN) *branch {
+	w.branches = append(w.branches, &branch{number: number, parent: parent, begin: begin, sum: uint32(len(w.branches) + 1)})
+	return w.branches[len(w.branches)-1]
+}
+
+// switchPoint returns the position in the history file of the branch's timeline. A primary that
+// continues from a snapshot begins a branch, but no timeline.
+func (b *branch) switchPoint() wal.LSN {
+	for b.parent != nil && b.parent.number == b.number {
+		b = b.parent
+	}
+	return b.begin
 }
 
 // A place is a WAL position on a branch.
@@ -60,6 +77,17 @@ func (p place) limitOn(b *branch) wal.LSN {
 
 func (p place) position() wal.Position { return wal.Position{Timeline: p.branch.number, LSN: p.lsn} }
 
+// A disk is what a node has stored. An empty disk is on a branch with the number 0.
+type disk struct {
+	at       place
+	standby  bool  // the server has a standby.signal
+	walEpoch Epoch // the last epoch in which the node wrote or received WAL
+	promised Epoch // the newest epoch that the node promised
+	halted   Epoch // the epoch in which the server was shut down for a switchover
+}
+
+func (d disk) empty() bool { return d.at.branch.number == 0 }
+
 // A simNode is a simulated machine with a companion and a PostgreSQL server.
 type simNode struct {
 	w         *world
@@ -75,12 +103,7 @@ type simNode struct {
 	backlog   []func() // messages that arrived while the node was frozen
 	run       uint64   // number of the companion's run; timers of older runs do nothing
 
-	// On disk.
-	at       place
-	standby  bool  // the server has a standby.signal
-	walEpoch Epoch // the last epoch in which the node wrote or received WAL
-	promised Epoch // the newest epoch that the node promised
-	halted   Epoch // the epoch in which the server was shut down for a switchover
+	disk
 
 	// In the companion's memory.
 	seq           uint64
@@ -96,6 +119,8 @@ type simNode struct {
 	relayed       bool          // the companion can send other nodes all of the server's WAL
 	busy          time.Duration // true time until which PostgreSQL is starting or being rewound
 	promoting     bool
+	missing       string // see Report.Lacks
+	served        bool   // the companion has had a lease, or has promoted its standby
 	engine        *Engine
 	timer         uint64
 	slow          int // on average, the node takes part in only one of this many rounds of replication
@@ -125,7 +150,7 @@ func (n *simNode) start() {
 	n.run = uint64(n.w.rng.Int64())
 	n.seq, n.term, n.number, n.assignment = 0, 0, 0, Assignment{}
 	n.leaseUntil, n.leaseEpoch, n.gate, n.confirmed = 0, 0, GateState{}, map[string]wal.LSN{}
-	n.promoting, n.acked, n.relayed = false, 0, false
+	n.promoting, n.acked, n.relayed, n.missing, n.served = false, 0, false, "", false
 	n.engine = New(n.name)
 	for _, s := range n.w.states {
 		n.w.stepFollower(n, Applied{State: s})
@@ -163,6 +188,11 @@ func (n *simNode) report() {
 		SystemID: 7, Primary: n.serves() && !n.standby, LSN: n.at.lsn, ReplayLSN: n.at.lsn, Timeline: n.at.branch.number,
 		Gate: n.gate, Confirmed: map[string]wal.LSN{}, GivesBack: n.returnedLease == n.promised && n.promised > 0,
 	}
+	if !n.w.witness(n.name) && n.w.flaw != flawTrustsNames {
+		r.Reign, r.Began, r.Lacks = n.walEpoch, n.at.branch.switchPoint(), n.missing
+		r.Mark = Mark{Position: n.at.position(), Sum: n.at.branch.sum}
+		r.Primary = !n.standby
+	}
 	switch {
 	case n.w.witness(n.name):
 		r.Postgres = ServerNone
@@ -173,7 +203,7 @@ func (n *simNode) report() {
 	default:
 		r.Postgres = ServerDown
 	}
-	r.WantsLease = r.Primary && n.isAssignedPrimary() && !r.GivesBack
+	r.WantsLease = r.Primary && n.serves() && n.isAssignedPrimary() && !r.GivesBack
 	r.Streaming = n.serves() && n.standby && n.w.now-n.streamed < 200*time.Millisecond
 	maps.Copy(r.Confirmed, n.confirmed)
 	sent := n.clock()
@@ -198,12 +228,13 @@ func (n *simNode) assign(a Assignment, sent time.Duration) {
 	}
 	n.promise(a.Epoch)
 	n.assignment = a
+	changed = n.check(a.Marks) || changed
 	if n.isAssignedPrimary() {
 		if !n.gate.Set.Equal(a.Gate) || n.gate.Changed == 0 {
 			n.gate = GateState{Set: a.Gate, Changed: n.at.lsn}
 		}
-		if a.Lease > 0 && a.Run == n.run {
-			n.leaseUntil, n.leaseEpoch = max(n.leaseUntil, sent+a.Lease), a.Epoch
+		if a.Lease > 0 && a.Run == n.run && n.proven() {
+			n.leaseUntil, n.leaseEpoch, n.served = max(n.leaseUntil, sent+a.Lease), a.Epoch, true
 		}
 	}
 	n.followAssignment()
@@ -211,6 +242,23 @@ func (n *simNode) assign(a Assignment, sent time.Duration) {
 		n.report()
 	}
 }
+
+// check notes whether the node's WAL contains the marks, and reports whether that has changed. A
+// primary that lacks one is stopped.
+func (n *simNode) check(marks []Mark) bool {
+	before := n.missing
+	n.missing = ""
+	for _, m := range marks {
+		if !n.at.holds(place{n.w.branches[m.Sum-1], m.Position.LSN}) {
+			n.missing = "it lacks WAL of " + m.Node
+			n.leaseUntil, n.postgres = 0, n.postgres && n.standby
+		}
+	}
+	return n.missing != before
+}
+
+// proven reports whether the node may act as the primary.
+func (n *simNode) proven() bool { return n.missing == "" && (n.served || !n.assignment.Listening) }
 
 // promise stores a newer epoch, and drops the lease and the gate of the older one.
 func (n *simNode) promise(e Epoch) {
@@ -227,11 +275,11 @@ func (n *simNode) followAssignment() {
 	}
 	switch {
 	case n.assignment.Primary.Name == "": // there is no primary to follow
-		if !n.postgres && n.standby {
+		if !n.postgres && n.standby && !n.empty() {
 			n.startPostgres(200 * time.Millisecond)
 		}
 	case n.isAssignedPrimary():
-		if n.assignment.Phase == PhaseReady && !n.postgres && !n.standby && n.returnedLease != n.promised {
+		if n.assignment.Phase == PhaseReady && !n.postgres && !n.standby && n.returnedLease != n.promised && n.proven() {
 			n.startPostgres(time.Duration(n.w.rng.IntN(400)) * time.Millisecond)
 		}
 	case n.assignment.Phase == PhaseReady:
@@ -247,6 +295,12 @@ func (n *simNode) startPostgres(after time.Duration) { n.postgres, n.busy = true
 
 // rejoin makes the node a standby.
 func (n *simNode) rejoin() {
+	if p := n.w.node(n.assignment.Primary.Name); n.empty() {
+		if !p.serves() || p.standby {
+			return
+		}
+		n.at, n.walEpoch = p.at, n.promised
+	}
 	n.standby = true
 	n.startPostgres(200 * time.Millisecond)
 }
@@ -260,11 +314,15 @@ func (n *simNode) seal(e Epoch) SealAnswer {
 	}
 	n.promise(e)
 	a.Sealed = Sealed{Position: n.at.position(), Reign: n.walEpoch, Relayed: n.relayed || n.w.flaw == flawStranded}
-	if n.serves() {
+	a.Sealed.Began = n.at.branch.switchPoint()
+	if n.serves() || n.w.flaw == flawTrustsNames {
 		a.Sealed.ReplayLSN = n.at.lsn
 	}
 	if n.w.flaw == flawNoReign {
 		a.Sealed.Reign = 0
+	}
+	if n.empty() {
+		a.Sealed.Err = "has no data"
 	}
 	if n.standby && !n.serves() && n.w.rng.IntN(2) == 0 {
 		a.Sealed.Err = "is down"
@@ -286,9 +344,14 @@ func (n *simNode) promote(p Promote, done func(Promoted)) {
 		return
 	}
 	n.promise(p.Epoch)
+	if n.check(p.Marks); n.missing != "" && p.Until.LSN == 0 {
+		done(Promoted{Epoch: p.Epoch, Err: n.missing, Lacks: true})
+		return
+	}
+	n.missing = ""
 	if !n.standby && n.assignment.Epoch == p.Epoch && n.isAssignedPrimary() && n.postgres && n.w.now >= n.busy {
 		n.walEpoch = p.Epoch
-		done(Promoted{Epoch: p.Epoch, Timeline: n.at.branch.number, SwitchLSN: n.at.branch.begin})
+		done(Promoted{Epoch: p.Epoch, Timeline: n.at.branch.number, SwitchLSN: n.at.branch.switchPoint()})
 		return
 	}
 	n.promoting = true
@@ -338,12 +401,11 @@ func (n *simNode) finish(p Promote, done func(Promoted)) {
 		return
 	}
 	if n.standby {
-		n.at = place{&branch{number: n.at.branch.number + 1, parent: n.at.branch, begin: n.at.lsn}, n.at.lsn}
-		n.at.lsn += 8
-		n.standby = false
+		n.at = place{n.w.newBranch(max(n.at.branch.number, p.Timeline)+1, n.at.branch, n.at.lsn), n.at.lsn + 8}
+		n.standby, n.served = false, true
 	}
 	n.busy, n.walEpoch = n.w.now, p.Epoch
-	done(Promoted{Epoch: p.Epoch, Timeline: n.at.branch.number, SwitchLSN: n.at.branch.begin})
+	done(Promoted{Epoch: p.Epoch, Timeline: n.at.branch.number, SwitchLSN: n.at.branch.switchPoint()})
 	n.report()
 }
 
@@ -421,7 +483,11 @@ func (n *simNode) takeLeaseAgain() {
 // advance does the regular work of a few milliseconds: writes, replication and confirmations.
 func (n *simNode) advance() {
 	if n.serves() && !n.standby && !n.w.witness(n.name) && n.w.rng.IntN(3) > 0 {
+		if n.at.lsn < n.at.branch.ended { // the disk was put back
+			n.at.branch = n.w.newBranch(n.at.branch.number, n.at.branch, n.at.lsn)
+		}
 		n.at.lsn += wal.LSN(8 * (1 + n.w.rng.IntN(4)))
+		n.at.branch.ended = n.at.lsn
 	}
 	if n.alive() && n.serves() && !n.standby && n.isAssignedPrimary() {
 		n.relayed = true
@@ -443,7 +509,9 @@ func (n *simNode) pull() {
 	}
 	if !p.at.holds(n.at) {
 		if n.assignment.Phase == PhaseReady && n.w.rng.IntN(10) == 0 { // pg_rewind, only from a ready primary
-			n.at = n.at.fork(p.at)
+			if n.at = n.at.fork(p.at); n.at.branch == p.at.branch { // it copies the WAL of this timeline too
+				n.at = p.at
+			}
 			n.startPostgres(500 * time.Millisecond)
 		}
 		return

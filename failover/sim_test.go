@@ -36,6 +36,8 @@ const (
 	flawNoReign        flaw = "timelines of primaries that never became ready count"
 	flawStranded       flaw = "an election waits for WAL that no companion can send"
 	flawOnlyLast       flaw = "only the last elected node counts as having every commit"
+	flawTrustsNames    flaw = "the last primary needs no evidence"
+	flawTrustsNumbers  flaw = "the highest timeline wins, whichever server began it"
 )
 
 // TestSim puts random faults into random clusters. -seeds sets their number, -seed selects one.
@@ -59,7 +61,7 @@ func TestSim(t *testing.T) {
 		return w.failed == nil
 	})
 	t.Logf("%d clusters: %v", *seeds, counts)
-	for _, what := range []string{"elect", "ready", "again", "fetch", "planned", "sync set", "acknowledged"} {
+	for _, what := range []string{"elect", "ready", "again", "fetch", "planned", "sync set", "acknowledged", "excused", "skipped", "reverted", "emptied", "foreign"} {
 		if counts[what] == 0 && *seeds >= 100 {
 			t.Errorf("no cluster ever came to %q: %v", what, counts)
 		}
@@ -69,17 +71,19 @@ func TestSim(t *testing.T) {
 // TestSimFindsFlaws checks that the simulation finds each flaw with some seed.
 func TestSimFindsFlaws(t *testing.T) {
 	for f, hint := range map[flaw]uint64{ // a seed that has found the flaw; the search starts there
-		flawNoWait: 572, flawNoQuorum: 112, flawNoDriftRoom: 162, flawNotSettled: 6628,
-		flawDeadIfSilent: 3, flawNoLease: 51, flawOldAssignments: 9453, flawNoReign: 2674, flawStranded: 388, flawOnlyLast: 1,
+		flawNoWait: 572, flawNoQuorum: 112, flawNoDriftRoom: 163, flawNotSettled: 8874,
+		flawDeadIfSilent: 3, flawNoLease: 51, flawOldAssignments: 11003, flawNoReign: 2674, flawStranded: 487, flawOnlyLast: 1,
+		flawTrustsNames: 5, flawTrustsNumbers: 8,
 	} {
 		t.Run(string(f), func(t *testing.T) {
 			var found atomic.Pointer[string]
 			sweep(hint, 10000, f, func(seed uint64, w *world) bool {
-				if w.failed != nil {
+				caused := w.failed != nil && simulate(seed, flawNone).failed == nil
+				if caused {
 					text := fmt.Sprintf("seed %d: %v", seed, w.failed)
 					found.CompareAndSwap(nil, &text)
 				}
-				return w.failed == nil
+				return !caused
 			})
 			if found.Load() == nil {
 				t.Fatalf("no simulation found the flaw %q", f)
@@ -116,7 +120,7 @@ func sweep(from uint64, n int, f flaw, report func(uint64, *world) bool) {
 }
 
 // simulate runs one cluster with faults. Then it checks that a sufficient part of the cluster takes
-// writes, and that the whole cluster recovers.
+// writes, and that the whole cluster recovers, also from a fault of a disk.
 func simulate(seed uint64, f flaw) *world {
 	w := newWorld(seed, f)
 	w.chaos = true
@@ -126,11 +130,21 @@ func simulate(seed uint64, f flaw) *world {
 	w.run(time.Duration(8+w.rng.IntN(20)) * time.Second)
 	w.checkLiveness()
 	w.heal()
+	w.awaitHealth()
+	if w.failed == nil {
+		w.breakDisk()
+		w.awaitHealth()
+	}
+	return w
+}
+
+// awaitHealth runs the cluster until all of it works.
+func (w *world) awaitHealth() {
 	well, healed := w.healthy(), w.now
 	for ; well != nil && w.failed == nil && w.now-healed < patience; well = w.healthy() {
 		w.run(time.Second)
 	}
-	if well != nil {
+	if well != nil && w.failed == nil {
 		for _, n := range w.nodes {
 			w.logf("%s: %s, standby %v, PostgreSQL %v, epoch %d, assigned %+v, gate %+v, confirmed %v", n.name, n.at.position(), n.standby, n.postgres, n.promised, n.assignment, n.gate, n.confirmed)
 			if n == w.leader {
@@ -141,7 +155,6 @@ func simulate(seed uint64, f flaw) *world {
 		}
 		w.fail("%v after the last fault: %v", patience, well)
 	}
-	return w
 }
 
 // patience is how long a cluster may take to recover. It allows for some failed promotions and the
@@ -163,7 +176,7 @@ func newWorld(seed uint64, f flaw) *world {
 		}
 		log = next
 	}
-	first := &branch{number: 1}
+	first := w.newBranch(1, nil, 0)
 	for _, name := range shape {
 		m := Member{Name: name, Companion: name + ":1", Postgres: name + ":2", Priority: w.rng.IntN(2)}
 		if name[0] == 'w' {
@@ -172,7 +185,8 @@ func newWorld(seed uint64, f flaw) *world {
 			m.NoCandidate = true
 		}
 		apply(Command{Join: &m})
-		n := &simNode{w: w, name: name, clockRate: 0.98 + 0.04*w.rng.Float64(), power: true, at: place{first, 0x1000}, standby: name != "n1", walEpoch: 1, postgres: name[0] != 'w'}
+		n := &simNode{w: w, name: name, clockRate: 0.98 + 0.04*w.rng.Float64(), power: true, postgres: name[0] != 'w'}
+		n.disk = disk{at: place{first, 0x1000}, standby: name != "n1", walEpoch: 1}
 		w.nodes = append(w.nodes, n)
 	}
 	settings := DefaultSettings()
@@ -426,6 +440,9 @@ func (w *world) acknowledge(n *simNode, at place) {
 	if n.promised < w.ready {
 		w.fail("%s acknowledges %s in epoch %d, but epoch %d is ready", n.name, at.position(), n.promised, w.ready)
 	}
+	if at.branch.parent != nil && at.branch.parent.number == at.branch.number {
+		w.checkHolds(w.state(), n.name, "acknowledges") // it has continued from a snapshot, perhaps without an election
+	}
 	for i, a := range w.acked {
 		if a.branch == at.branch {
 			w.acked[i].lsn = max(a.lsn, at.lsn)
@@ -471,6 +488,14 @@ func (w *world) checkLog(before *State, c Command, after *State) {
 		w.checkElected(*c.Elect)
 		if c.Elect.Node == before.Primary {
 			w.counts["again"]++
+		}
+		for _, a := range c.Elect.Sealed {
+			if a.Position.LSN == 1 && !a.Absent {
+				w.counts["excused"]++
+			}
+			if a.Parent != 0 && a.Node == c.Elect.Node {
+				w.counts["skipped"]++
+			}
 		}
 		if c.Elect.Until != (wal.Position{}) {
 			w.counts["fetch"]++

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/heliosdb/helios/wal"
 )
 
 // A world is a simulated cluster with faults. Nodes die, freeze and come back, and clocks drift.
@@ -30,11 +32,12 @@ type world struct {
 	term        uint64
 	leaderSince time.Duration
 
-	acked  []place // the last acknowledged place on each branch
-	ready  Epoch   // the newest ready epoch
-	trace  []string
-	failed error
-	counts map[string]int
+	branches []*branch
+	acked    []place // the last acknowledged place on each branch
+	ready    Epoch   // the newest ready epoch
+	trace    []string
+	failed   error
+	counts   map[string]int
 }
 
 type event struct {
@@ -300,6 +303,12 @@ func (w *world) stepSent(n *simNode, in Input, sent time.Duration) {
 	if o, ok := in.(Observed); ok && w.flaw == flawDeadIfSilent {
 		o.Companion, o.Postgres = DialledRefused, DialledRefused
 		in = o
+	}
+	if a, ok := in.(SealAnswer); ok && w.flaw == flawTrustsNumbers {
+		if s := w.state(); a.Sealed.Position.Timeline > s.Timeline && s.wasReady() { // disguised as the cluster's timeline
+			a.Sealed.Position, a.Sealed.Began = wal.Position{Timeline: s.Timeline, LSN: 1 << 40}, 0
+		}
+		in = a
 	}
 	if l, ok := in.(Leads); ok && w.flaw == flawNoQuorum {
 		in = Leads{Term: l.Term, State: withoutSyncSet(l.State)}

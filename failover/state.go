@@ -178,6 +178,20 @@ func (s *State) pastFork(p wal.Position) bool {
 	})
 }
 
+// pastPromotion reports whether p lies after all WAL that the sealed nodes had when the node was
+// elected, in an election since the last ready primary. The node's timeline has begun there.
+func (s *State) pastPromotion(p wal.Position, node string) bool {
+	for _, t := range slices.Backward(s.History) {
+		if t.Timeline != 0 {
+			break
+		}
+		if far := s.furthest(t.Sealed).Position; t.To == node && far.Timeline == p.Timeline {
+			return p.LSN > far.LSN
+		}
+	}
+	return false
+}
+
 // A Transition describes how one epoch got its primary, or why it did not.
 type Transition struct {
 	Epoch     Epoch        `json:"epoch"`
@@ -211,6 +225,12 @@ type Sealed struct {
 	Reign     Epoch        `json:"reign"`             // the last epoch in which the node wrote or received WAL; stored before the first byte of that WAL
 	Relayed   bool         `json:"relayed,omitempty"` // the node's companion can send other nodes all of the node's WAL
 	Err       string       `json:"error,omitempty"`   // why the node cannot be promoted although it was sealed; "" if it can
+
+	// Began is the switch point of Position.Timeline in the node's history file; 0 if it is not known.
+	Began wal.LSN `json:"began,omitempty"`
+	// Parent is set if no node has WAL of Position.Timeline. It is the timeline on which the node's
+	// WAL really ends, at or after Position.LSN.
+	Parent wal.Timeline `json:"parent,omitempty"`
 
 	// Absent means that the node did not answer, and that the election needs no answer from it:
 	// another node in the list has every acknowledged commit. The Position then has no meaning.

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -201,8 +202,8 @@ func (e *Engine) electSuccessor() {
 		}
 		return
 	}
-	if a.Err != "" {
-		r.giveUpReason = fmt.Sprintf("%s cannot be promoted: %s", to, a.Err)
+	if why := cmp.Or(a.Err, e.doubt(a)); why != "" {
+		r.giveUpReason = fmt.Sprintf("%s cannot be promoted: %s", to, why)
 		e.keepOldPrimary()
 		return
 	}
@@ -218,7 +219,7 @@ func (e *Engine) electSuccessor() {
 // keepOldPrimary elects the old primary again if it is reachable, and starts a failover if not.
 func (e *Engine) keepOldPrimary() {
 	r, s := &e.election, e.state
-	if r.stopped == nil && !e.heardRecently(s.Primary) {
+	if r.stopped == nil && !e.heardRecently(s.Primary) || e.peer(s.Primary).Lacks != "" {
 		r.planned = false
 		e.replacePrimary()
 		return

@@ -62,3 +62,11 @@ func parseHistoryLine(line string) (*Switch, error) {
 	}
 	return &Switch{Timeline: Timeline(t), LSN: l}, nil
 }
+
+// UnusedHistory returns a history file for a timeline number that a promotion from parent has
+// skipped. A standby asks its source for the file of every number up to the source's own
+// (WalRcvFetchTimeLineHistoryFiles in walreceiver.c). No standby follows this timeline, because it
+// branches off before all WAL.
+func UnusedHistory(parent Timeline) []byte {
+	return []byte(parent.String() + "\t0/1\tthis timeline was skipped\n")
+}

@@ -145,6 +145,8 @@ type RejoinOptions struct {
 	// Target is the timeline of the primary, and History its history.
 	Target  wal.Timeline
 	History wal.History
+	// HistoryFile is the history file of Target; nil for timeline 1.
+	HistoryFile []byte
 	// SystemID is the system identifier of the cluster. A data directory with a different
 	// one is not changed.
 	SystemID uint64
@@ -215,6 +217,9 @@ func (i *Instance) Rejoin(ctx context.Context, opt RejoinOptions) (Rejoined, err
 		return done, i.failed(err)
 	}
 	if err := i.SetStandby(opt.Primary); err != nil {
+		return done, err
+	}
+	if err := i.aimAtTarget(ctx, opt); err != nil {
 		return done, err
 	}
 	if _, err := i.ClearOverrides(ctx); err != nil {

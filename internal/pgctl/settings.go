@@ -275,11 +275,11 @@ var quoteConf = strings.NewReplacer("'", "''", `\`, `\\`)
 // SetStandby makes the server a replica of the one at primaryConninfo from its next start
 // on. If it already is a replica, it changes to the new primary after [Instance.Reload].
 func (i *Instance) SetStandby(primaryConninfo string) error {
-	err := i.Configure(map[string]string{
-		"primary_conninfo":         primaryConninfo,
-		"recovery_target_timeline": "latest",
-	})
-	if err != nil {
+	set := map[string]string{"primary_conninfo": primaryConninfo}
+	if i.PinnedTimeline() == 0 {
+		set[timelineSetting] = "latest"
+	}
+	if err := i.Configure(set); err != nil {
 		return err
 	}
 	return i.failed(i.writeData("standby.signal", ""))

@@ -32,6 +32,7 @@ type Agent struct {
 	lease      *Lease
 	gate       *gate
 	promises   *promises
+	files      *walFiles
 	probeConn  *sharedConn // for health checks
 	actionConn *sharedConn // for actions on the server
 
@@ -78,6 +79,7 @@ type Agent struct {
 	otherUpstreamSince time.Duration  // when the walreceiver left this agent's relay for another upstream; 0 if it uses the relay
 	settingsLoaded     time.Time      // value of facts.Loaded when our settings were last compared with the server's own
 	gateCheck          gateCheck      // whether the commit gate can connect to the server
+	standing           standing
 	requests           requests
 	rejoining          rejoining
 	archiving          chan struct{}           // closed when finishArchiving has ended; nil if it has never run
@@ -101,7 +103,7 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	a := &Agent{
-		cfg: cfg, log: cfg.Log, clock: cfg.Clock, run: rand.Uint64() | 1, pg: pg, lease: new(Lease), promises: promises,
+		cfg: cfg, log: cfg.Log, clock: cfg.Clock, run: rand.Uint64() | 1, pg: pg, lease: new(Lease), promises: promises, files: &walFiles{dataDir: cfg.DataDir},
 		serverLock: make(chan struct{}, 1), wake: make(chan struct{}, 1), probeNow: make(chan struct{}, 1), serverStarted: make(chan struct{}, 1), ordersChanged: make(chan struct{}, 1), runEnded: make(chan struct{}),
 		state: failover.ServerDown, changed: make(chan struct{}), downSince: cfg.Clock(), declinesLease: true,
 	}
@@ -165,6 +167,10 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := a.adopt(ctx); err != nil {
 		return err
 	}
+	a.mu.Lock()
+	a.standing.read = true
+	a.notifyLeaderLocked()
+	a.mu.Unlock()
 	var parts sync.WaitGroup
 	relaying, stopRelay := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopRelay()
@@ -237,9 +243,15 @@ func (a *Agent) readStopped(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f := facts{SystemID: c.SystemID, Timeline: c.Reached(), LSN: max(c.Checkpoint, c.MinRecovery.LSN), Recovery: a.isReplica()}
+	if f.Recovery { // the primary must not start without this WAL
+		if end, err := a.pg.WALEnd(ctx); err == nil {
+			f.Timeline, f.LSN, f.Replay = end.Timeline, end.LSN, end.LSN
+		}
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.facts = facts{SystemID: c.SystemID, Timeline: max(c.Timeline, c.MinRecovery.Timeline), LSN: max(c.Checkpoint, c.MinRecovery.LSN), Recovery: a.isReplica()}
+	a.facts = f
 	return nil
 }
 

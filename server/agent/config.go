@@ -174,11 +174,10 @@ func (c Config) settings() map[string]string {
 	}
 	maps.Copy(set, c.Settings)
 	maps.Copy(set, map[string]string{
-		"hot_standby":              "on",
-		"wal_log_hints":            "on",
-		"recovery_target_timeline": "latest",
-		gateSetting:                gateName,
-		readOnlySetting:            "off",
+		"hot_standby":   "on",
+		"wal_log_hints": "on",
+		gateSetting:     gateName,
+		readOnlySetting: "off",
 	})
 	return set
 }

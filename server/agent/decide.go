@@ -21,6 +21,9 @@ type view struct {
 	foreign         bool          // the server belongs to another cluster
 	diverged        bool          // the server is a standby with WAL that is not in the primary's history
 	unproven        bool          // the server's last WAL may come from a primary that never became ready
+	lacking         bool          // the server lacks WAL that a primary must have
+	mayLead         bool          // the server is known to have all WAL that a primary must have
+	pinned          bool          // the server is a standby that must be restarted to follow the primary's timeline
 	logBehind       bool          // the local copy of the log is behind the assignment
 	replaying       bool          // the server is a standby that has not replayed all of its WAL, so only its files show where its WAL ends
 	cloneWanted     bool          // an operator wants the data directory cloned again
@@ -39,14 +42,15 @@ type step string
 
 const (
 	stepNone         step = "wait"
-	stepStayPrimary  step = "be primary"          // the server is the primary and continues
-	stepFollow       step = "follow"              // the server is a standby and takes its WAL from the primary
-	stepStartPrimary step = "start as primary"    // the primary crashed, and no other node took over
-	stepStartStandby step = "start as standby"    // without a primary to follow yet
-	stepHardStop     step = "stop hard"           // another node is the primary
-	stepStopIsolated step = "stop while isolated" // another node may be the primary
-	stepRejoin       step = "rejoin"              // become a standby of the primary in the quickest safe way
-	stepClone        step = "clone"               // an operator wants it, or no other way is left
+	stepStayPrimary  step = "be primary"           // the server is the primary and continues
+	stepFollow       step = "follow"               // the server is a standby and takes its WAL from the primary
+	stepStartPrimary step = "start as primary"     // the primary crashed, and no other node took over
+	stepStartStandby step = "start as standby"     // without a primary to follow yet
+	stepHardStop     step = "stop hard"            // another node is the primary
+	stepStopIsolated step = "stop while isolated"  // another node may be the primary
+	stepStopLacking  step = "stop without all WAL" // the primary has lost WAL that other nodes have
+	stepRejoin       step = "rejoin"               // become a standby of the primary in the quickest safe way
+	stepClone        step = "clone"                // an operator wants it, or no other way is left
 )
 
 // restartPatience is how long the agent waits for the leader to replace a crashed primary. After
@@ -60,6 +64,8 @@ func decide(v view) step {
 		return stepNone // the server was given to this companion by mistake, and may be in use
 	case v.assigned && v.isolated && v.running && v.known && !v.standby:
 		return stepStopIsolated // whatever the last assignment says
+	case v.lacking && v.running && !v.standby:
+		return stepStopLacking
 	case !v.assigned, v.assignment.Epoch < v.promise.newest():
 		return stepNone // no assignment yet, or one that is older than a promise
 	case !v.data:
@@ -92,7 +98,7 @@ func decidePrimary(v view) step {
 		return stepStayPrimary
 	case v.running || v.standby || v.assignment.Phase != failover.PhaseReady:
 		return stepNone // Promote starts or promotes it
-	case v.promise.PrimaryEpoch == v.assignment.Epoch && v.leaderKnowsDown && (v.stoppedIsolated || v.downFor >= restartPatience):
+	case v.promise.PrimaryEpoch == v.assignment.Epoch && v.leaderKnowsDown && v.mayLead && !v.foreign && (v.stoppedIsolated || v.downFor >= restartPatience):
 		return stepStartPrimary
 	default:
 		return stepNone
@@ -120,7 +126,7 @@ func decideStandby(v view) step {
 		return stepNone // do not follow yet: the old WAL would then count as WAL of this epoch
 	case v.walRemoved && v.assignment.Phase == failover.PhaseReady:
 		return stepClone
-	case v.running && !v.diverged && v.unproven && v.replaying:
+	case v.running && !v.diverged && v.unproven && v.replaying, v.pinned && v.assignment.Phase == failover.PhaseReady:
 		return stepRejoin
 	case v.running && !v.diverged:
 		return stepFollow
@@ -146,7 +152,7 @@ func decideUnseen(v view) step {
 		return stepNone
 	case v.cloneWanted, v.walRemoved:
 		return stepClone
-	case v.unproven, v.diverged:
+	case v.unproven, v.diverged, v.pinned:
 		return stepRejoin
 	default:
 		return stepFollow

@@ -111,7 +111,7 @@ func (a *Agent) follow(ctx context.Context, as failover.Assignment) error {
 			return err
 		}
 	}
-	if a.isAstray(at) {
+	if a.isAstray(at) || a.isForeign(as, at) {
 		a.noteDiverged(ctx, as)
 		return nil
 	}

@@ -23,7 +23,7 @@ func (a *Agent) Promote(ctx context.Context, p failover.Promote) failover.Promot
 	took, err := a.promote(ctx, p)
 	if err != nil {
 		a.log.ErrorContext(ctx, "promotion failed", "epoch", p.Epoch, "error", err)
-		done.Err = err.Error()
+		done.Err, done.Lacks = err.Error(), errors.Is(err, errLacks)
 		return done
 	}
 	done.Timeline, done.SwitchLSN = took.Timeline, took.SwitchLSN
@@ -40,23 +40,15 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 	if err := a.promisePrimary(p.Epoch); err != nil {
 		return pgctl.Promotion{}, err
 	}
-	if !a.pg.Running() {
-		if err := a.prepareStandbyStart(ctx, p); err != nil {
-			return pgctl.Promotion{}, err
-		}
-		if err := a.start(ctx); err != nil {
-			return pgctl.Promotion{}, err
-		}
+	if err := a.startForPromotion(ctx, p); err != nil {
+		return pgctl.Promotion{}, err
 	}
 	recovery, err := a.inRecovery(ctx)
 	if err != nil {
 		return pgctl.Promotion{}, err
 	}
 	if recovery {
-		if err := a.gateError(ctx); err != nil {
-			return pgctl.Promotion{}, err
-		}
-		if err := a.awaitWAL(ctx, p); err != nil {
+		if err := a.prepareStandby(ctx, p); err != nil {
 			return pgctl.Promotion{}, err
 		}
 	}
@@ -81,12 +73,48 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 	}
 	a.mu.Lock()
 	a.primaryConninfo = "" // a primary has none
+	a.standing.served, a.standing.ahead = a.standing.served || recovery, ""
 	a.mu.Unlock()
 	a.awaitGate(ctx, took.Timeline)
 	if !took.Already {
 		a.checkpointLater(ctx)
 	}
 	return took, nil
+}
+
+// startForPromotion starts the server if it does not run. Unless the server is going to fetch WAL, it
+// must have all marks before it can write anything.
+func (a *Agent) startForPromotion(ctx context.Context, p failover.Promote) error {
+	if !a.isReplica() && p.Until == (wal.Position{}) {
+		if err := a.requireMarks(p.Marks); err != nil {
+			return err
+		}
+	}
+	if a.pg.Running() {
+		return nil
+	}
+	if err := a.prepareStandbyStart(ctx, p); err != nil {
+		return err
+	}
+	return a.start(ctx)
+}
+
+// prepareStandby gets a running standby ready for its promotion: it has all WAL that the election
+// requires, and will choose a timeline number that the cluster has not used.
+func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
+	if err := a.gateError(ctx); err != nil {
+		return err
+	}
+	if err := a.awaitWAL(ctx, p); err != nil {
+		return err
+	}
+	if err := a.requireMarks(p.Marks); err != nil {
+		return err
+	}
+	a.mu.Lock()
+	own := max(a.facts.Timeline, p.Until.Timeline)
+	a.mu.Unlock()
+	return a.pg.SkipTimelines(own, p.Timeline, p.Skipped)
 }
 
 // prepareStandbyStart makes a stopped server start as a standby, so that it can be promoted. A
@@ -99,7 +127,9 @@ func (a *Agent) prepareStandbyStart(ctx context.Context, p failover.Promote) err
 	}
 	switch {
 	case a.isReplica():
-		return a.forgetPrimary() // primary_conninfo may name a primary whose epoch is closed
+		return a.forgetPrimary(ctx) // primary_conninfo may name a primary whose epoch is closed
+	case p.Forced && p.Ruler == a.cfg.Name: // it may have lost WAL, and must not write other WAL in its place
+		return a.forgetPrimary(ctx)
 	case p.Ruler == a.cfg.Name || p.Ruler == "":
 		return nil
 	}
@@ -108,7 +138,7 @@ func (a *Agent) prepareStandbyStart(ctx context.Context, p failover.Promote) err
 		return err
 	}
 	a.log.InfoContext(ctx, "the server crashed during its promotion: starting it as a standby first", "timeline", p.Timeline)
-	return a.forgetPrimary()
+	return a.forgetPrimary(ctx)
 }
 
 // inRecovery reports whether the running server is a standby. It waits until the server answers.

@@ -106,7 +106,7 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 	}
 	v := a.view()
 	did := attempt{decide(v), v.assignment.Epoch, v.assignment.Phase, v.assignment.Primary.Name}
-	ends := did.step == stepHardStop || did.step == stepStopIsolated
+	ends := did.step == stepHardStop || did.step == stepStopIsolated || did.step == stepStopLacking
 	if did == last.of && a.clock() < last.until && !ends {
 		return did, errTooSoon
 	}
@@ -144,6 +144,7 @@ func (a *Agent) view() view {
 	as := a.assignment // read once: the checks below are about this assignment
 	a.mu.Unlock()
 	unproven, behind := a.unproven(as)
+	pinned := a.pg.PinnedTimeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	v := view{
@@ -151,11 +152,11 @@ func (a *Agent) view() view {
 		standby: signal, running: running, known: a.known, diverged: a.diverged, unproven: unproven, logBehind: behind,
 		cloneWanted: a.promises.get().CloneWanted, isolated: a.isolation != "", stoppedIsolated: a.isolationStop != "",
 		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, leaderKnowsDown: as.Run == a.run && as.Seq > a.downSeq,
-		grace: a.cfg.HardStopGrace,
+		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", mayLead: a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
 	}
 	now := a.clock()
 	receives := false
-	v.foreign = a.known && a.otherCluster(a.facts.SystemID) != ""
+	v.foreign = (a.known || !running) && a.otherCluster(a.facts.SystemID) != ""
 	if running && a.known {
 		v.standby, v.replaying, receives = a.facts.Recovery, a.facts.Replaying, a.facts.Receiver
 	}
@@ -193,6 +194,8 @@ func (a *Agent) perform(ctx context.Context, s step, as failover.Assignment) err
 		return a.hardStop(ctx, as)
 	case stepStopIsolated:
 		return a.stopIsolated(ctx)
+	case stepStopLacking:
+		return a.stopLacking(ctx)
 	case stepRejoin:
 		return a.rejoin(ctx, as)
 	case stepClone:
@@ -252,7 +255,7 @@ func (a *Agent) startStandby(ctx context.Context) error {
 	if running, err := a.pg.Adopt(ctx); err != nil || running {
 		return a.noteStartResult(err)
 	}
-	if err := a.forgetPrimary(); err != nil {
+	if err := a.forgetPrimary(ctx); err != nil {
 		return err
 	}
 	return a.start(ctx)
@@ -260,7 +263,13 @@ func (a *Agent) startStandby(ctx context.Context) error {
 
 // forgetPrimary removes the primary from the primary_conninfo of a stopped server, and makes it a
 // standby.
-func (a *Agent) forgetPrimary() error {
+func (a *Agent) forgetPrimary(ctx context.Context) error {
+	a.mu.Lock()
+	cluster := wal.Switch{Timeline: a.assignment.Timeline, LSN: a.assignment.SwitchLSN}
+	a.mu.Unlock()
+	if err := a.pg.AvoidForeignTimelines(ctx, cluster); err != nil {
+		return err
+	}
 	conninfo := a.standbyConninfo(failover.Member{})
 	if err := a.pg.SetStandby(conninfo); err != nil {
 		return err

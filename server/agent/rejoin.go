@@ -110,8 +110,7 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 	opt := pgctl.RejoinOptions{
 		Source: a.serverConninfo(as.Primary), Primary: a.standbyConninfo(as.Primary), From: from, DropOld: true, StartLimit: startLimit,
 	}
-	var err error
-	if opt.SystemID, opt.Target, opt.History, err = a.primaryHistory(ctx, as.Primary); err != nil {
+	if err := a.readHistory(ctx, as.Primary, &opt); err != nil {
 		return opt, fmt.Errorf("agent: cannot read the timeline history of %s: %w", as.Primary.Name, err)
 	}
 	if opt.Target < as.Timeline {
@@ -127,17 +126,24 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 		return opt, a.promises.change(func(p *promise) { p.ForeignWAL = true })
 	}
 	known := a.localData(local)
+	if known.Differs, err = a.compareWAL(ctx, as.Primary, local, opt); err != nil {
+		return opt, fmt.Errorf("agent: cannot compare the WAL with that of %s: %w", as.Primary.Name, err)
+	}
 	if err := a.promises.change(func(p *promise) { p.ForeignWAL = known.Foreign }); err != nil {
 		return opt, err
 	}
-	opt.DropOld = !known.Foreign // data of another origin is kept, because WAL that exists only there cannot be saved separately
+	opt.DropOld = !known.Foreign && !known.Differs // data of another origin is kept, because WAL that exists only there cannot be saved separately
 	plan := failover.Rejoin(known, opt.History, opt.Target, opt.SystemID)
 	if plan != a.loggedPlan {
 		a.log.InfoContext(ctx, "chose how the server becomes a standby", "step", string(plan.Step), "reason", plan.Reason)
 		a.loggedPlan = plan
 	}
-	if plan.Step != failover.RejoinStart && (known.Foreign || known.Position.Timeline >= opt.Target) {
+	if plan.Step != failover.RejoinStart && (known.Foreign || known.Differs || known.Position.Timeline >= opt.Target) {
 		a.relay.Forget() // the relay's buffer may contain WAL of the wrong timeline
+	}
+	a.noteAhead("")
+	if known.Ahead(opt.Target) {
+		a.noteAhead(plan.Reason)
 	}
 	switch plan.Step {
 	case failover.RejoinStart:
@@ -146,12 +152,14 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 	case failover.RejoinClone:
 		opt.From = pgctl.Reclone
 	case failover.RejoinQuarantine:
-		if from != pgctl.Reclone || opt.Target == 0 || opt.SystemID == 0 {
+		order := a.promises.get()
+		if !order.CloneWanted || !order.CloneForced && a.Picture().Ahead || opt.Target == 0 || opt.SystemID == 0 {
 			return opt, errors.New("agent: the data directory is left alone: " + plan.Reason)
 		}
 		// An operator asked for a new clone. The old data exists nowhere else, so it is kept beside
 		// the new directory.
 		opt.From, opt.DropOld, opt.ReplaceForeign = pgctl.Reclone, false, true
+		a.noteAhead("")
 	}
 	return opt, nil
 }
@@ -168,6 +176,7 @@ func slowerRung(a, b pgctl.Rung) pgctl.Rung {
 func (a *Agent) localData(d pgctl.LocalData) failover.LocalData {
 	local := failover.LocalData{
 		Empty: d.Empty, SystemID: d.SystemID, Position: d.Position, History: d.History, CleanShutdown: d.CleanShutdown, CanRewind: d.CanRewind,
+		Standby: a.isReplica(),
 	}
 	local.Foreign = a.isAstray(d.Position)
 	local.Forgotten = a.cfg.State != nil && a.cfg.State().Forgotten(a.promises.get().WALEpoch)
@@ -202,40 +211,36 @@ func (a *Agent) unproven(as failover.Assignment) (unproven, behind bool) {
 	return taken > s.Epoch, behind
 }
 
-// primaryHistory asks a primary for its system identifier, its timeline and the history of that
-// timeline.
-func (a *Agent) primaryHistory(ctx context.Context, m failover.Member) (uint64, wal.Timeline, wal.History, error) {
+// readHistory asks a primary for its system identifier, its timeline and the history of that
+// timeline, and stores them in opt.
+func (a *Agent) readHistory(ctx context.Context, m failover.Member, opt *pgctl.RejoinOptions) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, historyTimeout, fmt.Errorf("no answer within %v", historyTimeout))
 	defer cancel()
 	cfg, err := a.cfg.PeerConn(m, false)
 	if err != nil {
-		return 0, 0, nil, err
+		return err
 	}
 	client, err := replication.Connect(ctx, cfg)
 	if err != nil {
-		return 0, 0, nil, err
+		return err
 	}
 	defer client.Close() //nolint:errcheck // the answers are there
 	id, err := client.Identify(ctx)
 	if err != nil {
-		return 0, 0, nil, err
-	}
-	system, err := strconv.ParseUint(id.System, 10, 64)
-	if err != nil {
-		return 0, 0, nil, err
+		return err
 	}
 	if id.InRecovery {
-		return 0, 0, nil, errors.New("it is still a standby")
+		return errors.New("it is still a standby")
 	}
-	if id.Timeline == 1 {
-		return system, 1, nil, nil
+	opt.Target = id.Timeline
+	if opt.SystemID, err = strconv.ParseUint(id.System, 10, 64); err != nil || id.Timeline == 1 {
+		return err
 	}
-	file, err := client.History(ctx, id.Timeline)
-	if err != nil {
-		return 0, 0, nil, err
+	if opt.HistoryFile, err = client.History(ctx, id.Timeline); err != nil {
+		return err
 	}
-	history, err := wal.ParseHistory(id.Timeline, file)
-	return system, id.Timeline, history, err
+	opt.History, err = wal.ParseHistory(id.Timeline, opt.HistoryFile)
+	return err
 }
 
 // historyTimeout is the time limit for the primary's answers.

@@ -12,21 +12,25 @@ import (
 
 // Picture returns the current state of the server. It is not a report for the leader: it has no
 // number and gets no answer.
-func (a *Agent) Picture() failover.Report { return a.makeReport(false) }
+func (a *Agent) Picture() failover.Report {
+	r, _ := a.makeReport(false)
+	return r
+}
 
 // Report returns the next report for the leader. Its number identifies the answer.
 func (a *Agent) Report() failover.Report {
-	r := a.makeReport(true)
+	r, f := a.makeReport(true)
+	a.addEvidence(&r, f)
 	if r.Streaming {
 		a.countRejoin()
 	}
 	return r
 }
 
-// makeReport builds a report. The number is assigned under the same lock as the content. Otherwise
+// makeReport builds a report, and returns it with its facts. The number is assigned under the same lock as the content. Otherwise
 // the agent could give its lease back in between, and the answer to the report would grant it
 // again.
-func (a *Agent) makeReport(numbered bool) failover.Report {
+func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	status, gated := a.relay.Status(), a.gate.state()
 	promised, reign, runs := a.promises.get(), a.gate.primaryEpoch(), a.pg.Running()
 	a.mu.Lock()
@@ -35,7 +39,7 @@ func (a *Agent) makeReport(numbered bool) failover.Report {
 	r := failover.Report{
 		Node: a.cfg.Name, Run: a.run, Epoch: max(promised.newest(), a.assignment.Epoch), Term: a.assignment.Term, Number: a.assignment.Number,
 		Postgres: a.state, Reason: a.reason, SystemID: f.SystemID, Primary: f.SystemID != 0 && !f.Recovery, Timeline: f.Timeline,
-		LSN: f.LSN, ReplayLSN: f.Replay, StartedAt: f.StartedAt,
+		LSN: f.LSN, ReplayLSN: f.Replay, StartedAt: f.StartedAt, Reign: promised.WALEpoch,
 		GivesBack: a.declinesLease, WantsLease: reign != 0 && reign >= promised.newest() && !a.declinesLease && runs && a.known, Gate: gated,
 	}
 	switch {
@@ -53,10 +57,11 @@ func (a *Agent) makeReport(numbered bool) failover.Report {
 	if r.Reason == "" && r.Postgres == failover.ServerUp {
 		r.Reason = a.configError
 	}
+	a.addStandingLocked(&r)
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)
 	}
-	return r
+	return r, f
 }
 
 // addPrimary adds what the relay knows about the primary and its standbys.
@@ -147,6 +152,7 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 	if !a.accept(as) {
 		return
 	}
+	a.checkMarks(as.Marks)
 	mine := as.Primary.Name == a.cfg.Name && (as.Phase == failover.PhaseElected || as.Phase == failover.PhaseReady)
 	switch {
 	case mine:
@@ -161,6 +167,8 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 	if mine && as.Lease > 0 && sent > 0 && as.Run == a.run {
 		a.mu.Lock()
 		made, asked := a.requests.sent(as.Seq)
+		asked = asked && a.standing.mayLead(as)
+		a.standing.served = a.standing.served || asked
 		a.mu.Unlock()
 		now := a.clock()
 		had := a.lease.Valid(now, as.Epoch)

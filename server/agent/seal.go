@@ -40,6 +40,7 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 	if err := a.readPosition(ctx, &answer.Sealed); err != nil {
 		answer.Sealed.Err = err.Error()
 	}
+	answer.Sealed.Began = a.files.began(answer.Sealed.Position.Timeline)
 	at := a.relay.Replicator().Position()
 	answer.Sealed.Relayed = at.Timeline == answer.Sealed.Position.Timeline && at.LSN >= answer.Sealed.Position.LSN
 	a.forgetOldPrimary(ctx)
@@ -185,8 +186,11 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 		return errors.New("the server is being started, rewound or cloned")
 	}
 	a.mu.Lock()
-	end := a.salvaged
+	end, system := a.salvaged, a.facts.SystemID
 	a.mu.Unlock()
+	if other := a.otherCluster(system); other != "" {
+		return errors.New(other)
+	}
 	if end == (wal.Position{}) || end.Compare(a.relay.Replicator().Position()) < 0 {
 		var err error
 		if end, err = a.pg.WALEnd(ctx); err != nil {

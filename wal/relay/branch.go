@@ -103,6 +103,18 @@ func (b *branch) span(t wal.Timeline) (span, bool) {
 	return span{}, false
 }
 
+// history returns the history file of timeline t. A promotion skips the numbers that the archive
+// already has, and the source has no file for them. Standbys need one all the same.
+func (b *branch) history(t wal.Timeline) ([]byte, bool) {
+	for i, s := range b.spans[:len(b.spans)-1] {
+		if s.timeline < t && t < b.spans[i+1].timeline {
+			return wal.UnusedHistory(s.timeline), true
+		}
+	}
+	file, ok := b.files[t]
+	return file, ok
+}
+
 // after returns the timeline that follows t and where that timeline begins. It returns zero if t
 // is the current timeline.
 func (b *branch) after(t wal.Timeline) wal.Position {

@@ -271,7 +271,7 @@ func (b *branch) parameters() map[string]string {
 
 func (s *session) history(b *branch, t wal.Timeline) error {
 	name := t.HistoryFile()
-	file, ok := b.files[t]
+	file, ok := b.history(t)
 	if !ok {
 		return &replication.Error{Code: "58P01", Message: fmt.Sprintf("could not open file %q: No such file or directory", "pg_wal/"+name)}
 	}

@@ -1,0 +1,380 @@
+package integration_test
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	osexec "os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/companions"
+	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/topology"
+)
+
+// A countedCluster is a cluster in semisync with a table whose rows were all acknowledged.
+type countedCluster struct {
+	*companions.Cluster
+	t    *testing.T
+	rows int
+}
+
+func startCounted(t *testing.T) *countedCluster {
+	t.Helper()
+	c := &countedCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})}
+	awaitBothReplicasCount(t, c.Cluster)
+	c.on(primaryOf(t, c.Cluster), "CREATE TABLE counted (n int)")
+	c.add(100)
+	return c
+}
+
+// on executes statements on a node.
+func (c *countedCluster) on(n *companions.Node, statements ...string) {
+	c.t.Helper()
+	conn := connectTo(c.t, n)
+	defer conn.Close(context.Background())
+	for _, sql := range statements {
+		_, err := conn.Exec(pgtest.Context(c.t), sql)
+		pgtest.OK(c.t, err)
+	}
+}
+
+// add commits rows, and waits until all running nodes have them.
+func (c *countedCluster) add(rows int) {
+	c.t.Helper()
+	c.on(primaryOf(c.t, c.Cluster), fmt.Sprintf("INSERT INTO counted SELECT generate_series(1, %d)", rows))
+	c.rows += rows
+	for _, n := range c.Nodes {
+		if n.Running() {
+			await(c.t, fmt.Sprintf("%s to have %d rows", n.Name, c.rows), func() bool { return c.count(n) == c.rows })
+		}
+	}
+}
+
+// count returns the number of rows on a node; -1 if it does not answer.
+func (c *countedCluster) count(n *companions.Node) int {
+	rows := -1
+	if conn, err := reach(pgtest.Context(c.t), n); err == nil {
+		defer conn.Close(context.Background())
+		if conn.QueryRow(pgtest.Context(c.t), "SELECT count(*) FROM counted").Scan(&rows) != nil {
+			return -1
+		}
+	}
+	return rows
+}
+
+// expectSuccessor waits for a primary in a later epoch, which must have all rows.
+func (c *countedCluster) expectSuccessor(epoch uint64) *companions.Node {
+	c.t.Helper()
+	b := awaitBulletin(c.t, c.Cluster, "there is a new primary", func(b *topology.Bulletin) bool {
+		return b.Epoch > epoch && companions.NewPrimary("")(b)
+	})
+	if got := c.count(c.Node(b.Primary)); got != c.rows {
+		c.t.Fatalf("the new primary %s has %d rows, want %d", b.Primary, got, c.rows)
+	}
+	return c.Node(b.Primary)
+}
+
+func (c *countedCluster) epoch() uint64 {
+	return awaitBulletin(c.t, c.Cluster, "there is a primary", companions.NewPrimary("")).Epoch
+}
+
+// expectHealed waits until all nodes stream and get further rows.
+func (c *countedCluster) expectHealed() {
+	c.t.Helper()
+	awaitBulletin(c.t, c.Cluster, "the cluster has healed", companions.Healthy(len(c.Nodes)))
+	c.add(1)
+}
+
+// awaitWarning waits for a warning of the leader that contains all words.
+func (c *countedCluster) awaitWarning(words ...string) *topology.Bulletin {
+	c.t.Helper()
+	return awaitBulletin(c.t, c.Cluster, fmt.Sprintf("a warning has %q", words), func(b *topology.Bulletin) bool {
+		return slices.ContainsFunc(b.Warnings, func(w string) bool {
+			return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(w, word) })
+		})
+	})
+}
+
+// runProgram runs a program, which must succeed.
+func runProgram(t *testing.T, program string, args ...string) {
+	t.Helper()
+	if out, err := osexec.CommandContext(pgtest.Context(t), program, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %v: %v\n%s", program, args, err, out)
+	}
+}
+
+// asOwnerOf makes cmd run as the owner of a directory.
+func asOwnerOf(t *testing.T, cmd *osexec.Cmd, dir string) {
+	t.Helper()
+	info, err := os.Stat(dir)
+	pgtest.OK(t, err)
+	cmd.Dir = dir
+	if owner := info.Sys().(*syscall.Stat_t); os.Getuid() == 0 {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
+	}
+}
+
+// snapshotDisk copies the data and the state of a frozen node. The result puts the copy back.
+func snapshotDisk(t *testing.T, n *companions.Node) (revert func()) {
+	t.Helper()
+	copies := t.TempDir()
+	pgtest.OK(t, n.Freeze())
+	runProgram(t, "cp", "-a", n.Dir, filepath.Join(copies, "data"))
+	runProgram(t, "cp", "-a", n.State, filepath.Join(copies, "state"))
+	pgtest.OK(t, n.Thaw())
+	return func() {
+		for from, to := range map[string]string{"data": n.Dir, "state": n.State} {
+			pgtest.OK(t, os.RemoveAll(to))
+			runProgram(t, "cp", "-a", filepath.Join(copies, from), to)
+		}
+		pgtest.OK(t, os.Remove(filepath.Join(n.Dir, "postmaster.pid")))
+	}
+}
+
+// snapshotPrimary is snapshotDisk for the primary, which stays the primary while it is frozen.
+func (c *countedCluster) snapshotPrimary() (n *companions.Node, revert func()) {
+	c.t.Helper()
+	c.pause(true)
+	n = primaryOf(c.t, c.Cluster)
+	revert = snapshotDisk(c.t, n)
+	c.add(1000)
+	c.pause(false)
+	return n, revert
+}
+
+func (c *countedCluster) pause(on bool) {
+	c.t.Helper()
+	await(c.t, "the order to be taken", func() bool {
+		order := operator(c.t, c.Nodes...).Resume
+		if on {
+			order = operator(c.t, c.Nodes...).Pause
+		}
+		_, err := order(pgtest.Context(c.t))
+		return err == nil
+	})
+}
+
+// serverIn returns a server for a data directory that no companion manages at the moment.
+func serverIn(t *testing.T, dir string, port int) *pgctl.Instance {
+	t.Helper()
+	binaries, err := pgctl.FindBinaries()
+	pgtest.OK(t, err)
+	server, err := pgctl.New(pgctl.Config{Binaries: binaries, Name: "apart", Dir: dir, Port: port, SocketDir: "/tmp"})
+	pgtest.OK(t, err)
+	return server
+}
+
+// All machines were off, and the disk of the primary was put back to a snapshot.
+func TestAPrimaryFromASnapshotIsNotElectedAgain(t *testing.T) {
+	c := startCounted(t)
+	old, revert := c.snapshotPrimary()
+	epoch := c.epoch()
+	for _, n := range c.Nodes {
+		pgtest.OK(t, n.FreezeCompanion())
+	}
+	for _, n := range c.Nodes {
+		pgtest.OK(t, n.Kill())
+	}
+	revert()
+	for _, n := range c.Nodes {
+		pgtest.OK(t, n.Start())
+	}
+	if c.expectSuccessor(epoch) == old {
+		t.Errorf("%s is the primary again", old.Name)
+	}
+	c.expectHealed()
+}
+
+// The cluster is paused while the primary is put back to a snapshot. Another program starts it there,
+// and it writes more WAL than the standbys have, so positions do not show that it lacks theirs.
+func TestAPrimaryThatHasContinuedFromASnapshotIsReplaced(t *testing.T) {
+	c := startCounted(t)
+	old, revert := c.snapshotPrimary()
+	epoch := c.epoch()
+	c.pause(true)
+	pgtest.OK(t, old.Kill())
+	revert()
+	binaries, err := pgctl.FindBinaries()
+	pgtest.OK(t, err)
+	single := osexec.CommandContext(pgtest.Context(t), binaries.Program("postgres"), "--single", "-D", old.Dir, "-c", "synchronous_commit=local", "postgres")
+	single.Stdin = strings.NewReader("CREATE TABLE other AS SELECT generate_series(1, 50000)\n")
+	asOwnerOf(t, single, old.Dir)
+	if out, err := single.CombinedOutput(); err != nil {
+		t.Fatalf("postgres --single: %v\n%s", err, out)
+	}
+	pgtest.OK(t, old.Start())
+	c.awaitWarning(old.Name, "lacks WAL", "paused")
+	c.pause(false)
+	c.expectSuccessor(epoch)
+	c.expectHealed()
+}
+
+// A server that was restored from a backup has written its timeline to the cluster's archive. The
+// standbys restore from this archive.
+func TestATimelineOfARestoredBackupIsNotFollowed(t *testing.T) {
+	c := startCounted(t)
+	c.restoreBackupIntoArchive()
+	c.add(1000)
+	old, restarted := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
+	pgtest.OK(t, restarted.Kill())
+	pgtest.OK(t, restarted.Start())
+	c.expectHealed()
+
+	epoch := c.epoch()
+	pgtest.OK(t, old.Kill())
+	pgtest.OK(t, old.Start())
+	c.expectSuccessor(epoch)
+	c.expectHealed()
+}
+
+// A standby is on the timeline of a restored backup, because another program has started it. It has
+// the highest timeline when the primary crashes.
+func TestAStandbyOnAForeignTimelineIsNotElected(t *testing.T) {
+	c := startCounted(t)
+	old, astray := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
+	c.restoreBackupIntoArchive()
+	c.add(1000)
+	pgtest.OK(t, astray.Kill())
+	binaries, err := pgctl.FindBinaries()
+	pgtest.OK(t, err)
+	start := osexec.CommandContext(pgtest.Context(t), binaries.Program("pg_ctl"), "start", "-D", astray.Dir, "-l", filepath.Join(astray.Dir, "by-hand.log"))
+	asOwnerOf(t, start, astray.Dir)
+	pgtest.OK(t, start.Run())
+	await(t, astray.Name+" to replay the foreign timeline", func() bool { return c.count(astray) == 0 })
+
+	epoch := c.epoch()
+	pgtest.OK(t, old.Kill())
+	pgtest.OK(t, astray.Start())
+	pgtest.OK(t, old.Start())
+	c.expectSuccessor(epoch)
+	c.expectHealed()
+}
+
+// restoreBackupIntoArchive tests a backup as an operator would, but forgets to switch archiving off.
+// The restored server deletes all rows. Afterwards all nodes have a restore_command for the archive.
+func (c *countedCluster) restoreBackupIntoArchive() {
+	t := c.t
+	t.Helper()
+	primary := primaryOf(t, c.Cluster)
+	archive, restored := primary.Dir+".archive", primary.Dir+".restored"
+	pgtest.OK(t, pgctl.MakeDir(archive))
+	port, err := pgtest.TakePort(t.Context())
+	pgtest.OK(t, err)
+	defer pgtest.GivePort(port)
+	standby := standbyOf(t, c.Cluster)
+	pgtest.OK(t, standby.Freeze())
+	runProgram(t, "cp", "-a", standby.Dir, restored)
+	pgtest.OK(t, standby.Thaw())
+	for _, name := range []string{"postmaster.pid", "postmaster.opts", "pgctl.conf", "pgsql_tmp.pgctl.conf"} {
+		pgtest.OK(t, os.Remove(filepath.Join(restored, name)))
+	}
+	ctx, server := pgtest.Context(t), serverIn(t, restored, port)
+	pgtest.OK(t, server.Configure(map[string]string{"max_wal_senders": "32", "archive_mode": "on", "archive_command": "cp %p '" + archive + "'/%f"}))
+	pgtest.OK(t, server.Start(ctx))
+	defer func() { pgtest.OK(t, server.HardStop(ctx, 0)) }()
+	pgtest.OK(t, server.Promote(ctx))
+	conn, err := pgx.Connect(ctx, server.ConnString())
+	pgtest.OK(t, err)
+	defer conn.Close(ctx)
+	_, err = conn.Exec(ctx, "DELETE FROM counted")
+	pgtest.OK(t, err)
+	var last string
+	pgtest.OK(t, conn.QueryRow(ctx, "SELECT pg_walfile_name(pg_switch_wal())").Scan(&last))
+	await(t, last+" to be archived", func() bool {
+		_, err := fs.Stat(os.DirFS(restored), "pg_wal/archive_status/"+last+".done")
+		return err == nil
+	})
+	for _, n := range c.Nodes {
+		c.on(n, "ALTER SYSTEM SET restore_command = 'cp "+archive+"/%f %p 2>/dev/null'", "SELECT pg_reload_conf()")
+	}
+}
+
+// The new primary crashes while it is still in the sync set, and stays away. The old primary returns.
+func TestTheOthersTakeOverWhenANewPrimaryIsLostAtOnce(t *testing.T) {
+	for name, gotWAL := range map[string]bool{"a standby has WAL of its timeline": true, "no standby has WAL of its timeline": false} {
+		t.Run(name, func(t *testing.T) {
+			c := startCounted(t)
+			old := primaryOf(t, c.Cluster)
+			lost := standbyOf(t, c.Cluster)
+			third := thirdOf(c.Cluster, old, lost)
+			maintain := func(on bool) {
+				await(t, "the order to be taken", func() bool {
+					_, err := operator(t, c.Nodes...).Maintenance(pgtest.Context(t), third.Name, on)
+					return err == nil
+				})
+			}
+			epoch := c.epoch()
+			c.pause(true)
+			if !gotWAL {
+				pgtest.OK(t, c.pidOf(third, "SELECT pid FROM pg_stat_wal_receiver").Signal(syscall.SIGSTOP))
+			}
+			pgtest.OK(t, old.Kill())
+			maintain(true) // the other standby is elected, and the sync set cannot change
+			c.pause(false)
+			c.expectSuccessor(epoch)
+			if gotWAL {
+				c.add(10)
+			}
+			epoch = c.epoch()
+			pgtest.OK(t, lost.Kill())
+			pgtest.OK(t, third.Kill())
+			pgtest.OK(t, third.Start())
+			pgtest.OK(t, old.Start())
+			maintain(false)
+			c.expectSuccessor(epoch)
+			c.add(10)
+			pgtest.OK(t, lost.Start())
+			c.expectHealed()
+		})
+	}
+}
+
+// pidOf returns the process that a query names.
+func (c *countedCluster) pidOf(n *companions.Node, sql string) *os.Process {
+	c.t.Helper()
+	conn := connectTo(c.t, n)
+	defer conn.Close(context.Background())
+	var pid int
+	pgtest.OK(c.t, conn.QueryRow(pgtest.Context(c.t), sql).Scan(&pid))
+	p, err := os.FindProcess(pid)
+	pgtest.OK(c.t, err)
+	return p
+}
+
+// Only the primary and one standby have the last commits, and both are away. An order to fail over
+// without --force must not give them up.
+func TestAFailoverWithoutForceLosesNothing(t *testing.T) {
+	c := &countedCluster{t: t, Cluster: startWithTwoWitnesses(t, "--replication_mode=semisync", "--k=1")}
+	awaitBothReplicasCount(t, c.Cluster)
+	old, ahead := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
+	behind := thirdOf(c.Cluster, old, ahead)
+	c.on(old, "CREATE TABLE counted (n int)")
+	c.add(100)
+	pgtest.OK(t, behind.Kill())
+	c.add(100)
+	epoch := c.epoch()
+	pgtest.OK(t, ahead.Kill())
+	pgtest.OK(t, old.Kill())
+	pgtest.OK(t, behind.Start())
+	await(t, behind.Name+" to start", func() bool { return c.count(behind) >= 0 })
+	await(t, "the order to be refused", func() bool {
+		_, err := operator(t, behind).Failover(pgtest.Context(t), api.Failover{To: behind.Name})
+		if err == nil {
+			t.Fatalf("%s was promoted with %d of %d rows", behind.Name, c.count(behind), c.rows)
+		}
+		return strings.Contains(err.Error(), "too few standbys")
+	})
+	c.awaitWarning("waiting for", ahead.Name, "helios failover --force")
+	pgtest.OK(t, ahead.Start())
+	c.expectSuccessor(epoch)
+}
