@@ -91,7 +91,12 @@ func Rejoin(local LocalData, history wal.History, target wal.Timeline, systemID 
 	if plan, ok := differentHistory(local, history, target); ok {
 		return plan
 	}
-	switch history.Holds(at, target) {
+	verdict := history.Holds(at, target)
+	_, complete := history.Begin(target)
+	if _, listed := history.Begin(at.Timeline); verdict == wal.Undecided && complete && (listed || at.Timeline == 1) {
+		verdict = wal.Kept // the numbers in between were skipped
+	}
+	switch verdict {
 	case wal.Kept:
 		if local.CleanShutdown {
 			return RejoinPlan{RejoinStart, fmt.Sprintf("was shut down at %s, in the history of timeline %s", at, target)}

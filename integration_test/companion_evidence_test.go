@@ -229,11 +229,13 @@ func TestATimelineOfARestoredBackupIsNotFollowed(t *testing.T) {
 	pgtest.OK(t, restarted.Kill())
 	pgtest.OK(t, restarted.Start())
 	c.expectHealed()
+	awaitBothReplicasCount(t, c.Cluster)
 
 	epoch := c.epoch()
 	pgtest.OK(t, old.Kill())
-	pgtest.OK(t, old.Start())
 	c.expectSuccessor(epoch)
+	c.add(10)
+	pgtest.OK(t, old.Start())
 	c.expectHealed()
 }
 
@@ -247,15 +249,23 @@ func TestAStandbyOnAForeignTimelineIsNotElected(t *testing.T) {
 	pgtest.OK(t, astray.Kill())
 	binaries, err := pgctl.FindBinaries()
 	pgtest.OK(t, err)
+	locks, _ := filepath.Glob(astray.Dir + ".run/*.lock")
+	for _, lock := range append(locks, filepath.Join(astray.Dir, "postmaster.pid")) {
+		pgtest.OK(t, os.Remove(lock)) // the killed process may still be a zombie
+	}
 	start := osexec.CommandContext(pgtest.Context(t), binaries.Program("pg_ctl"), "start", "-D", astray.Dir, "-l", filepath.Join(astray.Dir, "by-hand.log"))
 	asOwnerOf(t, start, astray.Dir)
-	pgtest.OK(t, start.Run())
+	if err := start.Run(); err != nil {
+		log, _ := os.ReadFile(filepath.Join(astray.Dir, "by-hand.log"))
+		t.Fatalf("pg_ctl start: %v\n%s", err, log)
+	}
 	await(t, astray.Name+" to replay the foreign timeline", func() bool { return c.count(astray) == 0 })
 
 	epoch := c.epoch()
 	pgtest.OK(t, old.Kill())
 	pgtest.OK(t, astray.Start())
-	pgtest.OK(t, old.Start())
+	awaitBulletin(t, c.Cluster, "a failover has begun", func(b *topology.Bulletin) bool { return b.Epoch > epoch })
+	pgtest.OK(t, old.Start()) // the election needs it if the sync set still has the other standby
 	c.expectSuccessor(epoch)
 	c.expectHealed()
 }

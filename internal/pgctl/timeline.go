@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -50,7 +51,7 @@ func (i *Instance) aimAtTarget(ctx context.Context, opt RejoinOptions) error {
 		return err
 	}
 	newest, known := i.newestTimeline(ctx, c.Reached())
-	if known && newest.Timeline < opt.Target && opt.History.Ancestor(newest.Timeline, opt.Target) {
+	if known && newest.Timeline < opt.Target && (newest.Timeline == c.Reached() || slices.Contains(opt.History, newest)) {
 		newest, known = i.newestTimeline(ctx, opt.Target) // the replica gets there by streaming
 	}
 	if opt.Target == 0 || known && newest.Timeline == opt.Target {
