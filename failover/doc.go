@@ -16,6 +16,7 @@
 //   - The commit gate ([GateState]) is the part of the primary's companion that confirms
 //     commits to PostgreSQL, and only while there is a lease.
 //   - An assignment ([Assignment]) is what the leader sends a node: its role and its lease.
+//   - A mark ([Mark]) identifies a node's WAL by its last bytes.
 //   - The sync set ([SyncSet]) lists the standbys whose flushes count for commits.
 //
 // # Invariants
@@ -29,8 +30,10 @@
 //     possible lease.
 //   - Where commits wait for k of N standbys, N - k + 1 of them are sealed before one is
 //     elected. The elected standby has the most WAL of them, or fetches the rest before it is
-//     promoted. So it has every acknowledged commit. The last primary also has every acknowledged
-//     commit, and may always be elected again.
+//     promoted. So it has every acknowledged commit. The last primary may be elected again if its WAL
+//     contains the marks of all nodes.
+//   - An answer counts only if its WAL is on a timeline that a primary of the cluster has begun
+//     ([State.Foreign]), and not shorter than the node has shown before.
 //   - The sync set is in the log. The sync set and the gate never change at the same moment. So an
 //     election always finds each commit that the gate has confirmed ([SyncSet]).
 //   - Only a ready primary gets a lease. So no commit was ever acknowledged on the timeline of
@@ -51,7 +54,8 @@
 //
 // With semi-synchronous commits the election has no time limit. It waits for N - k + 1 of the
 // standbys, or for a node that has every acknowledged commit. That is the last ready primary, or a
-// node that was elected since then with the most WAL. An operator can force a failover instead.
+// node that was elected since then with the most WAL. The answers of all other nodes replace that of
+// the last ready primary. An operator can force a failover instead.
 //
 // An election never waits for WAL that it does not need. After a restart, the companion of the node
 // with the most WAL may be unable to send that WAL to other nodes. The election then promotes the
@@ -73,6 +77,7 @@
 //   - Before it writes or receives the first WAL of an epoch, it stores the number of the epoch on
 //     disk. It reports that number when it is sealed.
 //   - It fetches only WAL that continues its own, and reports an error if it cannot.
+//   - It takes no lease, and does not start a primary, unless its WAL contains [Assignment.Marks].
 //   - It rewinds its data only for a primary that is ready.
 //
 // The package reads no clock: the time is an argument, and only differences matter.

@@ -44,6 +44,10 @@ func TestRejoinChoosesTheQuickestSafeStep(t *testing.T) {
 		"the end of the local WAL is not known":   {at(0, 0), 3, RejoinClone},
 		"first timeline, without any fork":        {at(1, 100), 1, RejoinStart},
 		"no history after a missed promotion":     {at(1, 100), 4, RejoinRewind},
+		"a standby on a foreign timeline":         {with(at(4, 400), func(d *LocalData) { d.Standby = true }), 3, RejoinRewind},
+		"a standby ahead of the primary":          {with(at(3, 400), func(d *LocalData) { d.Standby, d.Differs = true, true }), 3, RejoinQuarantine},
+		"a standby with other WAL before a fork":  {with(at(2, 250), func(d *LocalData) { d.Standby, d.Differs = true, true }), 3, RejoinQuarantine},
+		"a primary that continued a snapshot":     {with(at(2, 350), func(d *LocalData) { d.Differs = true }), 3, RejoinClone},
 		"the same without wal_log_hints":          {with(at(3, 400), func(d *LocalData) { d.CanRewind = false }), 4, RejoinClone},
 	} {
 		t.Run(name, func(t *testing.T) {

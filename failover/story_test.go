@@ -36,7 +36,7 @@ import (
 //	commit / refuse why       the outcome of the oldest proposal
 //	auto commit / auto seal   from now on, proposals are committed and alive nodes answer seals at once
 //	found n1 / join n4 key=value / leave n4 / pause / resume / switchover [n2] / settings key=value
-//	forced [n2] why …
+//	forced [n2] why … / ordered n2      a failover with and without force
 func TestStories(t *testing.T) {
 	story.Tell(t, func(t *testing.T, file string) {
 		s := &stage{t: t, file: file}
@@ -113,6 +113,8 @@ func (s *stage) do(line string) {
 		s.seal(line, words[1:])
 	case "forced":
 		s.step(Forced{To: words[1], Reason: arg(2)})
+	case "ordered":
+		s.step(Forced{To: words[1], Reason: "ordered", Safe: true})
 	case "commit":
 		s.commit(line)
 	case "refuse":
@@ -149,7 +151,7 @@ func (s *stage) answer(line string, words []string, arg func(int) string) bool {
 			}
 		}
 	case "promoted":
-		in := Promoted{Epoch: s.log.Epoch, Err: failed}
+		in := Promoted{Epoch: s.log.Epoch, Err: failed, Lacks: strings.Contains(failed, "lacks")}
 		if failed == "" {
 			in.Timeline, in.SwitchLSN = wal.Timeline(s.number(line, words[1])), wal.LSN(s.number(line, words[2]))
 		}
@@ -448,6 +450,18 @@ func (a *actor) set(word string) error {
 	case "seq":
 		a.Seq = number
 		return notNumber
+	case "system":
+		a.SystemID = number
+		return notNumber
+	case "major":
+		a.Major = int(number)
+		return notNumber
+	case "shows":
+		a.SystemID, a.Reign, a.Mark = 7, 1, Mark{Position: wal.Position{Timeline: a.Timeline, LSN: a.LSN}, Sum: uint32(a.LSN)}
+	case "lacks":
+		a.Lacks = "it lacks WAL"
+	case "reading":
+		a.Reading = value != "done"
 	case "why":
 		a.Reason = value
 	case "gives":
