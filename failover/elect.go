@@ -276,7 +276,7 @@ func (e *Engine) reelectLast(why string) {
 		}
 		return
 	}
-	if e.lease.holder != s.Primary && !e.due(e.lease.until) || !e.retryDelayOver(s.Primary) || e.peer(s.Primary).Postgres != ServerUp && e.listening() {
+	if e.lease.holder != s.Primary && !e.due(e.lease.until) || !e.retryDelayOver(s.Primary) {
 		return
 	}
 	elect := Elect{Node: s.Primary, Reason: s.Primary + " is back and has every acknowledged commit"}
@@ -338,7 +338,12 @@ func (e *Engine) retryDelayOver(node string) bool {
 	return e.due(e.election.fencedAt.Add(min(rest, e.state.Settings.PromoteBudget)))
 }
 
+// proposeElect proposes an election. The last ready primary is not started before its marks are
+// complete: it would continue its timeline.
 func (e *Engine) proposeElect(c Elect) {
+	if c.Node == e.state.Ruler() && e.peer(c.Node).Postgres != ServerUp && e.listening() {
+		return
+	}
 	r := &e.election
 	c.Epoch = r.epoch
 	if !r.proposedAt.IsZero() {

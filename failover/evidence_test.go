@@ -39,7 +39,7 @@ func TestElectionsFollowTheEvidence(t *testing.T) {
 			"n3: it has lost WAL that it had replayed", "propose elect",
 		},
 		"a standby has lost WAL that another one has": {
-			crash + "sealed n2 1:5000; sealed n3 1:4000", "propose elect n2", "warn",
+			crash + "sealed n2 1:5000; sealed n3 1:4000", "propose elect n2", "lost WAL",
 		},
 		"standbys with different WAL on one timeline": {
 			crash + "sealed n2 1:5000; sealed n3 1:5000; promoted err it lacks WAL of n3; sealed n2 1:5000; sealed n3 1:5000; wait 3s",
@@ -50,7 +50,7 @@ func TestElectionsFollowTheEvidence(t *testing.T) {
 			"its data was upgraded from PostgreSQL 15 to 17", "propose elect",
 		},
 		"an upgraded primary, and a forced failover": {
-			"n1 down gives system=8 major=17; forced n2 go back; sealed n2 1:5000", "propose elect n2", "elect n1",
+			"n1 down gives system=8 major=17; forced n2 go back; sealed n2 1:5000; wait 3s", "propose elect n2", "elect n1",
 		},
 		"a primary with a new, empty database": {
 			"n1 primary gives system=8 major=15; sealed n1 1:9000; sealed n2 1:5000; sealed n3 1:5000", "propose elect n2", "fetches",
