@@ -22,7 +22,7 @@ type view struct {
 	diverged        bool          // the server is a standby with WAL that is not in the primary's history
 	unproven        bool          // the server's last WAL may come from a primary that never became ready
 	lacking         bool          // the server lacks WAL that a primary must have
-	mayLead         bool          // the server is known to have all WAL that a primary must have
+	unchecked       bool          // the server is not known to have all WAL that a primary must have
 	pinned          bool          // the server is a standby that must be restarted to follow the primary's timeline
 	logBehind       bool          // the local copy of the log is behind the assignment
 	replaying       bool          // the server is a standby that has not replayed all of its WAL, so only its files show where its WAL ends
@@ -98,7 +98,7 @@ func decidePrimary(v view) step {
 		return stepStayPrimary
 	case v.running || v.standby || v.assignment.Phase != failover.PhaseReady:
 		return stepNone // Promote starts or promotes it
-	case v.promise.PrimaryEpoch == v.assignment.Epoch && v.leaderKnowsDown && v.mayLead && !v.foreign && (v.stoppedIsolated || v.downFor >= restartPatience):
+	case v.promise.PrimaryEpoch == v.assignment.Epoch && v.leaderKnowsDown && !v.unchecked && !v.foreign && (v.stoppedIsolated || v.downFor >= restartPatience):
 		return stepStartPrimary
 	default:
 		return stepNone

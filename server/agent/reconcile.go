@@ -152,7 +152,7 @@ func (a *Agent) view() view {
 		standby: signal, running: running, known: a.known, diverged: a.diverged, unproven: unproven, logBehind: behind,
 		cloneWanted: a.promises.get().CloneWanted, isolated: a.isolation != "", stoppedIsolated: a.isolationStop != "",
 		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, leaderKnowsDown: as.Run == a.run && as.Seq > a.downSeq,
-		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", mayLead: a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
+		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", unchecked: !a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
 	}
 	now := a.clock()
 	receives := false
