@@ -72,7 +72,7 @@ func TestSim(t *testing.T) {
 func TestSimFindsFlaws(t *testing.T) {
 	for f, hint := range map[flaw]uint64{ // a seed that has found the flaw; the search starts there
 		flawNoWait: 572, flawNoQuorum: 112, flawNoDriftRoom: 163, flawNotSettled: 8874,
-		flawDeadIfSilent: 3, flawNoLease: 51, flawOldAssignments: 11003, flawNoReign: 2674, flawStranded: 487, flawOnlyLast: 1,
+		flawDeadIfSilent: 3, flawNoLease: 51, flawOldAssignments: 14272, flawNoReign: 3167, flawStranded: 926, flawOnlyLast: 1,
 		flawTrustsNames: 5, flawTrustsNumbers: 8,
 	} {
 		t.Run(string(f), func(t *testing.T) {
