@@ -12,6 +12,8 @@
 //   - While its companion gives orders, the guard changes only what the orders say. While another
 //     companion runs for the server, the guard changes nothing.
 //   - When a server refuses writes, only a companion makes it accept them again.
+//   - The guard ends no session whose commit waits for the gate, because that would make the commit
+//     visible. It suspends the session until the primary has a lease again.
 //   - After the end of its companion, the guard ends as soon as it has nothing to protect. This is
 //     the case when the server has ended, is a standby, or has another companion.
 //

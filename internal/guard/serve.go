@@ -3,6 +3,7 @@ package guard
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -41,6 +42,7 @@ func serve(in io.Reader) error {
 	}
 	defer here.file.Close() //nolint:errcheck // releases the lock
 	g := guardian{cfg: cfg, presence: here, log: log, server: &server{cfg: cfg.Server, refusal: cfg.Refusal, log: log}}
+	g.server.writers.file = cfg.Presence + ".held"
 	g.run(context.Background(), orders)
 	reading.Wait()
 	return nil
@@ -102,6 +104,7 @@ func (g *guardian) run(ctx context.Context, orders <-chan Orders) {
 				again = 0
 				g.server.rest(ctx)
 			}
+			g.releaseWriters(ctx, o)
 		case <-after(what, due):
 			if again == 0 && g.watch.excuse(due, clock()) {
 				continue
@@ -114,8 +117,23 @@ func (g *guardian) run(ctx context.Context, orders <-chan Orders) {
 		case <-g.lookForDismissal():
 		}
 		if g.watch.orphaned && g.presence.dismissed() {
+			g.report(ctx, taskRefuseWrites, g.server.writers.release())
 			return
 		}
+	}
+}
+
+// releaseWriters releases the held sessions if the orders show that the primary has a lease, or if the
+// server ends.
+func (g *guardian) releaseWriters(ctx context.Context, o Orders) {
+	var err error
+	if o.WritesUntil > o.Now && !o.RefuseWrites {
+		err = g.server.writers.release()
+	} else {
+		err = g.server.releaseIfEnding(ctx)
+	}
+	if err != nil {
+		g.report(ctx, taskRefuseWrites, err)
 	}
 }
 
@@ -147,6 +165,7 @@ func (g *guardian) perform(ctx context.Context, what task) (pause time.Duration,
 	}
 	o := g.watch.orders
 	running, err := g.server.find(ctx)
+	err = errors.Join(err, g.server.releaseIfEnding(ctx))
 	switch {
 	case err != nil:
 	case !running:

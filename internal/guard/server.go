@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // A server is the protected PostgreSQL server.
@@ -19,6 +20,7 @@ type server struct {
 	refusal map[string]string // settings with which the server refuses writes
 	log     *slog.Logger
 
+	writers  writers
 	postgres *pgctl.Instance // nil until it is needed
 	conn     *pgx.Conn       // nil if there is none
 	done     task            // the last task that has changed the server's settings
@@ -49,6 +51,10 @@ func (s *server) perform(ctx context.Context, what task, o Orders) (done bool, e
 		return false, s.setUpstream(quick, o.Upstream)
 	}
 	done, err = s.refuseWrites(quick, o)
+	if isStarting(err) && len(s.writers.held) > 0 && s.postgres.Status() == "ready" {
+		s.log.WarnContext(ctx, "PostgreSQL has crashed, and its recovery would show commits that are not confirmed: stopping it")
+		return false, s.postgres.HardStop(ctx, time.Second)
+	}
 	if err == nil || isStarting(err) {
 		s.failing = 0
 		return done, nil
@@ -72,13 +78,31 @@ func (s *server) find(ctx context.Context) (running bool, err error) {
 	return s.postgres.Adopt(ctx)
 }
 
+// endPatience is how long a server that shuts down may take to send its signals to all sessions.
+const endPatience = 300 * time.Millisecond
+
+// releaseIfEnding releases the held sessions if the server has ended, or would wait for them to end.
+func (s *server) releaseIfEnding(ctx context.Context) error {
+	if s.writers.load(); len(s.writers.held) == 0 {
+		return nil
+	}
+	running, err := s.find(ctx)
+	if err != nil || running && s.postgres.Status() != "stopping" {
+		return err
+	}
+	if running {
+		wait.For(ctx, endPatience)
+	}
+	return s.writers.release()
+}
+
 // isFenced reports whether the server was made to refuse writes.
 func (s *server) isFenced() bool { return s.done == taskRefuseWrites }
 
 // connect opens a connection if there is none.
 func (s *server) connect(ctx context.Context) (err error) {
 	if s.conn == nil {
-		s.conn, err = s.postgres.Connect(ctx)
+		s.conn, err = s.postgres.ConnectSafely(ctx)
 	}
 	return err
 }
@@ -96,14 +120,8 @@ func (s *server) rest(ctx context.Context) {
 	s.done, s.failing, s.standby = taskNone, 0, 0
 }
 
-// endWritersSQL ends the sessions that write, or whose commit waits for a standby. PostgreSQL then
-// closes the connection without reporting the waiting commit as successful. If only the statement
-// were cancelled, PostgreSQL would report success (SyncRepWaitForLSN in syncrep.c).
-const endWritersSQL = `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
- WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND (backend_xid IS NOT NULL OR wait_event = 'SyncRep')`
-
 // refuseWrites stops a primary if the orders say so. Otherwise it makes new transactions read-only,
-// and ends the sessions that write. It does nothing to a standby. But the standby may be in the
+// and stops the sessions that write. It does nothing to a standby. But the standby may be in the
 // middle of a promotion. So refuseWrites returns true only when the server has been a standby for
 // promotionLimit.
 func (s *server) refuseWrites(ctx context.Context, o Orders) (done bool, err error) {
@@ -125,7 +143,11 @@ func (s *server) refuseWrites(ctx context.Context, o Orders) (done bool, err err
 		s.log.WarnContext(ctx, "the companion has ended or is frozen, and another node may be the primary: stopping PostgreSQL")
 		return false, s.postgres.HardStop(ctx, time.Second)
 	}
-	if _, err := s.conn.Exec(ctx, endWritersSQL); err != nil || s.done == taskRefuseWrites {
+	if s.writers.overdue() {
+		s.log.WarnContext(ctx, "a commit that another primary may lack was cancelled: stopping PostgreSQL")
+		return false, s.postgres.HardStop(ctx, time.Second)
+	}
+	if err := s.writers.stop(ctx, s.conn); err != nil || s.done == taskRefuseWrites {
 		return false, err
 	}
 	if err := s.set(ctx, s.refusal); err != nil {
@@ -133,8 +155,7 @@ func (s *server) refuseWrites(ctx context.Context, o Orders) (done bool, err err
 	}
 	s.done = taskRefuseWrites
 	s.log.WarnContext(ctx, "another node may be the primary: refusing writes until the companion has a lease")
-	_, err = s.conn.Exec(ctx, endWritersSQL) // end the sessions that began to write before the settings took effect
-	return false, err
+	return false, s.writers.stop(ctx, s.conn) // sessions may have begun to write before the settings took effect
 }
 
 // setUpstream makes a standby take WAL directly from the primary.
