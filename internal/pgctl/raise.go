@@ -16,8 +16,8 @@ import (
 
 // raisedSettings are settings that Configure never lowers below the value in a detached server's
 // own configuration. A server with more replication slots than max_replication_slots does not
-// start. With a smaller wal_keep_size it may remove WAL that a standby still needs.
-var raisedSettings = []string{"max_wal_senders", "max_replication_slots", "wal_keep_size"}
+// start.
+var raisedSettings = []string{"max_wal_senders", "max_replication_slots"}
 
 // raisedLocked returns our settings, with higher values where the server's own configuration has
 // them. The second result contains the primary's values of further settings: those that the server's
@@ -31,6 +31,7 @@ func (i *Instance) raisedLocked() (settings, required map[string]string, err err
 	if err != nil {
 		return nil, nil, err
 	}
+	i.fitKeepSize(settings, elsewhere)
 	for _, name := range raisedSettings {
 		if ours, ok := settings[name]; ok {
 			settings[name] = larger(ours, elsewhere[name])
@@ -98,8 +99,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// requirePrimarys makes sure that a replica can start: the next start uses at least the primary's
-// values of the settings in controlNames. For a primary it requires nothing.
+// requirePrimarys makes sure that the server can start: the next start uses at least the values of
+// primarysLimits.
 func (i *Instance) requirePrimarys(ctx context.Context) error {
 	required, err := i.primarysLimits(ctx)
 	if err != nil {
@@ -111,11 +112,14 @@ func (i *Instance) requirePrimarys(ctx context.Context) error {
 	return nil
 }
 
-// primarysLimits returns the primary's values of the settings in controlNames. It returns none if the
-// server is no replica.
+// primarysLimits returns the values of the settings in controlNames with which the server's WAL was
+// written. A replica always needs them. A primary needs them to restore its prepared transactions
+// (RecoverPreparedTransactions in twophase.c): it may have got higher values than its own while it was a
+// replica. For a primary that certainly has no such transactions it returns none, so that an operator can
+// lower the values.
 func (i *Instance) primarysLimits(ctx context.Context) (map[string]string, error) {
 	limits := map[string]string{}
-	if !i.cfg.Detached || !exists(filepath.Join(i.cfg.Dir, "standby.signal")) {
+	if !i.cfg.Detached || !exists(filepath.Join(i.cfg.Dir, "standby.signal")) && !i.mayHavePrepared() {
 		return limits, nil
 	}
 	out, err := i.user.output(ctx, i.cfg.Binaries.Program("pg_controldata"), "--pgdata", i.cfg.Dir)
@@ -129,6 +133,13 @@ func (i *Instance) primarysLimits(ctx context.Context) (map[string]string, error
 		}
 	}
 	return limits, nil
+}
+
+// mayHavePrepared reports whether a stopped server may have prepared transactions. After a clean shutdown
+// each of them has a file. After a crash they may be in the WAL only.
+func (i *Instance) mayHavePrepared() bool {
+	files, err := os.ReadDir(filepath.Join(i.cfg.Dir, "pg_twophase"))
+	return err == nil && (len(files) > 0 || !i.isShutDown())
 }
 
 // LowLimits returns the settings that are lower on a running replica than on its primary. Since
