@@ -67,12 +67,12 @@ type slotKeeper struct {
 	last string             // the last error that was logged
 
 	started time.Time // start time of the server that the next field describes
-	can     capability
+	copies  bool      // see copiesSlots
 }
 
 // keepSlots runs a slotKeeper until ctx ends.
 func (a *Agent) keepSlots(ctx context.Context) {
-	k := &slotKeeper{a: a, conn: newSharedConn(a.pg.Connect)}
+	k := &slotKeeper{a: a, conn: newSharedConn(a.pg.ConnectSafely)}
 	defer k.conn.close()
 	for ctx.Err() == nil {
 		pause := slotSurvey
@@ -86,12 +86,21 @@ func (a *Agent) keepSlots(ctx context.Context) {
 		text := ""
 		if err := k.step(ctx); err != nil && ctx.Err() == nil {
 			text = firstLine(err)
+			k.reset()
 		}
 		if text != "" && text != k.last {
 			a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", text)
 		}
 		k.last = text
 	}
+}
+
+// reset ends the session and its temporary slots, so that the next survey creates all of them again.
+// After an error it is not known which are left: PostgreSQL drops them at every error of the session
+// (ReplicationSlotCleanup in PostgresMain, postgres.c).
+func (k *slotKeeper) reset() {
+	k.conn.close()
+	k.at = nil
 }
 
 // step does what is due now.
@@ -101,10 +110,11 @@ func (k *slotKeeper) step(ctx context.Context) error {
 	answers, standby, as, started := a.known && a.state == failover.ServerUp, a.facts.Recovery, a.assignment, a.facts.StartedAt
 	a.mu.Unlock()
 	if !answers || !a.pg.Running() || as.Phase != failover.PhaseReady {
-		k.at = nil
+		k.reset()
 		return nil
 	}
-	if started.Equal(k.started) && !k.can.decodes { // wal_level changes only with a restart
+	if standby && started.Equal(k.started) && !k.copies { // wal_level changes only with a restart
+		k.reset()
 		return nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("no answer within 5 s"))
@@ -118,18 +128,18 @@ func (k *slotKeeper) step(ctx context.Context) error {
 			k.of, k.at = conn, nil
 		}
 		if !started.Equal(k.started) {
-			can, err := capabilityOf(ctx, conn)
+			can, err := copiesSlots(ctx, conn)
 			if err != nil {
 				return err
 			}
-			k.started, k.can = started, can
+			k.started, k.copies = started, can
 		}
-		if !standby && survey && k.can.decodes {
+		if !standby && survey {
 			if err := k.findBound(ctx, conn); err != nil {
 				return err
 			}
 		}
-		if !k.can.synchronizes {
+		if !k.copies {
 			return nil
 		}
 		switch {
@@ -150,17 +160,10 @@ func (k *slotKeeper) step(ctx context.Context) error {
 	})
 }
 
-// A capability is what a server can do for logical slots.
-type capability struct {
-	decodes      bool // wal_level is logical, so that there may be logical slots
-	synchronizes bool // the server can copy logical slots from a primary to a standby
-}
-
-func capabilityOf(ctx context.Context, conn *pgx.Conn) (c capability, err error) {
-	var version int
-	err = conn.QueryRow(ctx, "SELECT current_setting('wal_level') = 'logical', current_setting('server_version_num')::int").Scan(&c.decodes, &version)
-	c.synchronizes = c.decodes && version >= 170000
-	return c, err
+// copiesSlots reports whether the server can copy logical slots from a primary to a standby.
+func copiesSlots(ctx context.Context, conn *pgx.Conn) (can bool, err error) {
+	err = conn.QueryRow(ctx, "SELECT current_setting('wal_level') = 'logical' AND current_setting('server_version_num')::int >= 170000").Scan(&can)
+	return can, err
 }
 
 // failoverSlots returns the names of the logical slots that are to survive a failover.
@@ -173,12 +176,12 @@ func failoverSlots(ctx context.Context, conn *pgx.Conn, condition string) ([]str
 }
 
 // findBound finds the slots of the primary that another primary would lack: the logical ones that no
-// standby copies, and those of programs that receive WAL, such as pg_receivewal. Standbys of companions
-// need no slots, except those with our prefix.
+// standby copies, and the physical ones of programs such as pg_receivewal, connected or not. Since
+// PostgreSQL 19 there can be logical slots with wal_level = replica too, and these are not copied.
 func (k *slotKeeper) findBound(ctx context.Context, conn *pgx.Conn) error {
 	rows, err := conn.Query(ctx, `SELECT slot_name::text FROM pg_replication_slots s
-		WHERE NOT temporary AND CASE slot_type WHEN 'logical' THEN coalesce(to_jsonb(s) ->> 'failover', 'false') = 'false'
-			ELSE active AND NOT starts_with(slot_name::text, 'helios_') END ORDER BY 1`) // the column failover is new in PostgreSQL 17
+		WHERE NOT temporary AND CASE slot_type WHEN 'logical' THEN NOT $1 OR to_jsonb(s) ->> 'failover' = 'false'
+			ELSE NOT starts_with(slot_name::text, $2) END ORDER BY 1`, k.copies, standbySlotPrefix) // the column failover is new in PostgreSQL 17
 	if err != nil {
 		return err
 	}
