@@ -245,6 +245,7 @@ func (c *Cluster) dialListener(ctx context.Context, n *node) (*listenConn, error
 	config, err := c.extras.nextConfig(ctx, n.config)
 	if err == nil {
 		config.RuntimeParams["statement_timeout"] = "0" // LISTEN takes long if many notifications are stored
+		refuseUnconfirmed(&config.Config)
 		var pg *pgconn.PgConn
 		if pg, err = pgconn.ConnectConfig(ctx, &config.Config); err == nil {
 			return &listenConn{pg}, nil

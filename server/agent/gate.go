@@ -192,6 +192,17 @@ func (g *gate) primaryEpoch() failover.Epoch {
 	return g.epoch
 }
 
+// progress returns the end of the confirmed WAL, and whether a primary has written more.
+func (g *gate) progress() (confirmed wal.LSN, behind bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	head := g.standbys.Position()
+	if g.epoch == 0 || g.timeline != head.Timeline {
+		return 0, false
+	}
+	return g.confirmed.Flush, head.LSN > g.confirmed.Flush
+}
+
 // setSource sets the relay's name for the local server.
 func (g *gate) setSource(local string) {
 	g.mu.Lock()

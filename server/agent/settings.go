@@ -11,7 +11,7 @@ func (a *Agent) ensureSettings(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	wanted := a.cfg.settings()
+	wanted := a.runningSettings()
 	same := true
 	for name, value := range wanted {
 		now, ok := settings[name]
