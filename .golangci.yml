@@ -92,6 +92,7 @@ linters:
           files: ["**/pool/*.go", "!$test"]
           allow:
             - $gostd
+            - github.com/heliosdb/helios/internal/safecancel$
             - github.com/heliosdb/helios/topology$
             - github.com/heliosdb/helios/wal$
             - github.com/jackc/pgx/v5

@@ -244,6 +244,7 @@ func (c *Cluster) connectProbe(ctx context.Context, name string) (*pgconn.PgConn
 	config.RuntimeParams["application_name"] = watch.ApplicationName
 	config.RuntimeParams["statement_timeout"] = "0"
 	config.RuntimeParams["default_transaction_deferrable"] = "off"
+	refuseUnconfirmed(&config.Config)
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
 	c.probeDialed(n, begun, err)
 	return conn, err
@@ -258,6 +259,9 @@ func (c *Cluster) heard(o *topology.Observation) {
 		return
 	}
 	n.fitness.probed(o, v, r)
+	if o.Err == nil {
+		n.cancels.Needed.Store(o.Synchronous)
+	}
 	if o.Err == nil && v.Role == topology.RolePrimary {
 		c.primarySnapshot.probed(o.Timeline, []byte(o.Snapshot))
 	}

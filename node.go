@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/safecancel"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -24,6 +25,7 @@ type node struct {
 	load         *router.Backend
 	fitness      *fitness // decides which reads avoid the node
 	strong       *strongChecks
+	cancels      *safecancel.Checker
 	onlyReported bool // guarded by the cluster's mu; whether only companions have named the node
 
 	probeDial atomic.Pointer[probeDial]      // the prober's last attempt to connect; never nil
@@ -47,23 +49,23 @@ func (c *Cluster) newNode(name string, config *pgx.ConnConfig, decl topology.Nod
 	n.load = &router.Backend{Name: name, Zone: decl.Zone, Weight: decl.Weight}
 	n.fitness = newFitness(n.load, &c.clock)
 	n.strong = c.newStrongChecks(n)
+	n.cancels = c.newCancelChecker(n)
 	n.probeDial.Store(&probeDial{next: make(chan struct{})})
 	timeout := dialTimeout
 	if config.ConnectTimeout > 0 {
 		timeout = config.ConnectTimeout
 	}
 	n.pool = pool.New(pool.Config{
-		Name:         name,
-		Dial:         func(ctx context.Context) (*pool.Conn, error) { return c.dial(ctx, n) },
-		MaxConns:     c.config.PoolMaxConns,
-		MinConns:     c.config.PoolMinConns,
-		MaxDials:     c.config.MaxDials,
-		MaxIdle:      c.config.PoolMaxConnIdleTime,
-		MaxLifetime:  c.config.PoolMaxConnLifetime,
-		Jitter:       c.config.PoolMaxConnLifetimeJitter,
-		DialTimeout:  timeout,
-		Clean:        func(ctx context.Context, conn *pool.Conn) error { return conn.Restore(ctx, c.extras.afterConnect) },
-		CleanTimeout: timeout,
+		Name:        name,
+		Dial:        func(ctx context.Context) (*pool.Conn, error) { return c.dial(ctx, n) },
+		MaxConns:    c.config.PoolMaxConns,
+		MinConns:    c.config.PoolMinConns,
+		MaxDials:    c.config.MaxDials,
+		MaxIdle:     c.config.PoolMaxConnIdleTime,
+		MaxLifetime: c.config.PoolMaxConnLifetime,
+		Jitter:      c.config.PoolMaxConnLifetimeJitter,
+		DialTimeout: timeout,
+		Clean:       func(ctx context.Context, conn *pool.Conn) error { return c.restore(ctx, conn, timeout) },
 	})
 	return n
 }
@@ -74,6 +76,10 @@ func (c *Cluster) dial(ctx context.Context, n *node) (*pool.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.routes.Load().readablePrimary != n { // otherwise its probes have shown that it is read-only for another reason
+		refuseUnconfirmed(&config.Config)
+	}
+	n.cancels.Install(&config.Config)
 	conn, err := pool.Dial(ctx, pool.DialOptions{
 		Config:            config,
 		Traffic:           n.counts.nextTraffic(),

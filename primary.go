@@ -66,6 +66,8 @@ func (c rawCluster) PrimaryConfig(ctx context.Context) (config *pgx.ConnConfig, 
 		}
 		return c.closeWithPrimary(n, socket)
 	}
+	refuseUnconfirmed(&config.Config)
+	n.cancels.Install(&config.Config)
 	return config, n.name, nil
 }
 

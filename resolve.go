@@ -191,11 +191,11 @@ func mayAnswerLater(err error) bool {
 
 // endBackend terminates the server process that still executes the transaction of l. The driver has
 // closed the connection to this process, so nothing will commit the transaction, but its locks are
-// still held. A process that waits for a synchronous standby has already committed, and is left
-// alone. If endBackend fails, the next query for the status shows that.
+// still held. A process that waits for its flush or for a synchronous standby may have committed, and is
+// left alone. If endBackend fails, the next query for the status shows that.
 func endBackend(ctx context.Context, conn *pool.Conn, l *lostCall) {
 	const end = `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity` +
-		` WHERE pid = $1 AND backend_xid::pg_catalog.text = $2 AND wait_event IS DISTINCT FROM 'SyncRep'`
+		` WHERE pid = $1 AND backend_xid::pg_catalog.text = $2 AND coalesce(wait_event, '') !~* '^(syncrep|wal|commit)'`
 	call := conn.NewCall()
 	call.Main = pool.OneShot(end)
 	pid, xid := strconv.FormatUint(uint64(l.pid), 10), strconv.FormatUint(l.id.XID&0xffffffff, 10)

@@ -125,7 +125,7 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	call.ReadLSN, call.Begin = f.primaryLSN, f.begin
 	call.Look, call.Identify = f.snapshotLSN, f.identify
 	call.EarlyAnswer = f.end != pool.HelperNone && r.dc.cluster.config.Resolve == ResolveAll
-	call.Whole = f.bufferRows
+	call.Whole, call.CommitsNothing = f.bufferRows, r.commitsNothing()
 	call.Locks = q.stmt.Class == router.Session && r.asksForLocks()
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
 	call.Shown = r.place.checkVisible || f.commitLSN && r.dc.cluster.primarySnapshot.requested.Load()

@@ -40,6 +40,8 @@ type Call struct {
 	ApartFromEnd bool // Main has its own Sync, which commits Main; the later helpers are executed even if Main fails
 	Whole        bool // Next returns the rows of Main only after the commit
 
+	// CommitsNothing means that the call commits no write, so that it may be cancelled at any moment.
+	CommitsNothing bool
 	// Relaxed means that commits may not have waited for their flush. CommitLSN is then the insert
 	// position instead of the flush position.
 	Relaxed bool

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/heliosdb/helios/internal/safecancel"
 )
 
 // resetSession resets the session's state, but keeps prepared statements. It does what DISCARD
@@ -185,15 +187,33 @@ func (c *Conn) Settle(ctx context.Context) error {
 // enough: the server ignores it if it has not read the statement yet. That happens if the server
 // is busy, or if the request, which has its own connection, is faster than the statement.
 func (c *Conn) cancelRunning(ctx context.Context) error {
+	if c.call.CommitsNothing {
+		ctx = safecancel.Unchecked(ctx)
+	}
 	for wait := cancelAgain; ; wait *= 2 {
-		if err := c.pg.CancelRequest(ctx); err != nil {
-			return fmt.Errorf("cancel request: %s", strings.ReplaceAll(err.Error(), "\n", " "))
+		refusal := c.pg.CancelRequest(ctx)
+		if refusal != nil && !errors.Is(refusal, safecancel.ErrCommitting) {
+			return fmt.Errorf("cancel request: %s", strings.ReplaceAll(refusal.Error(), "\n", " "))
 		}
 		err := c.drainFor(ctx, wait)
-		if _, early := errors.AsType[*InterruptedError](err); !early || ctx.Err() != nil {
+		_, early := errors.AsType[*InterruptedError](err)
+		switch {
+		case early && refusal != nil && (ctx.Err() != nil || wait >= patience/8):
+			return c.awaitCommit(ctx)
+		case !early || ctx.Err() != nil:
 			return err
 		}
 	}
+}
+
+// awaitCommit reads the answers of a call that must not be cancelled. If ctx ends first, it returns
+// safecancel.ErrCommitting, and may be called again.
+func (c *Conn) awaitCommit(ctx context.Context) error {
+	err := c.drainFor(ctx, patience)
+	if _, early := errors.AsType[*InterruptedError](err); early {
+		return safecancel.ErrCommitting
+	}
+	return err
 }
 
 // drainFor is Drain with a time limit. After an *InterruptedError it may be called again.

@@ -137,6 +137,7 @@ type Observation struct {
 	History     wal.History // more beginnings of timelines, if reported
 	TimelineLSN wal.LSN     // as in Node; 0 means that Timeline holds for all WAL that the node has replayed
 	StartedAt   time.Time   // as in Node
+	Synchronous bool        // synchronous_standby_names is set, so that commits may wait for standbys
 
 	// Replayed is set if a replica has replayed the end of a transaction since the start of its
 	// server. Before that, its queries may miss transactions from before ReplayLSN.

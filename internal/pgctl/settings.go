@@ -29,7 +29,7 @@ const settingsFile = "pgctl.conf"
 const gateFile = "pgsql_tmp." + settingsFile
 
 // gateSettings are the settings in gateFile.
-var gateSettings = []string{"synchronous_standby_names", "default_transaction_read_only", "synchronized_standby_slots"}
+var gateSettings = []string{"synchronous_standby_names", "default_transaction_read_only", "synchronized_standby_slots", "helios.unconfirmed"}
 
 // requiredTitle begins the part of the settings file that depends on the primary. Every start as a
 // replica writes this part anew.

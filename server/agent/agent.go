@@ -46,6 +46,8 @@ type Agent struct {
 
 	loggedPlan failover.RejoinPlan // the last plan that was logged; guarded by serverLock
 
+	recovered wal.LSN // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
+
 	certificateLoads int // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
 
 	sourceLock     sync.Mutex    // held while the relay's source changes
@@ -186,6 +188,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.watchEnd(ctx) })
 	parts.Go(func() { a.watchHealth(ctx) })
 	parts.Go(func() { a.watchLease(ctx) })
+	parts.Go(func() { a.watchCrash(ctx) })
 	parts.Go(func() { a.reconcile(ctx) })
 	parts.Go(func() { a.instructGuard(ctx) })
 	if a.cfg.State != nil {
@@ -259,9 +262,9 @@ func (a *Agent) readStopped(ctx context.Context) error {
 func (a *Agent) isReplica() bool { return exists(filepath.Join(a.cfg.DataDir, "standby.signal")) }
 
 // removeGate clears synchronous_standby_names when fencing=relaxed, so that commits wait for no
-// standby until the companion is back.
+// standby until the companion is back. A primary that may have been replaced keeps its gate.
 func (a *Agent) removeGate(ctx context.Context) {
-	if a.cfg.Fencing != FencingRelaxed || a.gate.primaryEpoch() == 0 || !a.pg.Running() {
+	if a.cfg.Fencing != FencingRelaxed || a.gate.primaryEpoch() == 0 || !a.pg.Running() || a.isRefusingWrites() {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, errors.New("no answer within 2s"))

@@ -76,6 +76,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 	a.standing.served, a.standing.ahead = a.standing.served || recovery, ""
 	a.mu.Unlock()
 	a.awaitGate(ctx, took.Timeline)
+	a.awaitConfirmed(ctx)
 	if !took.Already {
 		a.checkpointLater(ctx)
 	}

@@ -231,7 +231,7 @@ func (a *Agent) start(ctx context.Context) error {
 	if running, err := a.pg.Adopt(ctx); err != nil || running {
 		return a.noteStartResult(err)
 	}
-	if err := a.pg.Configure(a.cfg.settings()); err != nil {
+	if err := a.pg.Configure(a.startSettings()); err != nil {
 		return err
 	}
 	if err := a.replaceMissing(); err != nil {

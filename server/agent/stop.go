@@ -122,7 +122,9 @@ func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch) (wal.Posi
 	}
 	a.drain(ctx)
 	drained := a.clock()
-	at, err := a.pg.StopWriting(ctx, a.otherWalsenders(ctx))
+	walsenders := a.otherWalsenders(ctx)
+	a.endReaders(ctx) //nolint:errcheck // the server may be stopping already
+	at, err := a.pg.StopWriting(ctx, walsenders)
 	if err != nil {
 		return at, err
 	}

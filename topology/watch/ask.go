@@ -59,7 +59,8 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint,` +
 	` pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('pg_catalog.pg_read_file(text,bigint,bigint,boolean)'), 'EXECUTE'),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
-	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_snapshot()::pg_catalog.text END`
+	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_snapshot()::pg_catalog.text END,` +
+	` pg_catalog.current_setting('synchronous_standby_names')`
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +
@@ -82,6 +83,7 @@ const (
 	colMayReadFile
 	colReplayedEnd
 	colSnapshot
+	colStandbyNames
 	columns // number of columns without those of the control file
 
 	colSystem = iota - 1
@@ -196,6 +198,7 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 			SnapshotPerStmt: strings.HasPrefix(r.text(colIsolation), "read "),
 		},
 	}
+	o.Synchronous = r.text(colStandbyNames) != ""
 	if started := r.number(colStarted); started != 0 {
 		o.StartedAt = time.UnixMicro(started)
 	}

@@ -69,6 +69,7 @@ var values = map[string]column{
 		" THEN pg_logical_emit_message(true, 'helios', set_config('client_min_messages', 'warning', true)) END": {oid: lsnOID, size: 8, value: null},
 
 	"current_setting('server_version_num')":            text(pgtype.TextOID, "150018"),
+	"current_setting('synchronous_standby_names')":     text(pgtype.TextOID, ""),
 	"current_setting('synchronous_commit')":            text(pgtype.TextOID, "on"),
 	"current_setting('default_transaction_isolation')": text(pgtype.TextOID, "read committed"),
 	"current_setting('default_transaction_read_only')": text(pgtype.TextOID, "off"),
