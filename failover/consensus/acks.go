@@ -26,6 +26,11 @@ type transport struct {
 
 	transferring func() bool // reports whether leadership is being transferred
 
+	self    *identity
+	relayed chan raft.RPC // requests that relayRequests passes to raft; nil if the node was no newcomer at its start
+	book    addressBook
+	log     *raftLog // repeats warnings only rarely
+
 	mu         sync.Mutex
 	acks       map[raft.ServerID]ack
 	acked      chan struct{}            // closed at the next ack of any node
@@ -46,13 +51,17 @@ type ack struct {
 func newTransport(inner raft.Transport, named bool, n *Node) *transport {
 	t := &transport{
 		Transport: inner, heartbeatInterval: n.timings.heartbeatInterval(), closing: n.closing, transferring: n.transferring,
+		self: n.identity, log: newRaftLog(n.log),
 		acks: map[raft.ServerID]ack{}, acked: make(chan struct{}),
 		silent: map[raft.ServerID]uint64{}, incomplete: map[raft.ServerID]bool{},
 	}
 	t.prevote, _ = inner.(raft.WithPreVote)
-	t.target = func(_ raft.ServerID, addr raft.ServerAddress) raft.ServerAddress { return addr }
+	t.target = t.book.find
 	if named {
-		t.target = target
+		t.target = func(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress { return target(id, t.book.find(id, addr)) }
+	}
+	if t.self.isNewcomer() {
+		t.relayed = make(chan raft.RPC)
 	}
 	return t
 }
@@ -238,7 +247,11 @@ func (p *pipeline) Close() error {
 
 // RequestVote asks for a vote.
 func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.Transport.RequestVote(id, t.target(id, addr), args, resp)
+	err := t.Transport.RequestVote(id, t.target(id, addr), args, resp)
+	if err == nil && resp.Granted {
+		resp.Granted = t.countsVote(id, args, resp)
+	}
+	return err
 }
 
 // RequestPreVote asks another node whether it would vote for this node.

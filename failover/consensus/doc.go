@@ -15,6 +15,8 @@
 //     [Node.Verify] tells whether the node still leads, and counts only voters.
 //   - A stream is opened only to the intended node of the same cluster. Without this check, a node
 //     that got the address of another node could vote for both, and there could be two leaders.
+//   - A node that has lost its log cannot help to elect a leader while a voter is missing or has a
+//     better log. A log that was put back to an older copy cannot be told from a log that is behind.
 //   - When Close returns, no goroutine of the node is running.
 //
 // # Callers

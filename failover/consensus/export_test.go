@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"time"
 
@@ -63,4 +64,9 @@ func Reencode(path string) (entries int, err error) {
 		})
 	})
 	return entries, err
+}
+
+// Reach calls a node without changing anything in the log.
+func (n *Node) Reach(ctx context.Context, name, addr string) error {
+	return n.checkReachable(ctx, name, addr)
 }

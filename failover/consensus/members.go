@@ -34,8 +34,21 @@ func (n *Node) servers() []raft.Server { return n.raft.GetConfiguration().Config
 // added to one.
 func (n *Node) Fresh() bool { return len(n.servers()) == 0 }
 
+// ClusterID returns the random number that identifies the log of the node's cluster; 0 if it has
+// none. A fresh node has one as soon as a node of a cluster has called it.
+func (n *Node) ClusterID() uint64 {
+	n.identity.mu.Lock()
+	defer n.identity.mu.Unlock()
+	return n.identity.cluster
+}
+
+// Claimed returns a channel that is closed when a node of another cluster has called this node by
+// its name. The other cluster then has a member with the name and the address of this node.
+func (n *Node) Claimed() <-chan struct{} { return n.identity.claimed }
+
 // Bootstrap creates a new cluster with this node as its only voter. It returns when the node is
-// the leader and a member of the cluster. It may be called again after it was interrupted.
+// the leader and a member of the cluster. It may be called again after it was interrupted. The
+// error is [ErrExists] if a cluster has called the node before.
 func (n *Node) Bootstrap(ctx context.Context, m failover.Member) error {
 	if m.Name != n.name || m.NonVoter {
 		return fmt.Errorf("consensus: %s cannot create a cluster for %s", n.name, m.Name)
@@ -76,9 +89,13 @@ func (n *Node) createCluster(ctx context.Context) error {
 func (i *identity) createCluster() error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.cluster != 0 {
-		return nil
+	if i.cluster != 0 && i.newcomer {
+		return fmt.Errorf("%s %w", i.name, ErrExists)
 	}
+	if err := i.store.bolt.SetUint64(newcomerKey, 0); err != nil {
+		return err
+	}
+	i.newcomer = false
 	cluster := rand.Uint64() | 1
 	if err := i.store.setCluster(cluster); err != nil {
 		return err

@@ -106,13 +106,13 @@ const idleStreams = 3
 
 // start starts the node on an open store.
 func start(c Config, store *store, log hclog.Logger) (*Node, error) {
-	cluster, err := store.cluster()
+	self, err := loadIdentity(c.Name, store)
 	if err != nil {
 		return nil, err
 	}
 	n := &Node{
 		name: c.Name, timings: c.Timings, log: c.Log, machine: newMachine(), stream: c.Stream, store: store,
-		identity:   &identity{name: c.Name, store: store, cluster: cluster},
+		identity:   self,
 		leadership: make(chan bool, 1), closing: make(chan struct{}),
 	}
 	inner := c.Transport
@@ -128,6 +128,9 @@ func start(c Config, store *store, log hclog.Logger) (*Node, error) {
 		return nil, errors.Join(err, n.transport.Close())
 	}
 	n.transport.raft.Store(n.raft)
+	if n.transport.relayed != nil {
+		n.running.Go(n.transport.relayRequests)
+	}
 	n.running.Go(n.watchLeadership)
 	return n, nil
 }
@@ -225,6 +228,7 @@ func (n *Node) watchLeadership() {
 			stop()
 			n.updateTimings(func(t *timingState) { t.leads = won })
 			if won {
+				n.identity.settle()
 				stop = n.startPulse()
 			}
 			if won = won && n.catchUp(); !won && !leads {

@@ -180,8 +180,12 @@ type identity struct {
 	name  string
 	store *store
 
-	mu      sync.Mutex
-	cluster uint64 // 0 if the node does not belong to a cluster yet
+	claimed chan struct{} // closed at the first greeting for this node from another cluster
+	claim   sync.Once
+
+	mu       sync.Mutex
+	cluster  uint64 // 0 if the node does not belong to a cluster yet
+	newcomer bool   // see newcomer.go
 }
 
 // greet sends the greeting for the node with that name, and returns an error if it is not accepted.
@@ -240,6 +244,9 @@ func (i *identity) admit(cluster uint64, name string) (byte, error) {
 			return otherCluster, err
 		}
 		i.cluster = cluster
+	}
+	if cluster != i.cluster && cluster != 0 {
+		i.claim.Do(func() { close(i.claimed) })
 	}
 	if cluster != i.cluster || cluster == 0 {
 		return otherCluster, errors.New("a greeting from another cluster")
