@@ -10,8 +10,11 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
-// firstRelease is the commit that the first release was built from.
-const firstRelease = "e5a519b"
+// The commits that the releases were built from.
+const (
+	firstRelease  = "e5a519b"
+	secondRelease = "3af556a"
+)
 
 // releasedHelios returns the path of the helios program of a release.
 func releasedHelios(t testing.TB, revision string) string {
@@ -34,30 +37,7 @@ func TestCompanionsAreUpgradedOneByOneUnderLoad(t *testing.T) {
 	if major >= 19 {
 		t.Skip("the first release cannot read the WAL of PostgreSQL 19")
 	}
-	released := releasedHelios(t, firstRelease)
-	upgraded := map[string]bool{} // true for nodes with the new companion; the keys are their --name flags
-	c := startCompanions(t, companions.Options{
-		Nodes: 3, Flags: []string{"--replication_mode=semisync"},
-		Command: func(flags ...string) *osexec.Cmd {
-			if upgraded[flags[0]] {
-				return companionCommand(flags...)
-			}
-			return osexec.Command(released, append([]string{"server"}, flags...)...) //nolint:gosec // a program of ours
-		},
-	})
-	k := startLedgerWriters(t, c, writerCount)
-	upgrade := func(n *companions.Node) {
-		t.Helper()
-		awaitBothReplicasCount(t, c)
-		began := time.Now()
-		pgtest.OK(t, n.StopCompanion())
-		upgraded["--name="+n.Name] = true
-		pgtest.OK(t, n.Start())
-		awaitBulletin(t, c, "all nodes are healthy with the new companion of "+n.Name, companions.Healthy(3))
-		k.await(50)
-		t.Logf("FIGURES write gap %v, all nodes healthy %v after the companion of %s was stopped", k.ledger.Gap(began), time.Since(began), n.Name)
-	}
-
+	c, k, upgrade := startReleased(t, firstRelease)
 	first := primaryOf(t, c)
 	second := standbyOf(t, c)
 	upgrade(second)
@@ -70,6 +50,58 @@ func TestCompanionsAreUpgradedOneByOneUnderLoad(t *testing.T) {
 	}
 	upgrade(first)
 	k.audit(0)
+}
+
+// Companions of the second release are replaced one by one. The primary crashes while one of the
+// three companions is new, and again while two are. The second release makes some calls without the
+// token, and the new companions refuse such calls only when the upgrade is complete.
+func TestCompanionsFailOverDuringAnUpgrade(t *testing.T) {
+	for name, flags := range map[string][]string{"without a token": nil, "with a token": {"--token_file=" + tokenFile(t, "secret")}} {
+		t.Run(name, func(t *testing.T) {
+			c, k, upgrade := startReleased(t, secondRelease, flags...)
+			for _, n := range c.Nodes[1:] {
+				upgrade(n)
+				awaitBothReplicasCount(t, c)
+				failOverOnce(t, c, k, machineCrashes)
+			}
+			upgrade(c.Nodes[0])
+			if flags != nil && c.Nodes[0].TLS() == nil {
+				for _, n := range c.Nodes {
+					await(t, n.Name+" to refuse calls without the token", func() bool { return len(openToAll(t, n)) == 0 })
+				}
+			}
+			k.audit(0)
+		})
+	}
+}
+
+// startReleased starts a cluster in semisync mode with the companions of a release, and writers. The
+// function upgrade replaces the companion of a node by that of this checkout.
+func startReleased(t *testing.T, revision string, flags ...string) (_ *companions.Cluster, _ *ledgerWriters, upgrade func(*companions.Node)) {
+	t.Helper()
+	released := releasedHelios(t, revision)
+	upgraded := map[string]bool{} // true for nodes with the new companion; the keys are their --name flags
+	c := startCompanions(t, companions.Options{
+		Nodes: 3, Flags: append([]string{"--replication_mode=semisync"}, flags...),
+		Command: func(flags ...string) *osexec.Cmd {
+			if upgraded[flags[0]] {
+				return companionCommand(flags...)
+			}
+			return osexec.Command(released, append([]string{"server"}, flags...)...) //nolint:gosec // a program of ours
+		},
+	})
+	k := startLedgerWriters(t, c, writerCount)
+	return c, k, func(n *companions.Node) {
+		t.Helper()
+		awaitBothReplicasCount(t, c)
+		began := time.Now()
+		pgtest.OK(t, n.StopCompanion())
+		upgraded["--name="+n.Name] = true
+		pgtest.OK(t, n.Start())
+		awaitBulletin(t, c, "all nodes are healthy with the new companion of "+n.Name, companions.Healthy(3))
+		k.await(50)
+		t.Logf("FIGURES write gap %v, all nodes healthy %v after the companion of %s was stopped", k.ledger.Gap(began), time.Since(began), n.Name)
+	}
 }
 
 // switchWhenPossible makes a node the primary, and waits until all nodes are healthy. It repeats an

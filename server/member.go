@@ -1,10 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
@@ -15,47 +18,80 @@ import (
 // every commit of the log, and five already tolerate the failure of two.
 const maxVoters = 5
 
-// becomeMember makes this companion a member of a cluster. This is the cluster in Config.Join, the
-// one in the companion's log, or a new one. If the node has no data, becomeMember then copies that
-// of the primary.
+// becomeMember makes this companion a member of a cluster. This is the one in the companion's log,
+// that of the companions in Config.Join or Config.Peers, one that calls the companion, or a new one.
+// If the node has no data, becomeMember then copies that of the primary.
 func (s *Server) becomeMember(ctx context.Context) error {
+	if err := s.enter(ctx); err != nil {
+		return err
+	}
+	s.logger.InfoContext(ctx, "this companion is a member of the cluster", "name", s.cfg.Self.Name)
+	s.founding.forget()
+	s.admit(ctx)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return s.stayMember(ctx) })
+	group.Go(func() error { return s.moveServer(ctx) })
+	s.cloneData(ctx)
+	return group.Wait()
+}
+
+// enter returns when the log contains a first primary, and this companion with its present
+// configuration.
+func (s *Server) enter(ctx context.Context) error {
 	said := "" // the last error that was logged
-	for ctx.Err() == nil && !s.isMember() {
-		var err error
-		if s.isFounding() {
-			err = s.foundCluster(ctx)
-		} else {
-			err = s.join(ctx)
+	for !s.isMember() {
+		_, changed := s.log.Watch()
+		answers := s.greetAll(ctx)
+		founds, err := s.isFounding(ctx, answers)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case founds:
+			if err = s.foundCluster(ctx); err != nil && !errors.Is(err, errCalled) {
+				return err
+			}
+		case err == nil && !s.isMember():
+			if err = s.join(ctx, answers); errors.Is(err, &api.Error{Code: codeTaken}) {
+				return err
+			}
 		}
-		if err == nil {
-			s.logger.InfoContext(ctx, "this companion is a member of the cluster", "name", s.cfg.Self.Name)
-			break
-		}
-		if refusal, ok := errors.AsType[*api.Error](err); s.isFounding() || ok && refusal.Code == codeTaken {
-			return err
-		}
-		if why := err.Error(); why != said {
-			said = why
+		if err != nil && err.Error() != said {
+			said = err.Error()
 			s.logger.InfoContext(ctx, "this companion is not a member of the cluster yet", "error", err)
 		}
-		wait.For(ctx, 200*time.Millisecond)
+		select {
+		case <-changed:
+		case <-time.After(200 * time.Millisecond):
+		case <-ctx.Done():
+		}
 	}
-	s.cloneData(ctx)
-	<-ctx.Done()
-	return context.Cause(ctx)
+	return nil
 }
 
-// isMember reports whether the log contains this companion with its present configuration.
+// stayMember corrects the log whenever it has another configuration of this member, until ctx ends.
+// One check at the start is not enough, because the companion then applies old entries again.
+func (s *Server) stayMember(ctx context.Context) error {
+	for {
+		state, changed := s.log.Watch()
+		if m, ok := state.Member(s.cfg.Self.Name); ok && !sameMember(m, s.cfg.Self) {
+			if err := s.enter(ctx); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// isMember reports whether the log contains a first primary, and this companion with its present
+// configuration.
 func (s *Server) isMember() bool {
-	m, ok := s.log.State().Member(s.cfg.Self.Name)
-	return ok && sameMember(m, s.cfg.Self)
-}
-
-// isFounding reports whether this companion creates a new cluster. If the creation was interrupted,
-// the log is no longer empty. Then only the leader can tell whether the creation is complete,
-// because only the leader has certainly applied the whole log.
-func (s *Server) isFounding() bool {
-	return len(s.cfg.Join) == 0 && (s.log.Fresh() || s.conductor.isLeading() && s.log.State().Epoch == 0)
+	state := s.log.State()
+	m, ok := state.Member(s.cfg.Self.Name)
+	return ok && sameMember(m, s.cfg.Self) && state.Epoch > 0
 }
 
 // maxClonePause is the longest time between two attempts to copy the primary's data. Each attempt
@@ -88,47 +124,6 @@ func (s *Server) cloneData(ctx context.Context) {
 	}
 }
 
-// foundCluster creates a new cluster with this node as its first primary. After an interruption,
-// the next start of the companion continues the creation.
-func (s *Server) foundCluster(ctx context.Context) error {
-	first, err := s.node.Found(ctx)
-	if err != nil {
-		return fmt.Errorf("%s cannot be the first node of a cluster: %w", s.cfg.Self.Name, err)
-	}
-	if s.log.Fresh() {
-		if err := s.log.Bootstrap(ctx, s.cfg.Self); err != nil {
-			return errors.Join(err, s.unfound(ctx))
-		}
-	}
-	for !s.conductor.isLeading() {
-		if wait.For(ctx, 10*time.Millisecond); ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-	}
-	for _, c := range []failover.Command{{Settings: &s.cfg.Settings}, {Join: &s.cfg.Self}, {Found: &first}} {
-		if s.log.State().Epoch > 0 {
-			return nil
-		}
-		c.At = time.Now()
-		if err := s.log.Propose(ctx, c); err != nil {
-			return fmt.Errorf("the new cluster cannot be written to the log: %w", err)
-		}
-	}
-	s.logger.InfoContext(ctx, "created a new cluster", "primary", s.cfg.Self.Name, "system", first.SystemID)
-	return nil
-}
-
-// unfound returns the node's server to the configuration that it had before Found, if the node
-// supports that.
-func (s *Server) unfound(ctx context.Context) error {
-	if n, ok := s.node.(interface {
-		Unfound(ctx context.Context) error
-	}); ok {
-		return n.Unfound(ctx)
-	}
-	return nil
-}
-
 // sameMember reports whether the log contains the present configuration of a member. NonVoter and
 // Maintenance are not compared, because operators change them at run time.
 func sameMember(known, configured failover.Member) bool {
@@ -136,34 +131,33 @@ func sameMember(known, configured failover.Member) bool {
 	return known == configured
 }
 
-// join asks for membership at every address where the leader may be.
-func (s *Server) join(ctx context.Context) error {
+// join asks the leader for membership. If this companion knows no leader, it asks the companions that
+// have answered its greeting.
+func (s *Server) join(ctx context.Context, answers []answer) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("no companion has answered within 5 s"))
 	defer cancel()
-	var ask []string
-	if name, addr := s.log.Leader(); name != "" {
-		ask = append(ask, addr)
-	}
-	ask = append(ask, s.cfg.Join...)
-	for _, m := range s.log.State().Members {
-		ask = append(ask, m.Companion)
-	}
-	var errs []error
-	for _, addr := range ask {
-		if addr == s.cfg.Self.Companion {
-			continue
-		}
-		err := s.joinAt(ctx, addr)
-		if err == nil {
-			return nil
-		}
-		errs = append(errs, err)
-	}
 	if s.conductor.isLeading() {
 		_, err := s.handleJoin(ctx, s.cfg.Self)
 		return err
 	}
-	return errors.Join(errs...)
+	if name, addr := s.log.Leader(); name != "" && name != s.cfg.Self.Name {
+		return s.joinAt(ctx, addr)
+	}
+	own := s.clusterID()
+	var errs []error
+	for _, a := range answers {
+		err := a.err
+		switch {
+		case a.isOlder() && !s.isAlone(), err == nil && a.Cluster != 0 && (own == 0 || a.Cluster == own):
+			if err = s.joinAt(ctx, a.addr); err == nil {
+				return nil
+			}
+		case err == nil:
+			err = fmt.Errorf("companion %s is not a member of the cluster", a.addr)
+		}
+		errs = append(errs, err)
+	}
+	return cmp.Or(errors.Join(errs...), errors.New("no leader is known yet"))
 }
 
 // joinAt asks one companion for membership, and then the leader that it names.
@@ -184,6 +178,9 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 	if !s.conductor.isLeading() {
 		return nil, s.conductor.notLeader()
 	}
+	if s.log.State().Epoch == 0 { // another voter could take the leadership from the node that creates the cluster
+		return nil, &api.Error{Code: api.CodeNotYet, Message: "the cluster is being created"}
+	}
 	if m.Name == "" || m.Companion == "" || !m.Witness && m.Postgres == "" {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: "a member needs a name, the address of its companion and the address of its PostgreSQL"}
 	}
@@ -196,6 +193,9 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 		return nil, err
 	}
 	defer unlock()
+	if err := s.freeAddresses(ctx, m); err != nil {
+		return nil, err
+	}
 	state := s.log.State()
 	voters := 0
 	for _, other := range state.Members {
@@ -205,7 +205,7 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 			if other.Companion != m.Companion && s.answersAs(ctx, other, dialBudget) {
 				return nil, &api.Error{Code: codeTaken, Message: fmt.Sprintf("another companion with the name %s is running at %s", other.Name, other.Companion), Hint: "give every companion a different --name"}
 			}
-		case other.Companion == m.Companion || other.Postgres != "" && other.Postgres == m.Postgres:
+		case shareAddress(other, m):
 			return nil, &api.Error{Code: codeTaken, Message: fmt.Sprintf("member %s already uses an address of %s", other.Name, m.Name), Hint: "give every node its own addresses, or remove the old member: helios replicas remove " + other.Name}
 		case !other.NonVoter:
 			voters++

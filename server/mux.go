@@ -30,6 +30,7 @@ const (
 const (
 	firstPostgres = 0x00
 	firstRaft     = 0x01
+	firstToken    = 0x02 // the token, and then Raft; see [dialRaft]
 	firstTLS      = 0x16
 )
 
@@ -47,7 +48,11 @@ type mux struct {
 	// permitRaft returns an error if a client with this certificate may not use Raft. It is called
 	// only for connections with TLS. If it is nil, every client may use Raft.
 	permitRaft func(cert *x509.Certificate) error
-	conns      *connTable
+	// admitRaft reads the token on a connection for Raft without TLS, and returns an error if the
+	// client may not continue. first is the first byte, which has not been consumed. If admitRaft is
+	// nil, no token is expected.
+	admitRaft func(ctx context.Context, first byte, conn net.Conn) error
+	conns     *connTable
 
 	listeners    [protocolCount]*protocolListener
 	pending      sync.WaitGroup // waits for all pendingConns
@@ -132,6 +137,12 @@ func (m *mux) recognize(ctx context.Context, conn net.Conn) (protocol, net.Conn,
 		if err := m.checkRaft(first, inner); err != nil {
 			return 0, nil, err
 		}
+	}
+	if m.tls == nil && m.admitRaft != nil && (first == firstRaft || first == firstToken) {
+		if err := m.admitRaft(ctx, first, conn); err != nil {
+			return 0, nil, err
+		}
+		first = firstRaft
 	}
 	if p, ok := conn.(*peekedConn); ok {
 		p.socket = socket

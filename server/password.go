@@ -10,11 +10,14 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -31,15 +34,29 @@ type passFile struct {
 // newPassFile returns the file in a companion's directory for its own files.
 func newPassFile(state, role string) passFile { return passFile{filepath.Join(state, "pgpass"), role} }
 
-// create writes a new password, unless the file exists.
-func (f passFile) create() (string, error) {
-	if password, err := f.read(); password != "" || err != nil {
-		return password, err
-	}
+func randomPassword() string {
 	secret := make([]byte, 24)
 	rand.Read(secret)
-	password := hex.EncodeToString(secret)
-	return password, f.write(password)
+	return hex.EncodeToString(secret)
+}
+
+// madeWithPassword reports whether a companion has created the cluster that a data directory belongs
+// to, and has given the superuser a password. Such a cluster has the lines of [identRules].
+func madeWithPassword(dataDir string) bool {
+	ident, err := os.ReadFile(filepath.Join(dataDir, "pg_ident.conf"))
+	return dataDir != "" && err == nil && strings.Contains(string(ident), "\n"+identMap+" root ")
+}
+
+// hasHomePassFile reports whether libpq's default password file exists.
+func hasHomePassFile() bool {
+	homes := []string{os.Getenv("HOME")}
+	if own, err := user.LookupId(strconv.Itoa(os.Getuid())); err == nil {
+		homes = append(homes, own.HomeDir)
+	}
+	return slices.ContainsFunc(homes, func(home string) bool {
+		_, err := os.Stat(filepath.Join(home, ".pgpass"))
+		return home != "" && err == nil
+	})
 }
 
 func (f passFile) write(password string) error {
@@ -129,7 +146,7 @@ func (s *Server) learnPassword(ctx context.Context, m failover.Member) error {
 	}
 	var place passwordPlace
 	err := s.peers.call(ctx, m.Companion, pathPassword, empty{}, &place)
-	if _, refused := errors.AsType[*api.Error](err); refused {
+	if errors.Is(err, &api.Error{Code: codeOlder}) {
 		return nil // a companion of the first release, whose cluster has no password
 	}
 	if err == nil && place.File != "" {
@@ -140,9 +157,71 @@ func (s *Server) learnPassword(ctx context.Context, m failover.Member) error {
 	if err != nil || place.Password == "" {
 		return err
 	}
-	users, err := s.cfg.passwords.users(place.Password)
+	return errors.Join(s.cfg.passwords.write(place.Password), s.requirePassword())
+}
+
+// requirePassword makes the relay require the password in the node's file from its subscribers.
+func (s *Server) requirePassword() error {
+	if s.cfg.TLS != nil || s.cfg.passwords.path == "" {
+		return nil
+	}
+	password, err := s.cfg.passwords.read()
 	if err != nil {
 		return err
 	}
-	return errors.Join(s.cfg.passwords.write(place.Password), s.node.Relay().SetUsers(users))
+	users, err := s.cfg.passwords.users(password)
+	if err != nil {
+		return err
+	}
+	return s.node.Relay().SetUsers(users)
+}
+
+// hasPassword reports whether the node has a password file, or needs none.
+func (s *Server) hasPassword() bool {
+	password, _ := s.cfg.passwords.read() // the start has failed if the file cannot be read
+	return password != "" || s.cfg.TLS != nil || s.cfg.passwords.path == ""
+}
+
+// lacksPassword reports whether the node's cluster is known to have a password that the node lacks.
+func (s *Server) lacksPassword() bool { return !s.hasPassword() && madeWithPassword(s.cfg.dataDir) }
+
+// admit lets a member follow the leader. Before that, a node without the cluster's password asks
+// the other members for it, because connections for WAL keep the password that they began with. If
+// none of them has it, admit keeps asking while the node is known to need one.
+func (s *Server) admit(ctx context.Context) {
+	if s.isAdmitted() {
+		return
+	}
+	s.fetchPassword(ctx)
+	close(s.admitted)
+	s.work.Go(func() {
+		for s.lacksPassword() && wait.For(ctx, time.Second) == nil {
+			s.fetchPassword(ctx)
+		}
+	})
+}
+
+func (s *Server) isAdmitted() bool {
+	select {
+	case <-s.admitted:
+		return true
+	default:
+		return false
+	}
+}
+
+// fetchPassword asks one member after the other until the node has a password, the primary first.
+func (s *Server) fetchPassword(ctx context.Context) {
+	state := s.log.State()
+	primary, _ := state.Member(state.Primary)
+	for _, m := range append([]failover.Member{primary}, state.Members...) {
+		if s.hasPassword() || m.Postgres == "" || m.Name == s.cfg.Self.Name {
+			continue
+		}
+		asking, cancel := context.WithTimeoutCause(ctx, callBudget, errNoAnswer)
+		if err := s.learnPassword(asking, m); err != nil {
+			s.logger.DebugContext(ctx, "a member did not tell the password", "member", m.Name, "error", err)
+		}
+		cancel()
+	}
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"context"
-	"crypto/subtle"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -33,6 +32,7 @@ const (
 	pathReinit  = "/peer/reinit"
 	pathKnown   = "/peer/known"
 	pathPark    = "/peer/park"
+	pathHello   = "/peer/hello"
 
 	pathPassword = "/peer/password"
 )
@@ -56,13 +56,14 @@ const (
 	codeNoMember  api.Code = "not_a_member"
 	codeWrongNode api.Code = "wrong_node"
 	codeWitness   api.Code = "witness"
+	codeOlder     api.Code = "older_release" // the companion does not know the call
 )
 
 // peerClient calls other companions.
 type peerClient struct {
 	client *http.Client
 	scheme string
-	token  string // "" for none
+	token  *peerToken // nil for none
 }
 
 // A dialFunc connects to an address.
@@ -89,7 +90,7 @@ func newPeerClient(config *tls.Config, dial, dialTLS dialFunc) *peerClient {
 func (c *peerClient) withoutKeepAlives() *peerClient {
 	transport := c.client.Transport.(*http.Transport).Clone()
 	transport.DisableKeepAlives = true
-	return &peerClient{scheme: c.scheme, client: &http.Client{Transport: transport}}
+	return &peerClient{scheme: c.scheme, token: c.token, client: &http.Client{Transport: transport}}
 }
 
 func (c *peerClient) close() { c.client.CloseIdleConnections() }
@@ -105,10 +106,7 @@ func (c *peerClient) call(ctx context.Context, addr, path string, in, out any) e
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	if c.token != "" {
-		req.Header.Set("Authorization", bearer(c.token))
-	}
-	res, err := c.client.Do(req)
+	res, err := c.send(req)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			return fmt.Errorf("companion %s: %w", addr, cause)
@@ -124,10 +122,26 @@ func (c *peerClient) call(ctx context.Context, addr, path string, in, out any) e
 		refusal := &api.Error{}
 		if json.Unmarshal(answer, refusal) != nil || refusal.Message == "" {
 			refusal.Message = fmt.Sprintf("companion %s answered %s to %s", addr, res.Status, path)
+			if res.StatusCode == http.StatusNotFound {
+				refusal.Code = codeOlder
+			}
 		}
 		return refusal
 	}
 	return json.Unmarshal(answer, out)
+}
+
+// send sends a request with the token.
+func (c *peerClient) send(req *http.Request) (*http.Response, error) {
+	if c.token == nil {
+		return c.client.Do(req)
+	}
+	req.Header.Set("Authorization", bearer(c.token.get()))
+	res, err := c.client.Do(req)
+	if err == nil && res.StatusCode == http.StatusUnauthorized {
+		c.token.reload()
+	}
+	return res, err
 }
 
 // unwrapURL removes the *url.Error that net/http puts around an error. The caller knows
@@ -148,7 +162,7 @@ func (c *peerClient) park(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	res, err := c.client.Do(req)
+	res, err := c.send(req)
 	if err != nil {
 		return err
 	}
@@ -212,7 +226,7 @@ func handlePark(closing <-chan struct{}) http.HandlerFunc {
 
 // peersOnly admits only members of the cluster. With TLS these are clients with a node's
 // certificate. Without TLS they are clients on this machine, or any client if
-// Config.Insecure is set.
+// Config.Insecure is set. They then also need the cluster's token, if it has one.
 func (s *Server) peersOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -224,27 +238,16 @@ func (s *Server) peersOnly(next http.Handler) http.Handler {
 			// Without this check a web page in a browser on this machine could order a
 			// failover.
 			writeError(w, &api.Error{Code: api.CodeForbidden, Message: "only members of the cluster may make this call, not web pages"})
+		case s.cfg.TLS == nil && !s.tokenPermits(r):
+			// Companions of the first release forward orders without a token. Error.Leader makes
+			// the client repeat the order here with its own token.
+			writeError(w, &api.Error{
+				Code: api.CodeUnauthorized, Message: "calls between companions need the token of the cluster", Leader: s.cfg.Self.Companion,
+				Hint: "use the same token_file for all companions",
+			})
 		default:
 			next.ServeHTTP(w, r)
 		}
-	})
-}
-
-// ordersOnly requires the cluster's token for calls that carry out orders. No token is required if
-// the cluster has none, or if it uses TLS, because then the certificate identifies the caller.
-// Companions of the first release forward orders without a token. Such an order is refused, with
-// this companion in Error.Leader, and the client repeats the order here with its own token.
-func (s *Server) ordersOnly(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		given, want := []byte(r.Header.Get("Authorization")), []byte(bearer(s.cfg.Token))
-		if s.cfg.TLS == nil && s.cfg.Token != "" && subtle.ConstantTimeCompare(given, want) == 0 {
-			writeError(w, &api.Error{
-				Code: api.CodeUnauthorized, Message: "orders need the token of the cluster", Leader: s.cfg.Self.Companion,
-				Hint: "use the same token_file for all companions, and give the order to the companion that leads",
-			})
-			return
-		}
-		next.ServeHTTP(w, r)
 	})
 }
 

@@ -82,8 +82,14 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 	if err := w.secrets(); err != nil {
 		return nil, err
 	}
+	if err := checkUnclaimed(cfg); err != nil {
+		return nil, err
+	}
+	timings, err := consensus.TimingsOf(string(cfg.Network))
+	if err != nil {
+		return nil, err
+	}
 	c := &companion{}
-	var err error
 	if c.port, err = new(net.ListenConfig).Listen(ctx, "tcp", cfg.Listen); err != nil {
 		return nil, err
 	}
@@ -93,7 +99,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		}
 	}
 	listeners := NewListeners(c.port, w.serve, w.log)
-	if c.log, err = w.consensus(listeners.Raft()); err != nil {
+	if c.log, err = w.consensus(listeners.Raft(), timings); err != nil {
 		return nil, errors.Join(err, c.close())
 	}
 	var node Node
@@ -103,8 +109,8 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		}
 	}
 	c.server = New(Config{
-		passwords: w.passwords,
-		Self:      cfg.Member(), Join: cfg.Join, Settings: cfg.Settings, Interval: cfg.LagMonitorInterval, CheckLease: cfg.CheckLease,
+		passwords: w.passwords, password: w.newPassword, peerToken: w.peerToken, stateDir: cfg.State, dataDir: cfg.PGData, election: timings.Election,
+		Self: cfg.Member(), Join: cfg.Join, Peers: cfg.Peers, Settings: cfg.Settings, Interval: cfg.LagMonitorInterval, CheckLease: cfg.CheckLease,
 		TLS: w.serve, PeerTLS: w.dial, DialTLS: w.dialTLS, Insecure: cfg.Insecure, Token: w.token, ReadToken: w.readToken, LagThreshold: cfg.LagThreshold, Metrics: w.metrics, Log: w.log,
 	}, listeners, c.log, node)
 	return c, nil
@@ -138,7 +144,9 @@ type wiring struct {
 	dialTLS  dialFunc        // nil without certificates
 
 	passwords        passFile
+	newPassword      string // of a server that this node may create; "" if it has one, or joins
 	token, readToken string
+	peerToken        *peerToken // nil without a token
 	metrics          *api.Metrics
 }
 
@@ -157,6 +165,7 @@ func (w *wiring) secrets() error {
 	var err error
 	if w.cfg.TokenFile != "" {
 		w.token, err = config.ReadToken(w.cfg.TokenFile)
+		w.peerToken = &peerToken{file: w.cfg.TokenFile, value: w.token}
 	}
 	if err == nil && w.cfg.ReadTokenFile != "" {
 		w.readToken, err = config.ReadToken(w.cfg.ReadTokenFile)
@@ -164,17 +173,20 @@ func (w *wiring) secrets() error {
 	return err
 }
 
+// others returns a client for rare calls to other companions.
+func (w *wiring) others() *peerClient {
+	c := newPeerClient(w.dial, new(net.Dialer).DialContext, w.dialTLS).withoutKeepAlives()
+	c.token = w.peerToken
+	return c
+}
+
 // consensus opens this companion's Raft node.
-func (w *wiring) consensus(l net.Listener) (*consensus.Node, error) {
+func (w *wiring) consensus(l net.Listener, timings consensus.Timings) (*consensus.Node, error) {
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		if w.dialTLS == nil {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+			return dialRaft(ctx, new(net.Dialer).DialContext, addr, w.peerToken)
 		}
 		return w.dialTLS(ctx, "tcp", addr)
-	}
-	timings, err := consensus.TimingsOf(string(w.cfg.Network))
-	if err != nil {
-		return nil, err
 	}
 	return consensus.Open(consensus.Config{
 		Timings: timings,
@@ -183,20 +195,22 @@ func (w *wiring) consensus(l net.Listener) (*consensus.Node, error) {
 	})
 }
 
-// agent creates the agent, which manages PostgreSQL. For a new cluster it first creates the
-// password of the superuser.
+// agent creates the agent, which manages PostgreSQL.
 func (w *wiring) agent(l net.Listener, state func() *failover.State) (*agent.Agent, error) {
-	if len(w.cfg.Join) == 0 && !w.hasData() {
-		if _, err := newPassFile(w.cfg.State, w.cfg.Superuser).create(); err != nil {
-			return nil, err
-		}
-	}
 	cfg, err := w.agentConfig(l, state)
 	if err != nil {
 		return nil, err
 	}
+	if len(w.cfg.Join) == 0 && cfg.Password == "" && !w.hasData() {
+		w.newPassword = randomPassword() // stored only if the node creates a cluster
+		cfg.Password = w.newPassword
+	}
 	cfg.Guard = w.guard(cfg.Guarded(consensus.LogFile(w.logDir())))
-	return agent.New(cfg)
+	a, err := agent.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return a, a.RenewListenAddresses()
 }
 
 // agentConfig returns the configuration of the agent.
@@ -242,7 +256,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 			return agent.Config{}, err
 		}
 	}
-	others := newPeerClient(w.dial, new(net.Dialer).DialContext, w.dialTLS).withoutKeepAlives()
+	others := w.others()
 	waits := 0
 	if w.cfg.Settings.Mode == failover.Semisync {
 		waits = w.cfg.Settings.K
@@ -316,14 +330,14 @@ func (w *wiring) conninfo() string {
 }
 
 // passParameter returns the passfile parameter of primary_conninfo. It names the cluster's own
-// password file if that file contains a password. In a cluster that was made by hand, the file
-// contains none. The parameter then names the file in $PGPASSFILE, because PostgreSQL itself may
-// run without this variable. A new node without $PGPASSFILE names the cluster's own file, which it
-// gets later.
+// password file, even if the node has yet to get that file. A cluster that was made by hand has no
+// such file. The parameter then names the file in $PGPASSFILE, because PostgreSQL itself may run
+// without this variable. Without the variable, the parameter is left out if libpq finds ~/.pgpass.
 func (w *wiring) passParameter() string {
 	file := w.passwords.path
-	if password, err := w.passwords.read(); err == nil && password == "" {
-		if others := os.Getenv("PGPASSFILE"); others != "" || w.hasData() {
+	creates := len(w.cfg.Join)+len(w.cfg.Peers) == 0 && !w.hasData()
+	if password, err := w.passwords.read(); err == nil && password == "" && !creates && !madeWithPassword(w.cfg.PGData) {
+		if others := os.Getenv("PGPASSFILE"); others != "" || w.hasData() && hasHomePassFile() {
 			file = others
 		}
 	}

@@ -26,6 +26,7 @@ import (
 type Config struct {
 	Self     failover.Member
 	Join     []string          // addresses of companions of the cluster to join; empty to create a new cluster
+	Peers    []string          // instead of Join: addresses of all companions, which create a cluster together if none has one
 	Settings failover.Settings // of a new cluster
 	Interval time.Duration     // between two reports of a node that is not the primary; the setting lag_monitor_interval
 
@@ -38,10 +39,15 @@ type Config struct {
 	PeerTLS  *tls.Config // of calls to other companions; nil: no TLS
 	Insecure bool        // other machines may connect without TLS
 
-	Token     string // required for orders; "" for none
+	Token     string // required for orders, and without TLS for calls between companions; "" for none
 	ReadToken string // required for queries; "" for none
 
-	passwords passFile // password of the superuser; nodes use it for replication if there is no TLS
+	passwords passFile   // password of the superuser; nodes use it for replication if there is no TLS
+	password  string     // of the superuser of a server that this node creates
+	peerToken *peerToken // follows the file of Token; nil: Token does not change, and Raft does not need it
+
+	stateDir, dataDir string        // "" if the node has no such directory
+	election          time.Duration // time without a leader after which companions call each other
 
 	// LagThreshold is the lag up to which load balancers send reads to a replica, if
 	// their request names no other limit. 0 means no limit.
@@ -72,6 +78,10 @@ type Server struct {
 	lag       *stats.Monitor
 	api       *api.Handler
 	logger    *slog.Logger
+
+	founding *founding
+	admitted chan struct{} // closed when the node may follow the leader; see [Server.admit]
+	older    olderCheck
 
 	changing chan struct{} // holds one element while a request changes the members or the settings
 
@@ -125,7 +135,11 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 		peers: newPeerClient(cfg.PeerTLS, cfg.Dial, cfg.DialTLS), board: newBoard(cfg.Self.Name), lag: stats.NewMonitor(cfg.Interval),
 		changing: make(chan struct{}, 1), run: rand.Uint64(), closing: make(chan struct{}),
 	}
-	s.peers.token = cfg.Token
+	s.peers.token, s.mux.admitRaft = cfg.peerToken, s.admitRaft
+	if cfg.peerToken == nil && cfg.Token != "" {
+		s.peers.token = &peerToken{value: cfg.Token}
+	}
+	s.founding, s.admitted = newFounding(cfg), make(chan struct{})
 	s.access = access{log.State}
 	s.mux.permitRaft = s.access.checkNode
 	s.api = api.New(api.Config{
@@ -143,6 +157,9 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 // Run runs the companion until ctx ends or a part fails, and returns the reason. When it returns,
 // everything has ended except PostgreSQL and the Raft node.
 func (s *Server) Run(ctx context.Context) error {
+	if !s.log.Fresh() && !s.lacksPassword() {
+		close(s.admitted)
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	web := &http.Server{
 		Handler:           s.handler(),
@@ -169,10 +186,17 @@ func (s *Server) Run(ctx context.Context) error {
 	})
 	group.Go(func() error { return s.conductor.run(ctx) })
 	group.Go(func() error { return s.node.Run(ctx) })
-	group.Go(func() error { return (&reporter{s: s}).run(ctx) })
+	group.Go(func() error {
+		select {
+		case <-s.admitted:
+		case <-ctx.Done():
+		}
+		return (&reporter{s: s}).run(ctx)
+	})
 	group.Go(func() error { return s.listen(ctx) })
 	group.Go(func() error { return s.lag.Run(ctx, s.lagObservation) })
 	group.Go(func() error { return s.becomeMember(ctx) })
+	group.Go(func() error { return s.yieldToClaim(ctx) })
 	group.Go(func() error { return s.recheckSubscribers(ctx) })
 	err := group.Wait()
 	s.work.Wait()
@@ -194,7 +218,7 @@ func (s *Server) Leave(ctx context.Context, d time.Duration) {
 			s.logger.InfoContext(ctx, "no other companion can take over the leadership", "error", err)
 		}
 	}
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && s.isAdmitted() {
 		sent := s.node.Clock()
 		if as, err := s.askLeader(ctx, s.report()); err == nil {
 			s.node.Assign(as, sent)
@@ -251,22 +275,23 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+pathObserve, handle(func(ctx context.Context, in observeCall) (failover.Observed, error) {
 		return observe(ctx, s.cfg.Dial, s.cfg.Self.Name, in), nil
 	}))
-	peers.Handle("POST "+pathJoin, s.ordersOnly(handle(func(ctx context.Context, m failover.Member) (*failover.State, error) {
+	peers.HandleFunc("POST "+pathJoin, handle(func(ctx context.Context, m failover.Member) (*failover.State, error) {
 		if err := s.checkCaller(ctx, m); err != nil {
 			return nil, err
 		}
 		return s.handleJoin(ctx, m)
-	})))
-	peers.Handle("POST "+pathOrder, s.ordersOnly(handle(func(ctx context.Context, o api.Order) (empty, error) {
+	}))
+	peers.HandleFunc("POST "+pathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
 		return empty{}, s.order(ctx, o)
-	})))
-	peers.Handle("POST "+pathReinit, s.ordersOnly(handle(func(ctx context.Context, _ epochCall) (empty, error) {
+	}))
+	peers.HandleFunc("POST "+pathReinit, handle(func(ctx context.Context, _ epochCall) (empty, error) {
 		return empty{}, s.node.Reinit(ctx)
-	})))
+	}))
 	peers.HandleFunc("POST "+pathKnown, handle(func(context.Context, empty) (knownPrimary, error) {
 		return knownPrimaryOf(s.log.State()), nil
 	}))
-	peers.Handle("POST "+pathPassword, s.ordersOnly(handle(s.handlePassword)))
+	peers.HandleFunc("POST "+pathPassword, handle(s.handlePassword))
+	peers.HandleFunc("POST "+pathHello, handle(s.handleHello))
 	peers.HandleFunc("GET "+pathPark, handlePark(s.closing))
 	all := http.NewServeMux()
 	all.Handle("/peer/", s.peersOnly(peers))
@@ -293,7 +318,7 @@ func (s *Server) handler() http.Handler {
 func (s *Server) handleReport(ctx context.Context, r failover.Report) (failover.Assignment, error) {
 	m, ok := s.log.State().Member(r.Node)
 	if !ok {
-		return failover.Assignment{}, &api.Error{Code: codeNoMember, Message: fmt.Sprintf("%s is not a member of this cluster", r.Node), Hint: "start its companion with --join"}
+		return failover.Assignment{}, &api.Error{Code: codeNoMember, Message: fmt.Sprintf("%s is not a member of this cluster", r.Node), Hint: "start its companion with --peers"}
 	}
 	if err := s.checkCaller(ctx, m); err != nil {
 		return failover.Assignment{}, err
@@ -307,7 +332,8 @@ func (s *Server) handleAssignment(_ context.Context, as failover.Assignment) (em
 	if as.Node != s.cfg.Self.Name {
 		return empty{}, &api.Error{Code: codeWrongNode, Message: fmt.Sprintf("this is the companion of %s, not of %s: two members have the same address", s.cfg.Self.Name, as.Node)}
 	}
-	as.Lease = 0
-	s.node.Assign(as, 0)
+	if as.Lease = 0; s.isAdmitted() {
+		s.node.Assign(as, 0)
+	}
 	return empty{}, nil
 }

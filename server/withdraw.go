@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -44,7 +43,7 @@ func Withdraw(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 		return err
 	}
 	return agent.Withdraw(ctx, of, func(ctx context.Context) error {
-		others := newPeerClient(w.dial, new(net.Dialer).DialContext, w.dialTLS).withoutKeepAlives()
+		others := w.others()
 		defer others.close()
 		if running := othersRunning(ctx, cfg.Name, servers, others); len(running) > 0 {
 			return fmt.Errorf("this is the primary, and the companions of %s may replace it; stop them first, or make another node the primary with helios switchover", strings.Join(running, ", "))

@@ -406,8 +406,8 @@ func TestOutputOfCompanionCommands(t *testing.T) {
 		"history":       {"failover    n2    n1  3   12      3      20    4      80       119    n2 is dead\n", "switchover  n1    -   -   0       0      0     0      0        0      by order; aborted: it did not stop\n"},
 		"replicas list": {"n2      companion-of-n2  db2:5432  yes    yes        yes   5         eu1a\n", "w1      companion-of-w1  -         yes    no         no    0         -\n"},
 		"settings show": {"lease             2s     2s           how long a primary"},
-		"replicas add n4 --pgdata /data/n4 --host db4":     {"helios server --name n4 --pgdata /data/n4 --listen 0.0.0.0:7101 --advertise db4:7101 --join companion-of-n1,companion-of-n2,companion-of-w1\n"},
-		"replicas add w2 --witness":                        {"helios server --name w2 --witness --state /var/lib/helios/w2 --join companion-of-n1,companion-of-n2,companion-of-w1\n"},
+		"replicas add n4 --pgdata /data/n4 --host db4":     {"helios server --name n4 --pgdata /data/n4 --listen 0.0.0.0:7101 --advertise db4:7101 --peers companion-of-n1,companion-of-n2,companion-of-w1\n"},
+		"replicas add w2 --witness":                        {"helios server --name w2 --witness --state /var/lib/helios/w2 --peers companion-of-n1,companion-of-n2,companion-of-w1\n"},
 		"status --json":                                    {`"system_id": "7301"`},
 		"config --name n1 --pgdata /x --listen [::1]:7101": {"advertise = [::1]:7101         # derived from other settings\n"},
 	} {

@@ -119,11 +119,11 @@ func (a *addRun) command(name string, o *api.Overview) string {
 	if a.companion.tls != "" {
 		parts = append(parts, "--tls", "/etc/helios/tls")
 	}
-	var join []string
+	var peers []string
 	for _, m := range o.Members {
-		join = append(join, m.Companion)
+		peers = append(peers, m.Companion)
 	}
-	return strings.Join(append(parts, "--join", strings.Join(join, ",")), " ")
+	return strings.Join(append(parts, "--peers", shellWord(strings.Join(peers, ","))), " ")
 }
 
 // shellWord quotes s for a shell if necessary.

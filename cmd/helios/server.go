@@ -23,15 +23,18 @@ func serverCommand() command {
 		name:    "server",
 		args:    "",
 		summary: "run the companion of a PostgreSQL server",
-		about: `Run one companion for each PostgreSQL server. An example with three on one machine, in three terminals:
+		about: `Run one companion for each PostgreSQL server. An example with three on one machine. Run the first
+line and one of the others in each of three terminals:
 
+  export HELIOS_PEERS=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
   helios server --name n1 --pgdata n1 --listen 127.0.0.1:7101 --postgres 127.0.0.1:5501
-  helios server --name n2 --pgdata n2 --listen 127.0.0.1:7102 --postgres 127.0.0.1:5502 --join 127.0.0.1:7101
-  helios server --name n3 --pgdata n3 --listen 127.0.0.1:7103 --postgres 127.0.0.1:5503 --join 127.0.0.1:7101
+  helios server --name n2 --pgdata n2 --listen 127.0.0.1:7102 --postgres 127.0.0.1:5502
+  helios server --name n3 --pgdata n3 --listen 127.0.0.1:7103 --postgres 127.0.0.1:5503
 
+The companion joins the cluster of its --peers, or creates one together with them if none has one.
 An empty --pgdata is filled: by initdb for a new cluster, otherwise by a clone. An existing server
 in it is adopted. The companion's own files are in --state. If they exist, the companion returns to
-its cluster, and --join is ignored.
+its cluster.
 
 Every flag can also be set by an environment variable, such as HELIOS_LEASE for --lease, and in the
 file given with --config. helios config prints the resulting settings.

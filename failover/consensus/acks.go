@@ -58,7 +58,9 @@ func newTransport(inner raft.Transport, named bool, n *Node) *transport {
 	t.prevote, _ = inner.(raft.WithPreVote)
 	t.target = t.book.find
 	if named {
-		t.target = func(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress { return target(id, t.book.find(id, addr)) }
+		t.target = func(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+			return target(id, t.book.find(id, addr))
+		}
 	}
 	if t.self.isNewcomer() {
 		t.relayed = make(chan raft.RPC)

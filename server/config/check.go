@@ -6,6 +6,7 @@ import (
 	"net"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -109,16 +110,35 @@ func (c *Config) checkAddresses() error {
 	if err := checkAddress("postgres", c.Postgres); !c.Witness && err != nil {
 		return err
 	}
-	for _, join := range c.Join {
-		if err := checkAddress("join", join); err != nil {
-			return err
-		}
+	if err := c.checkOthers(); err != nil {
+		return err
 	}
 	if host, _, err := net.SplitHostPort(c.Advertise); err != nil || isAnyAddress(host) {
 		return fmt.Errorf("advertise: other machines cannot use %s; give an address at which they reach this machine", c.Advertise)
 	}
 	if !c.Witness && c.Postgres == c.Advertise {
 		return errors.New("postgres: is the companion's own address; PostgreSQL needs a different port")
+	}
+	return nil
+}
+
+// checkOthers checks the addresses of the other companions.
+func (c *Config) checkOthers() error {
+	if len(c.Peers) > 0 && len(c.Join) > 0 {
+		return errors.New("peers: contradicts join; remove one of them")
+	}
+	for _, join := range c.Join {
+		if err := checkAddress("join", join); err != nil {
+			return err
+		}
+	}
+	for i, peer := range c.Peers {
+		if err := checkAddress("peers", peer); err != nil {
+			return err
+		}
+		if slices.Contains(c.Peers[:i], peer) {
+			return fmt.Errorf("peers: %s is listed twice; list each companion once", peer)
+		}
 	}
 	return nil
 }
@@ -213,6 +233,6 @@ func (c *Config) checkHealth(lease time.Duration) error {
 	return nil
 }
 
-// createsCluster reports whether the companion creates a new cluster, which then has these
+// createsCluster reports whether the companion may create a new cluster, which then has these
 // settings.
 func (c *Config) createsCluster() bool { return len(c.Join) == 0 }

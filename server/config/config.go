@@ -19,6 +19,7 @@ type Config struct {
 	Advertise string   // host:port at which other companions and drivers reach Listen
 	Postgres  string   // host:port at which clients reach PostgreSQL; PostgreSQL is started on this port
 	Join      []string // host:port of companions of the cluster to join; empty to create a new cluster
+	Peers     []string // host:port of all companions, with or without this one; they create a cluster together if none has one
 
 	Witness     bool   // true: the node only votes and has no PostgreSQL
 	Zone        string // location of the node; "" if not set
@@ -131,7 +132,8 @@ func (c *Config) nodeKeys() []key {
 		{"listen", (*text)(&c.Listen), "address of the API, Raft and the WAL relay", "host:port", ScopeNode},
 		{"advertise", (*text)(&c.Advertise), "address at which other machines reach listen; by default the same", "host:port", ScopeNode},
 		{"postgres", (*text)(&c.Postgres), "address at which clients reach PostgreSQL, which is started on this port; by default the host of advertise and port 5432", "host:port", ScopeNode},
-		{"join", (*list)(&c.Join), "companions of the cluster to join; if empty, a new cluster is created", "host:port,host:port", ScopeNode},
+		{"peers", (*list)(&c.Peers), "all companions of the cluster, with or without this one; the node joins their cluster, or creates one together with them", "host:port,host:port", ScopeNode},
+		{"join", (*list)(&c.Join), "instead of peers: companions of a cluster that exists; with neither, the node creates a cluster by itself", "host:port,host:port", ScopeNode},
 		{"witness", (*boolean)(&c.Witness), "only vote, without PostgreSQL", "", ScopeNode},
 		{"zone", (*text)(&c.Zone), "location of the node; drivers prefer replicas in their own zone", "eu1a", ScopeNode},
 		{"priority", (*integer)(&c.Priority), "among nodes with the same WAL, the one with the highest priority is promoted", "", ScopeNode},

@@ -1,0 +1,201 @@
+package integration_test
+
+import (
+	"errors"
+	"os"
+	osexec "os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/companions"
+	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/topology"
+)
+
+// lose kills a node and deletes directories of it.
+func lose(t testing.TB, n *companions.Node, dirs ...string) {
+	t.Helper()
+	pgtest.OK(t, n.Kill())
+	for _, dir := range dirs {
+		await(t, dir+" to be deleted", func() bool { return os.RemoveAll(dir) == nil }) // the guard may still write
+	}
+}
+
+// markData creates the table marker on the primary, and waits until all nodes have it.
+func markData(t testing.TB, c *companions.Cluster) {
+	t.Helper()
+	conn := connectTo(t, primaryOf(t, c))
+	defer conn.Close(t.Context())
+	_, err := conn.Exec(pgtest.Context(t), "CREATE TABLE marker ()")
+	pgtest.OK(t, err)
+	awaitMarked(t, c)
+}
+
+// awaitMarked waits until the cluster is healthy, and all nodes have the table marker at the address
+// that drivers are told.
+func awaitMarked(t testing.TB, c *companions.Cluster) *topology.Bulletin {
+	t.Helper()
+	for _, n := range c.Nodes {
+		await(t, n.Name+" to have the data at "+n.Postgres, func() bool {
+			if n.Postgres == "" {
+				return true
+			}
+			conn, err := reach(pgtest.Context(t), n)
+			if err != nil {
+				return false
+			}
+			defer conn.Close(t.Context())
+			_, err = conn.Exec(pgtest.Context(t), "TABLE marker")
+			return err == nil
+		})
+	}
+	healthy := companions.Healthy(len(c.Nodes))
+	return awaitBulletin(t, c, "all nodes are healthy at their addresses", func(b *topology.Bulletin) bool {
+		return healthy(b) && !slices.ContainsFunc(b.Nodes, func(r topology.Reported) bool {
+			return r.Addr != c.Node(r.Name).Postgres || r.Companion != c.Node(r.Name).Companion
+		})
+	})
+}
+
+// The first node has no join. It loses its disk, and later only its state, as does another node.
+func TestNodesThatLostTheirStateComeBack(t *testing.T) {
+	for name, secure := range map[string]bool{"without TLS": false, "with TLS": true} {
+		t.Run(name, func(t *testing.T) {
+			o := companions.Options{Nodes: 3}
+			if secure {
+				o = overTLS(t, o)
+			}
+			c := startCompanions(t, o)
+			markData(t, c)
+			n1 := c.Nodes[0]
+			lose(t, n1, n1.Dir, n1.State)
+			awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(n1.Name))
+			pgtest.OK(t, n1.Start())
+			awaitMarked(t, c)
+
+			for _, n := range []*companions.Node{n1, primaryOf(t, c)} {
+				lose(t, n, n.State)
+				awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(n.Name))
+				pgtest.OK(t, n.Start())
+				awaitMarked(t, c)
+			}
+		})
+	}
+}
+
+// The first node comes back with a new disk while no other companion calls it.
+func TestTheFirstNodeYieldsToItsOldCluster(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
+	markData(t, c)
+	n1, others := c.Nodes[0], c.Nodes[1:]
+	lose(t, n1, n1.Dir, n1.State)
+	awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(n1.Name))
+	startAlone := func(until func() bool, held func()) {
+		for _, n := range others {
+			pgtest.OK(t, n.StopCompanion())
+		}
+		pgtest.OK(t, n1.Start())
+		await(t, "n1 to create a server", until)
+		held()
+	}
+	startOthers := func() {
+		for _, n := range others {
+			pgtest.OK(t, n.Start())
+		}
+	}
+
+	// The others return when n1 is the primary of a cluster of its own.
+	startAlone(func() bool { b, err := n1.Bulletin(t.Context()); return err == nil && b.Primary == n1.Name }, startOthers)
+	await(t, "the companion of n1 to end", func() bool { return !n1.Running() })
+	if _, err := reach(pgtest.Context(t), n1); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("a connection to the server of the second cluster = %v, want it refused", err)
+	}
+	pgtest.OK(t, n1.Start())
+	await(t, "the companion of n1 to refuse another start", func() bool { return !n1.Running() })
+	if _, err := os.Stat(filepath.Join(n1.Dir, "PG_VERSION")); err != nil {
+		t.Errorf("the data of the second cluster was not kept: %v", err)
+	}
+
+	// The others return while n1 runs initdb. With network = wan, it listens for 7.5 s.
+	lose(t, n1, n1.Dir, n1.State)
+	n1.Flags = append(n1.Flags, "--network=wan", "--lease=12s")
+	startAlone(func() bool { _, err := os.Stat(filepath.Join(n1.State, "pgpass")); return err == nil }, startOthers)
+	awaitMarked(t, c)
+}
+
+// withPeers returns a command for companions that get --peers instead of --join, as soon as *peers is
+// not empty.
+func withPeers(peers *[]string) func(...string) *osexec.Cmd {
+	return func(flags ...string) *osexec.Cmd {
+		if len(*peers) > 0 {
+			flags = slices.DeleteFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--join=") })
+			flags = append(flags, "--peers="+strings.Join(*peers, ","))
+		}
+		return companionCommand(flags...)
+	}
+}
+
+// All nodes have the same list of peers.
+func TestPeersCreateOneCluster(t *testing.T) {
+	var peers []string
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Command: withPeers(&peers)})
+	markData(t, c)
+	n1, n2 := c.Nodes[0], c.Nodes[1]
+	await(t, "a switchover to n2", func() bool {
+		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), n2.Name)
+		return err == nil || primaryOf(t, c) == n2
+	})
+	system := awaitMarked(t, c).SystemID
+	for _, n := range c.Nodes {
+		peers = append(peers, n.Companion)
+	}
+	startAll := func(nodes ...*companions.Node) {
+		for _, n := range nodes {
+			pgtest.OK(t, n.Start())
+		}
+	}
+
+	// n1 has a new disk, and starts long before the others.
+	for _, n := range c.Nodes {
+		pgtest.OK(t, n.StopCompanion())
+	}
+	lose(t, n1, n1.Dir, n1.State)
+	startAll(n1)
+	awaitAnswers(t, n1)
+	startAll(c.Nodes[1:]...)
+	awaitMarked(t, c)
+
+	// No node has a state, and only the primary has data.
+	for _, n := range c.Nodes {
+		pgtest.OK(t, n.KillCompanion())
+	}
+	kept, emptied := n2, n1
+	if _, err := os.Stat(filepath.Join(n2.Dir, "standby.signal")); err == nil {
+		kept, emptied = n1, n2
+	}
+	lose(t, emptied, emptied.Dir, emptied.State)
+	lose(t, kept, filepath.Join(kept.State, "log"), filepath.Join(kept.State, "agent.json"))
+	lose(t, c.Nodes[2], c.Nodes[2].State)
+	startAll(c.Nodes...)
+	if b := awaitMarked(t, c); b.SystemID != system {
+		t.Errorf("the cluster has system %d, want the existing %d", b.SystemID, system)
+	}
+
+	// All disks are empty.
+	for _, n := range c.Nodes {
+		lose(t, n, n.Dir, n.State)
+	}
+	startAll(c.Nodes...)
+	if b := awaitBulletin(t, c, "there is a new cluster", companions.Healthy(3)); b.SystemID == system {
+		t.Errorf("the new cluster has the old system %d", system)
+	}
+}
+
+// awaitAnswers waits until a companion answers.
+func awaitAnswers(t testing.TB, n *companions.Node) {
+	t.Helper()
+	await(t, n.Name+" to answer", func() bool { _, err := n.Bulletin(t.Context()); return err == nil })
+}

@@ -1,0 +1,51 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+)
+
+// Halt stops the server at once, and keeps the agent from starting it until Run has ended. Call it
+// only if Run is about to be ended.
+func (a *Agent) Halt(ctx context.Context) error {
+	if err := a.lockServer(ctx); err != nil { // never unlocked
+		return err
+	}
+	a.lease.GiveBack(a.clock())
+	return a.stopIfRunning(ctx)
+}
+
+func (a *Agent) stopIfRunning(ctx context.Context) error {
+	if running, err := a.pg.Adopt(ctx); err != nil || !running {
+		return err
+	}
+	return a.pg.HardStop(ctx, time.Second)
+}
+
+// Discard stops and deletes the server. Call it only for a server that [Agent.Found] has just created
+// with initdb, and that has never been a primary of a cluster: it has acknowledged no commit.
+func (a *Agent) Discard(ctx context.Context) error {
+	ctx = context.WithoutCancel(ctx) // half a data directory could be neither used nor replaced
+	if err := a.lockServer(ctx); err != nil {
+		return err
+	}
+	defer a.unlockServer()
+	if err := a.stopIfRunning(ctx); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(a.cfg.DataDir)
+	for _, e := range entries {
+		if e.Name() != "lost+found" {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(a.cfg.DataDir, e.Name())))
+		}
+	}
+	syscall.Rmdir(a.cfg.DataDir) //nolint:errcheck // a mount point or a link stays
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.facts, a.known = facts{}, false
+	return err
+}

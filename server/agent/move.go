@@ -1,0 +1,108 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/wait"
+)
+
+const listenSetting = "listen_addresses"
+
+// RenewListenAddresses changes listen_addresses to Config.Host if a companion has written this
+// setting, and it lacks the host of Config.Self. The setting of an adopted server belongs to its
+// operator. Call it before Run.
+func (a *Agent) RenewListenAddresses() error {
+	if !a.HasData() {
+		return nil
+	}
+	settings, err := a.pg.Settings()
+	if err != nil || settings[listenSetting] == "" || a.isListed(settings[listenSetting]) {
+		return err
+	}
+	return a.pg.Configure(map[string]string{listenSetting: a.cfg.Host})
+}
+
+// isListed reports whether a value of listen_addresses contains the host that clients are told.
+func (a *Agent) isListed(addresses string) bool {
+	host, _, _ := net.SplitHostPort(a.cfg.Self.Postgres) // the configuration was checked
+	return slices.ContainsFunc(strings.Split(addresses, ","), func(listed string) bool {
+		return slices.Contains([]string{"*", host}, strings.TrimSpace(listed))
+	})
+}
+
+// Move restarts a server that still runs at an earlier address, because PostgreSQL reads port and
+// listen_addresses only at its start. Call it once, when the node is a member of a cluster. It
+// returns when the server has answered or ctx ends.
+func (a *Agent) Move(ctx context.Context) {
+	for restarted := false; ctx.Err() == nil; wait.For(ctx, reconcileInterval/2) {
+		moved, err := a.hasMoved(ctx)
+		switch {
+		case err != nil:
+		case moved && !restarted:
+			restarted = a.stopToMove(ctx) == nil
+		default:
+			a.checkAddress(ctx)
+			return
+		}
+	}
+}
+
+// errNotOurs means that the server is down, or is not known to belong to the cluster.
+var errNotOurs = errors.New("agent: no server of the cluster is running")
+
+// hasMoved reports whether a restart would change the address of the running server.
+func (a *Agent) hasMoved(ctx context.Context) (bool, error) {
+	a.mu.Lock()
+	ours := a.assigned && a.known && a.otherCluster(a.facts.SystemID) == ""
+	a.mu.Unlock()
+	if !ours {
+		return false, errNotOurs
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, a.cfg.HealthTimeout, errors.New("no answer in time"))
+	defer cancel()
+	var addresses string
+	var port int
+	err := a.probeConn.do(ctx, func(conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT pg_catalog.current_setting('listen_addresses'), pg_catalog.current_setting('port')::int").Scan(&addresses, &port)
+	})
+	if err != nil {
+		return false, err
+	}
+	settings, err := a.pg.Settings()
+	return a.cfg.Port != 0 && port != a.cfg.Port || settings[listenSetting] != "" && !a.isListed(addresses), err
+}
+
+// stopToMove stops the server in order. The next step starts it again.
+func (a *Agent) stopToMove(ctx context.Context) error {
+	if err := a.lockServer(ctx); err != nil {
+		return err
+	}
+	defer a.unlockServer()
+	a.log.InfoContext(ctx, "restarting PostgreSQL at its new address", "address", a.cfg.Self.Postgres)
+	ctx, cancel := context.WithTimeoutCause(ctx, moveLimit, errors.New("PostgreSQL has not stopped in time"))
+	defer cancel()
+	return a.pg.Stop(ctx, pgctl.Fast)
+}
+
+// moveLimit is how long stopToMove keeps other actions from the server.
+const moveLimit = 10 * time.Second
+
+// checkAddress warns if the running server refuses connections at the address that clients are told.
+func (a *Agent) checkAddress(ctx context.Context) {
+	conn, err := (&net.Dialer{Timeout: a.cfg.HealthTimeout}).DialContext(ctx, "tcp", a.cfg.Self.Postgres)
+	switch {
+	case err == nil:
+		conn.Close() //nolint:errcheck // only the connect matters
+	case errors.Is(err, syscall.ECONNREFUSED) && a.pg.Running():
+		a.log.WarnContext(ctx, "PostgreSQL does not listen at the address that drivers are told", "address", a.cfg.Self.Postgres)
+	}
+}

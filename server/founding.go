@@ -1,0 +1,208 @@
+package server
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/server/api"
+)
+
+// A founding is one companion's part in the choice of the founder: the one of several peers that
+// creates their cluster. Each peer looks at the hellos of all others, and backs the offer of the peer
+// that [chooseFounder] returns. A peer whose offer more than half of the peers back is the founder.
+//
+// There cannot be two founders, because two majorities have a peer in common. That peer backs one
+// offer at a time, also across a restart, until it has seen that the offer was withdrawn. A founder
+// never withdraws its offer, and a withdrawn offer is never made again.
+type founding struct {
+	began   time.Time
+	file    string      // stores backing; "" for none
+	refused atomic.Bool // a companion has called without the right token
+
+	quorumSince time.Time // since when more than half of the peers answer; used by step only
+
+	mu      sync.Mutex
+	ballot  uint64 // this companion's own offer; 0 for none
+	backing backing
+}
+
+// A backing is the offer of another peer that a companion supports.
+type backing struct {
+	Addr   string `json:"addr"`
+	Ballot uint64 `json:"ballot"`
+}
+
+// latePeers is how long a majority of the peers waits for the others before it creates a cluster. One
+// of them may have the data.
+const latePeers = 5 * time.Second
+
+func newFounding(cfg Config) *founding {
+	f := &founding{began: time.Now()}
+	if cfg.stateDir != "" {
+		f.file = filepath.Join(cfg.stateDir, "founder.json")
+		if text, err := os.ReadFile(f.file); err == nil {
+			json.Unmarshal(text, &f.backing) //nolint:errcheck // the file is replaced atomically
+		}
+	}
+	return f
+}
+
+// ballots returns this companion's own offer, and the offer that it backs.
+func (f *founding) ballots() (own, backs uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.ballot, cmp.Or(f.ballot, f.backing.Ballot)
+}
+
+// forget removes the stored backing of a companion that has become a member.
+func (f *founding) forget() {
+	os.Remove(f.file) //nolint:errcheck // a member does not use the file
+}
+
+// step takes the answers of the other peers, none of which belongs to a cluster. It returns nil if
+// this companion is the founder, and otherwise what it waits for.
+func (f *founding) step(self hello, answers []answer) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if i := slices.IndexFunc(answers, func(a answer) bool { return a.addr == f.backing.Addr }); i >= 0 {
+		switch a := answers[i]; {
+		case a.err != nil:
+			return fmt.Errorf("the companion at %s may have created the cluster, and does not answer; start it, or remove %s if it is lost for good", a.addr, f.file)
+		case a.Ballot == f.backing.Ballot:
+			return fmt.Errorf("%s creates the cluster", a.Self.Name)
+		}
+	}
+	founder, err := chooseFounder(answer{hello: self}, answers, f.waitedForLatePeers(answers))
+	if err != nil || founder.Run != self.Run {
+		f.ballot = 0
+		return errors.Join(f.back(backing{founder.addr, founder.Ballot}), cmp.Or(err, fmt.Errorf("%s creates the cluster", founder.Self.Name)))
+	}
+	if err := f.back(backing{}); err != nil {
+		return err
+	}
+	f.ballot = cmp.Or(f.ballot, rand.Uint64()|1)
+	backers := map[string]bool{self.Self.Name: true}
+	for _, a := range answers {
+		if a.Backs == f.ballot {
+			backers[a.Self.Name] = true
+		}
+	}
+	if len(backers) <= (len(answers)+1)/2 {
+		return errors.New("this companion creates the cluster when more than half of the peers agree")
+	}
+	return nil
+}
+
+// back stores which offer this companion supports. A backing without a ballot means none.
+func (f *founding) back(b backing) error {
+	if b.Ballot == 0 {
+		b = backing{}
+	}
+	if b != f.backing && f.file != "" {
+		text, err := json.Marshal(b)
+		if err = errors.Join(err, durable.Replace(f.file, text, 0o600)); err != nil {
+			return err
+		}
+	}
+	f.backing = b
+	return nil
+}
+
+// waitedForLatePeers reports whether more than half of the peers have answered for long enough.
+func (f *founding) waitedForLatePeers(answers []answer) bool {
+	present := 1
+	for _, a := range answers {
+		if a.err == nil {
+			present++
+		}
+	}
+	if present <= (len(answers)+1)/2 {
+		f.quorumSince = time.Time{}
+		return false
+	}
+	if f.quorumSince.IsZero() {
+		f.quorumSince = time.Now()
+	}
+	return time.Since(f.quorumSince) >= latePeers
+}
+
+// chooseFounder returns the peer that should create the cluster, or why none may. Either all peers
+// must answer, or more than half of them must be without data, and must have waited for the others.
+// A server that exists is never passed over for a new one.
+func chooseFounder(self answer, others []answer, waited bool) (answer, error) {
+	var present, withData, candidates []answer
+	var missing []string
+	for _, a := range append([]answer{self}, others...) {
+		refusal, refuses := errors.AsType[*api.Error](a.err)
+		switch {
+		case refuses:
+			return answer{}, fmt.Errorf("the companion at %s may belong to a cluster, and refuses this one: %w", a.addr, refusal)
+		case a.err != nil:
+			missing = append(missing, a.err.Error())
+			continue
+		case a.Alone:
+			return answer{}, fmt.Errorf("%s has no peers, and creates a cluster by itself", a.Self.Name)
+		case slices.ContainsFunc(present, func(b answer) bool { return b.Self.Name == a.Self.Name }):
+			return answer{}, fmt.Errorf("two peers have the name %s; give every companion a different name, and list it once", a.Self.Name)
+		case a.HasData:
+			withData = append(withData, a)
+		case a.Peers && !a.Self.Witness:
+			candidates = append(candidates, a)
+		}
+		present = append(present, a)
+	}
+	switch empty := len(present) - len(withData); {
+	case len(missing) > 0 && (empty <= (len(others)+1)/2 || !waited):
+		return answer{}, fmt.Errorf("a new cluster needs all peers, or more than half of them without data: %s", strings.Join(missing, "; "))
+	case len(withData) > 0:
+		return onlyPrimary(withData)
+	case len(candidates) == 0:
+		return answer{}, errors.New("no peer that answers can have the first primary; start a companion with pgdata and peers")
+	}
+	return slices.MinFunc(candidates, compareFounders), nil
+}
+
+// onlyPrimary returns the peer whose existing server becomes the first primary.
+func onlyPrimary(withData []answer) (answer, error) {
+	primaries := slices.DeleteFunc(slices.Clone(withData), func(a answer) bool { return a.Replica })
+	switch {
+	case len(primaries) == 0:
+		return answer{}, fmt.Errorf("only replicas have data (%s); start the companion of their primary, or promote the replica with the most WAL", namesOf(withData))
+	case len(primaries) > 1:
+		return answer{}, fmt.Errorf("several peers have the data of a primary (%s); move all data directories away except the one to keep", namesOf(primaries))
+	case !primaries[0].Peers:
+		return answer{}, fmt.Errorf("%s has the data, but join keeps it from creating a cluster; give it peers instead", primaries[0].Self.Name)
+	}
+	return primaries[0], nil
+}
+
+// compareFounders orders peers without data: candidates first, then by priority, then by name.
+func compareFounders(a, b answer) int {
+	rank := func(a answer) int {
+		if a.Self.NoCandidate {
+			return -1
+		}
+		return a.Self.Priority
+	}
+	return cmp.Or(cmp.Compare(rank(b), rank(a)), strings.Compare(a.Self.Name, b.Self.Name))
+}
+
+func namesOf(answers []answer) string {
+	var names []string
+	for _, a := range answers {
+		names = append(names, a.Self.Name)
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
+}

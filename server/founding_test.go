@@ -1,0 +1,124 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/api"
+)
+
+// peerLike returns the answer of a peer. what is a list of words that describe it.
+func peerLike(name, what string) answer {
+	is := func(word string) bool { return strings.Contains(what, word) }
+	a := answer{addr: name + ":7101", hello: hello{
+		Self: failover.Member{Name: name, Witness: is("witness"), NoCandidate: is("nocandidate")}, Run: uint64(name[1]),
+		HasData: is("primary") || is("replica"), Replica: is("replica"), Peers: !is("join") && !is("alone"), Alone: is("alone"),
+	}}
+	switch {
+	case is("priority"):
+		a.Self.Priority = 1
+	case is("away"):
+		return answer{addr: a.addr, err: errors.New("connection refused")}
+	case is("refuses"):
+		return answer{addr: a.addr, err: &api.Error{Code: api.CodeUnauthorized, Message: "wrong token"}}
+	}
+	return a
+}
+
+func TestTheFounderIsChosenByWhatThePeersHave(t *testing.T) {
+	for name, tt := range map[string]struct {
+		peers  []string // n1, n2, …
+		waited bool
+		want   string // the founder, or a part of the error
+	}{
+		"all are empty":                  {[]string{"", "", ""}, false, "n1"},
+		"a single peer":                  {[]string{""}, false, "n1"},
+		"a witness is first":             {[]string{"witness", "", ""}, false, "n2"},
+		"nocandidate is last":            {[]string{"nocandidate", "", ""}, false, "n2"},
+		"by priority":                    {[]string{"", "", "priority"}, false, "n3"},
+		"a majority waits":               {[]string{"", "", "away"}, false, "needs all peers"},
+		"a majority has waited":          {[]string{"", "witness", "away"}, true, "n1"},
+		"a minority":                     {[]string{"", "away", "away"}, true, "needs all peers"},
+		"half of the peers":              {[]string{"", "", "away", "away"}, true, "needs all peers"},
+		"an existing server":             {[]string{"", "", "primary"}, false, "n3"},
+		"an existing cluster":            {[]string{"replica", "primary", "replica"}, false, "n2"},
+		"data, and a peer is away":       {[]string{"primary", "", "away"}, true, "needs all peers"},
+		"data, and most peers are empty": {[]string{"", "", "", "primary", "away"}, true, "n4"},
+		"only a replica has data":        {[]string{"", "", "replica"}, true, "only replicas have data (n3)"},
+		"two primaries":                  {[]string{"primary", "", "primary"}, true, "primary (n1, n3)"},
+		"the data is on a joining node":  {[]string{"", "", "primary join"}, true, "n3 has the data"},
+		"a peer founds by itself":        {[]string{"", "", "alone"}, true, "n3 has no peers"},
+		"a peer refuses":                 {[]string{"", "", "refuses"}, true, "wrong token"},
+		"only witnesses":                 {[]string{"witness", "witness", "away"}, true, "no peer that answers"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var all []answer
+			for i, what := range tt.peers {
+				all = append(all, peerLike(fmt.Sprintf("n%d", i+1), what))
+			}
+			got, err := chooseFounder(all[0], all[1:], tt.waited)
+			if got.Self.Name != tt.want && (err == nil || len(tt.want) == 2 || !strings.Contains(err.Error(), tt.want)) {
+				t.Errorf("chooseFounder(%q) = %q, %v; want %q", tt.peers, got.Self.Name, err, tt.want)
+			}
+		})
+	}
+}
+
+// Peers restart and see changing parts of each other. A founder stays silent for ever or keeps its
+// offer, so that the others never learn of its cluster.
+func TestThereIsNeverASecondFounder(t *testing.T) {
+	founded := 0
+	for seed := range uint64(30) {
+		synctest.Test(t, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			configs, peers := make([]Config, 3+seed%3), []*founding{}
+			for i := range configs {
+				configs[i].stateDir = t.TempDir()
+				peers = append(peers, newFounding(configs[i]))
+			}
+			describe := func(i int) answer {
+				a := peerLike(fmt.Sprintf("n%d", i+1), "")
+				a.Ballot, a.Backs = peers[i].ballots()
+				return a
+			}
+			founder, side := -1, random.Uint64()
+			for range 200 {
+				time.Sleep(time.Second)
+				i := random.IntN(len(peers))
+				switch {
+				case i == founder:
+					continue
+				case random.IntN(15) == 0:
+					side = random.Uint64()
+				case random.IntN(15) == 0:
+					peers[i] = newFounding(configs[i])
+				}
+				var answers []answer
+				for j := range peers {
+					if side>>i&1 != side>>j&1 {
+						answers = append(answers, peerLike(fmt.Sprintf("n%d", j+1), "away"))
+					} else if j != i {
+						answers = append(answers, describe(j))
+					}
+				}
+				if peers[i].step(describe(i).hello, answers) != nil {
+					continue
+				}
+				if founder >= 0 {
+					t.Fatalf("seed %d: n%d and n%d are both founders", seed, founder+1, i+1)
+				}
+				founder = i
+				founded++
+			}
+		})
+	}
+	if founded < 20 {
+		t.Errorf("a founder was chosen in %d of 30 runs, want at least 20", founded)
+	}
+}
