@@ -34,7 +34,7 @@ The exit code is 1 if no node takes writes.`,
 			if err := c.noArguments(args); err != nil {
 				return err
 			}
-			overview, err := c.client.Cluster(ctx)
+			overview, second, err := c.oneCluster(ctx)
 			if err != nil {
 				return err
 			}
@@ -47,7 +47,7 @@ The exit code is 1 if no node takes writes.`,
 			if err != nil {
 				return err
 			}
-			return servingVerdict(overview, seen)
+			return cmp.Or(second, servingVerdict(overview, seen))
 		}
 	})
 }
