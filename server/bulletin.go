@@ -217,6 +217,7 @@ func (s *Server) listen(ctx context.Context) error {
 func (s *Server) listenTo(ctx context.Context, leader, addr string) error {
 	c, err := client.New([]string{addr}, client.Options{
 		TLS: s.cfg.PeerTLS, Dial: s.cfg.Dial, DialTLS: s.cfg.DialTLS, Timeout: silentAfter, Heartbeat: time.Second, Positions: 50 * time.Millisecond,
+		Token: s.queryToken(),
 	})
 	if err != nil {
 		return err
