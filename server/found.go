@@ -85,7 +85,8 @@ func (s *Server) awaitCall(ctx context.Context, d time.Duration) error {
 // foundCluster creates a new cluster with this node as its first primary. After an interruption,
 // the next start of the companion continues the creation.
 func (s *Server) foundCluster(ctx context.Context) error {
-	creates := !s.node.HasData()
+	// The log itself cannot tell whether the creation continues: a cluster may fill it during Found.
+	continues, creates := s.conductor.isLeading(), !s.node.HasData()
 	if creates && s.cfg.password != "" {
 		if err := s.cfg.passwords.write(s.cfg.password); err != nil {
 			return err
@@ -95,7 +96,7 @@ func (s *Server) foundCluster(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%s cannot be the first node of a cluster: %w", s.cfg.Self.Name, err)
 	}
-	if s.log.Fresh() {
+	if !continues {
 		if err := s.bootstrap(ctx, creates); err != nil {
 			return err
 		}
