@@ -31,7 +31,10 @@ func (s *Server) becomeMember(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.stayMember(ctx) })
 	group.Go(func() error { return s.moveServer(ctx) })
-	s.cloneData(ctx)
+	for ctx.Err() == nil { // the data may be removed at any time
+		s.cloneData(ctx)
+		wait.For(ctx, time.Second)
+	}
 	return group.Wait()
 }
 
@@ -104,7 +107,7 @@ func (s *Server) cloneData(ctx context.Context) {
 	for ctx.Err() == nil && !s.node.HasData() {
 		state, changed := s.log.Watch()
 		primary, ok := state.Member(state.Primary)
-		if state.Phase != failover.PhaseReady || !ok {
+		if state.Phase != failover.PhaseReady || !ok || primary.Name == s.cfg.Self.Name {
 			select {
 			case <-changed:
 			case <-ctx.Done():

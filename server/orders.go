@@ -135,7 +135,10 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 	case o.Settings != nil:
 		return s.changeSettings(ctx, *o.Settings)
 	case o.Reinit != "":
-		return s.reinit(ctx, o.Reinit)
+		return s.reinit(ctx, o.Reinit, o.ForceReinit)
+	case o.CancelReinit != "":
+		m, _ := state.Member(o.CancelReinit)
+		return s.peers.call(ctx, m.Companion, pathCancelReinit, empty{}, &empty{})
 	case o.Remove != "":
 		return s.remove(ctx, o.Remove)
 	}
@@ -272,7 +275,7 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 }
 
 // reinit tells a node to replace its data directory with a new copy of the primary's.
-func (s *Server) reinit(ctx context.Context, node string) error {
+func (s *Server) reinit(ctx context.Context, node string, force bool) error {
 	state := s.log.State()
 	if state.Primary == node {
 		return refused("run helios switchover first", "%s is the primary", node)
@@ -284,7 +287,47 @@ func (s *Server) reinit(ctx context.Context, node string) error {
 	if m.Witness {
 		return refused("", "%s is a witness and has no data", node)
 	}
-	return s.peers.call(ctx, m.Companion, pathReinit, epochCall{state.Epoch}, &empty{})
+	return s.peers.call(ctx, m.Companion, pathReinit, reinitCall{state.Epoch, force}, &empty{})
+}
+
+// A reinitCall orders a node to clone the primary. Earlier releases neither send nor read Force.
+type reinitCall struct {
+	Epoch failover.Epoch
+	Force bool
+}
+
+// A recloner is a [Node] whose clones can be forced and cancelled.
+type recloner interface {
+	ForceReinit(ctx context.Context) error
+	CancelReinit() error
+}
+
+// handleReinit orders this companion's node to clone the primary.
+func (s *Server) handleReinit(ctx context.Context, in reinitCall) (empty, error) {
+	name, order := s.cfg.Self.Name, s.node.Reinit
+	if r := s.node.Picture(); r.Ahead && !in.Force {
+		return empty{}, refused("save what you need from it first; helios reinit --force "+name+" replaces its data all the same",
+			"%s may have acknowledged commits that the primary lacks: %s", name, r.Reason)
+	}
+	if n, ok := s.node.(recloner); ok && in.Force {
+		order = n.ForceReinit
+	}
+	if err := order(ctx); err != nil {
+		return empty{}, refused("", "%s is not cloned: %v", name, err)
+	}
+	return empty{}, nil
+}
+
+// handleCancelReinit ends the clone of this companion's node.
+func (s *Server) handleCancelReinit(context.Context, empty) (empty, error) {
+	n, ok := s.node.(recloner)
+	if !ok {
+		return empty{}, refused("", "%s has no data", s.cfg.Self.Name)
+	}
+	if err := n.CancelReinit(); err != nil {
+		return empty{}, refused("", "%s: %v", s.cfg.Self.Name, err)
+	}
+	return empty{}, nil
 }
 
 // remove removes a member from the cluster. The leader cannot remove itself. It gives the

@@ -35,6 +35,8 @@ const (
 	pathHello   = "/peer/hello"
 
 	pathPassword = "/peer/password"
+
+	pathCancelReinit = "/peer/reinit/cancel" // a field of pathReinit would make an earlier release begin a clone
 )
 
 // maxCall limits the size of a request or an answer between companions.

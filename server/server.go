@@ -284,9 +284,8 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+pathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
 		return empty{}, s.order(ctx, o)
 	}))
-	peers.HandleFunc("POST "+pathReinit, handle(func(ctx context.Context, _ epochCall) (empty, error) {
-		return empty{}, s.node.Reinit(ctx)
-	}))
+	peers.HandleFunc("POST "+pathReinit, handle(s.handleReinit))
+	peers.HandleFunc("POST "+pathCancelReinit, handle(s.handleCancelReinit))
 	peers.HandleFunc("POST "+pathKnown, handle(func(context.Context, empty) (knownPrimary, error) {
 		return knownPrimaryOf(s.log.State()), nil
 	}))

@@ -252,6 +252,8 @@ func TestOrdersReachTheCompanion(t *testing.T) {
 		"resume":                               `POST /v1/resume {}`,
 		"maintenance on n2":                    `POST /v1/maintenance {"node":"n2","on":true}`,
 		"maintenance off n2":                   `POST /v1/maintenance {"node":"n2","on":false}`,
+		"reinit --force n2":                    `POST /v1/reinit/force {"node":"n2"}`,
+		"reinit --cancel n2":                   `POST /v1/reinit/cancel {"node":"n2"}`,
 		"reinit n2":                            `POST /v1/reinit {"node":"n2"}`,
 		"replicas remove n2":                   `DELETE /v1/nodes/n2`,
 		"settings set k=2 lease=3s auto_failover=off max_failover_lag=16MB": `PATCH /v1/settings {"k":2,"auto_failover":false,"lease":"3s","max_failover_lag":16777216}`,

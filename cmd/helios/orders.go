@@ -75,6 +75,9 @@ func (c *companion) catchUp(ctx context.Context, done *api.Done) {
 // reinitOrder is the name of the only order that is answered before its work is done.
 const reinitOrder = "reinit"
 
+// cancelOrder is the name of the order of helios reinit --cancel.
+const cancelOrder = "cancel_reinit"
+
 // writeDone prints the state of the cluster after an order.
 func writeDone(w io.Writer, d *api.Done, took time.Duration) error {
 	text := "no node takes writes"
@@ -89,6 +92,10 @@ func writeDone(w io.Writer, d *api.Done, took time.Duration) error {
 	}
 	if d.Order == reinitOrder {
 		_, err := fmt.Fprintf(plainText(w), "reinit has begun: epoch %d, %s; helios status shows the node as starting until the copy is complete\n", d.Epoch, text)
+		return err
+	}
+	if d.Order == cancelOrder {
+		_, err := fmt.Fprintf(plainText(w), "the clone is cancelled: epoch %d, %s\n", d.Epoch, text)
 		return err
 	}
 	_, err := fmt.Fprintf(plainText(w), "%s done in %s: epoch %d, %s\n", d.Order, age(took), d.Epoch, text)
@@ -216,13 +223,23 @@ func reinitCommand() command {
 		name:    "reinit",
 		args:    "NODE",
 		summary: "replace a replica's data directory by a new copy of the primary's",
-		about: `Use it for a replica that can no longer follow. The old directory is kept until the new one is
-complete, so the node needs space for both. The command returns when the copy has begun.`,
-	}, func(_ *flag.FlagSet, c *companion) order {
+		about: `Use it for a replica that can no longer follow. The old data stays until the copy is complete,
+so the node needs space for both; without it the order is refused. If the copy fails or is
+cancelled, the replica runs with its old data again. The command returns when the copy has begun.`,
+	}, func(fs *flag.FlagSet, c *companion) order {
+		force := fs.Bool("force", false, "also if the node may have acknowledged commits that the primary lacks")
+		cancel := fs.Bool("cancel", false, "end the clone of the node")
 		return func(ctx context.Context, args []string) (*api.Done, error) {
 			node, err := c.oneNode(args)
-			if err != nil {
+			switch {
+			case err != nil:
 				return nil, err
+			case *force && *cancel:
+				return nil, c.usage("want --force or --cancel, not both")
+			case *force:
+				return c.client.ForceReinit(ctx, node)
+			case *cancel:
+				return c.client.CancelReinit(ctx, node)
 			}
 			return c.client.Reinit(ctx, node)
 		}

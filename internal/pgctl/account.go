@@ -185,6 +185,16 @@ func (a account) mkdir(dir string) error {
 	return a.own(dir)
 }
 
+// mkdirAll is like mkdir, and also creates missing parents.
+func (a account) mkdirAll(dir string) error {
+	if parent := filepath.Dir(dir); parent != dir && !exists(parent) {
+		if err := a.mkdirAll(parent); err != nil {
+			return err
+		}
+	}
+	return a.mkdir(dir)
+}
+
 // writeFile replaces a file atomically, so that the server never reads a part of it.
 func (a account) writeFile(path, content string) error {
 	return a.replace(path, strings.NewReader(content), 0o600, false)

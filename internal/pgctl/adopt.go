@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -175,5 +177,30 @@ func savedCommandLine(dir string) ([]string, error) {
 	for n := range args {
 		args[n] = strings.TrimSuffix(args[n], `"`)
 	}
-	return args, nil
+	return withoutTemporary(args), nil
+}
+
+// withoutTemporary removes the options of a start that was not meant for clients. pg_upgrade starts
+// servers with -b, without fsync and on a port of its own (start_postmaster in its server.c): only the
+// places of the files count. Setup scripts start a server with an empty listen_addresses.
+func withoutTemporary(args []string) []string {
+	given := parseArgs(args)
+	names := []string{"data_directory", "config_file", "hba_file", "ident_file"}
+	if !slices.Contains(given.rest, "-b") {
+		if listen, set := given.set["listen_addresses"]; !set || listen != "" {
+			return args
+		}
+		delete(given.set, "listen_addresses")
+		names = slices.Sorted(maps.Keys(given.set))
+	}
+	kept := []string{}
+	if given.dir != "" {
+		kept = append(kept, "-D", given.dir)
+	}
+	for _, name := range names {
+		if value, ok := given.set[name]; ok {
+			kept = append(kept, "-c", name+"="+value)
+		}
+	}
+	return kept
 }

@@ -81,6 +81,6 @@ func (i *Instance) configured(ctx context.Context, name string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	value, err := i.user.output(ctx, i.cfg.Binaries.Program("postgres"), append([]string{"-C", name}, args...)...)
+	value, err := i.user.output(ctx, i.Binaries().Program("postgres"), append([]string{"-C", name}, args...)...)
 	return strings.TrimSpace(value), err
 }

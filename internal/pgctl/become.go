@@ -32,6 +32,9 @@ func BecomeOwner(dir string, states ...string) error {
 	if err := owner.prepareParent(filepath.Dir(dir), dir); err != nil {
 		return err
 	}
+	if err := owner.takeUnused(dir); err != nil {
+		return fmt.Errorf("pgctl: %s cannot be given to the user of PostgreSQL: %w", dir, err)
+	}
 	for _, state := range states {
 		if err := errors.Join(os.MkdirAll(state, 0o700), owner.takeTree(state)); err != nil {
 			return fmt.Errorf("pgctl: %s cannot be given to the user of PostgreSQL: %w", state, err)
@@ -74,7 +77,7 @@ func (a account) become() error {
 }
 
 // prepareParent makes sure that the server's user can create files beside the data directory dir.
-// If the data directory has to be replaced, its new copy is made there.
+// That is necessary only if dir does not exist.
 func (a account) prepareParent(parent, dir string) error {
 	info, err := os.Stat(parent)
 	if err != nil {
@@ -86,10 +89,26 @@ func (a account) prepareParent(parent, dir string) error {
 	if empty, err := isEmpty(parent); err != nil || empty {
 		return errors.Join(err, os.Lchown(parent, a.uid, a.gid))
 	}
-	if _, err := os.Stat(filepath.Join(dir, "PG_VERSION")); err == nil {
-		return nil // the server can run; only a new copy of the data would fail
+	if exists(dir) {
+		return nil
 	}
 	return fmt.Errorf("pgctl: the user of PostgreSQL cannot create files in %s; use another directory, or run: chown %d %s", parent, a.uid, parent)
+}
+
+// takeUnused makes the account the owner of an empty data directory of root, such as a new volume, and
+// of the empty directories in it. It follows no link inside dir.
+func (a account) takeUnused(dir string) error {
+	if names, err := contents(dir); err != nil || len(names) > 0 {
+		return err
+	}
+	var err error
+	for _, name := range []string{filepath.Join(walLink, lostFound), walLink, lostFound, "."} {
+		path := filepath.Join(resolved(dir), name)
+		if all, _ := os.ReadDir(path); resolved(path) == path && (filepath.Base(name) != lostFound || len(all) == 0) {
+			err = errors.Join(err, a.takeFile(path))
+		}
+	}
+	return err
 }
 
 // mayWrite reports whether the mode of a directory lets the account create files there.

@@ -20,6 +20,9 @@ var ErrNoPostgres = errors.New("pgctl: no PostgreSQL found on this machine")
 type Binaries struct {
 	Dir     string // contains postgres, initdb and pg_ctl
 	Version int    // in the format of server_version_num, such as 150018
+	// Searched is true if Dir was found by a search. An [Instance] then uses another installation for data
+	// of another major version.
+	Searched bool
 }
 
 // Major returns the major release, such as 15.
@@ -44,20 +47,29 @@ func FindBinaries() (Binaries, error) {
 		}
 		return b, nil
 	}
-	for _, dirs := range [][]string{pathDirs(), glob("/usr/lib/postgresql/*/bin"), homebrewDirs(), cacheDirs()} {
-		if b, ok := newest(dirs); ok {
-			return b, nil
-		}
+	if b, ok := search(0); ok {
+		return b, nil
 	}
 	return Binaries{}, ErrNoPostgres
 }
 
+// search returns the first usable installation of a major version; 0 means any.
+func search(major int) (Binaries, bool) {
+	for _, dirs := range [][]string{pathDirs(), glob("/usr/lib/postgresql/*/bin"), homebrewDirs(), cacheDirs()} {
+		if b, ok := newest(dirs, major); ok {
+			b.Searched = true
+			return b, true
+		}
+	}
+	return Binaries{}, false
+}
+
 // newest returns the installation with the highest version; the first one if several are
-// equal.
-func newest(dirs []string) (Binaries, bool) {
+// equal. Unless major is 0, only that major version counts.
+func newest(dirs []string, major int) (Binaries, bool) {
 	var found []Binaries
 	for _, dir := range dirs {
-		if b, err := inspect(dir); err == nil {
+		if b, err := inspect(dir); err == nil && (major == 0 || b.Major() == major) {
 			found = append(found, b)
 		}
 	}

@@ -18,6 +18,8 @@
 //   - On Linux a server that is not detached ends with the process that started it. On
 //     other systems the caller has to stop it.
 //   - A process is signalled only if it certainly belongs to the server in the directory.
+//   - New files replace a server's files only when they are complete, and on the same volumes. The
+//     directories themselves stay, so each may be a mount point.
 //   - Our settings are never written with ALTER SYSTEM SET. They are in a separate file, which
 //     postgresql.conf includes last.
 //

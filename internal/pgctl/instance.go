@@ -45,6 +45,9 @@ type Config struct {
 	// Original is a file outside the data directory that notes the configuration of an adopted
 	// server; see [Instance.KeepOriginal]. Its directory must exist. "": there is no such file.
 	Original string
+	// Spare is an existing directory for Log and State if their defaults are unsuitable: the parent of
+	// Dir is not writable, or, for State, Dir is a mount point. "": there is none.
+	Spare string
 }
 
 // stateSuffix is appended to the data directory for the default of Config.State.
@@ -53,8 +56,10 @@ const stateSuffix = ".pgctl"
 // Instance is one PostgreSQL server on this machine, running or not. Its methods are safe
 // for concurrent use. Start, Stop, Init, Clone and Rewind run one at a time.
 type Instance struct {
-	cfg  Config
-	user account
+	cfg      Config
+	user     account
+	programs programs
+	clones   cloneSwitch
 
 	control sync.RWMutex // locked to start or stop the server or replace its files; read-locked to copy them
 
@@ -67,7 +72,8 @@ type Instance struct {
 	ownFile  fs.FileInfo       // guarded by mu; the settings file that this Instance has read or written last; nil for none
 }
 
-// New returns an Instance. It does not access the server.
+// New returns an Instance. It does not access the server. For a detached server it fails if there are
+// no programs for the version of the data.
 func New(cfg Config) (*Instance, error) {
 	if cfg.Binaries.Dir == "" {
 		found, err := FindBinaries()
@@ -89,15 +95,30 @@ func New(cfg Config) (*Instance, error) {
 	}
 	cfg.Dir = filepath.Clean(cfg.Dir)
 	cfg.Name = cmp.Or(cfg.Name, filepath.Base(cfg.Dir))
-	cfg.Log = cmp.Or(cfg.Log, cfg.Dir+".log")
-	cfg.State = cmp.Or(cfg.State, cfg.Dir+stateSuffix)
+	cfg.Log = cmp.Or(cfg.Log, cfg.besideOrSpare(".log", isWritable(filepath.Dir(cfg.Dir))))
+	cfg.State = cmp.Or(cfg.State, cfg.besideOrSpare(stateSuffix, hasRoomBeside(cfg.Dir)))
 	cfg.Superuser = cmp.Or(cfg.Superuser, Superuser)
 	if !cfg.Detached {
 		cfg.SocketDir = cmp.Or(cfg.SocketDir, filepath.Dir(cfg.Dir))
 	}
-	i := &Instance{cfg: cfg, user: user, settings: cfg.baseSettings()}
+	i := &Instance{cfg: cfg, user: user, programs: programs{given: cfg.Binaries}, settings: cfg.baseSettings()}
 	maps.Copy(i.settings, cfg.Settings)
+	if cfg.Detached {
+		if err := i.checkPrograms(); err != nil {
+			return nil, i.failed(err)
+		}
+	}
 	return i, nil
+}
+
+// besideOrSpare returns the data directory with a suffix, or a path in Spare if beside is false. A path
+// that is already in use stays.
+func (c Config) besideOrSpare(suffix string, beside bool) string {
+	usual, spare := c.Dir+suffix, filepath.Join(c.Spare, "postgres"+suffix)
+	if c.Spare == "" || exists(usual) || beside && !exists(spare) {
+		return usual
+	}
+	return spare
 }
 
 // baseSettings returns the settings that a server has without Config.Settings and
@@ -126,9 +147,6 @@ func (i *Instance) Dir() string { return i.cfg.Dir }
 
 // Log returns the file to which the server's output is appended.
 func (i *Instance) Log() string { return i.cfg.Log }
-
-// Binaries returns the PostgreSQL installation of the server.
-func (i *Instance) Binaries() Binaries { return i.cfg.Binaries }
 
 // Addr returns host and port of the server's TCP socket.
 func (i *Instance) Addr() string {
@@ -194,23 +212,34 @@ func (i *Instance) Init(ctx context.Context) error {
 	if err := i.user.mkdir(i.cfg.Dir); err != nil {
 		return i.failed(err)
 	}
-	args := []string{
-		"--pgdata", i.cfg.Dir, "--username", i.cfg.Superuser,
+	return i.failed(i.initdb(ctx, i.cfg.Dir))
+}
+
+// initdb runs initdb in an empty directory, with further options.
+func (i *Instance) initdb(ctx context.Context, dir string, more ...string) error {
+	args := append([]string{
+		"--pgdata", dir, "--username", i.cfg.Superuser,
 		"--encoding", "UTF8", "--locale", "C", "--auth", "trust",
-	}
+	}, more...)
 	if !i.cfg.Detached {
 		args = append(args, "--no-sync")
 	}
 	if i.cfg.Password != "" {
-		file := i.cfg.Dir + ".password"
+		file := dir + ".password"
+		if i.cfg.Detached { // the parent of dir may be the data directory, which must stay empty
+			file = filepath.Join(i.cfg.State, "password")
+			if err := i.makeState(); err != nil {
+				return err
+			}
+		}
 		if err := i.user.writeFile(file, i.cfg.Password); err != nil {
-			return i.failed(err)
+			return err
 		}
 		defer os.Remove(file) //nolint:errcheck // a file that remains is readable for its owner only
 		args = append(args, "--auth-host", "scram-sha-256", "--pwfile", file)
 	}
 	_, err := i.tool(ctx, "", "initdb", args...)
-	return i.failed(err)
+	return err
 }
 
 // Remove deletes the data directory and the log of a stopped server, and the shared

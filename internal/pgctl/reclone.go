@@ -12,98 +12,100 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 )
 
 const (
 	// cloneSuffix is the suffix of the directory in which a copy is made.
 	cloneSuffix = ".clone"
-	// oldSuffix is appended to the path of the copy. The old data directory has this path for a
-	// moment, if the system cannot exchange two directories atomically.
+	// keptName begins the name of a directory with old files that are kept.
+	keptName = "diverged-"
+	// oldSuffix and cloneMark belong to the way in which earlier releases replace a data directory. The
+	// old directory has the path of the copy with oldSuffix for a moment. cloneMark is a file in a
+	// complete copy, with the path to which the old directory is moved.
 	oldSuffix = ".old"
-	// cloneMark is a file in a complete copy. It is removed when the copy has replaced the data
-	// directory. It contains the path to which the old data directory is moved.
 	cloneMark = "pgctl.clone"
 )
 
-// replaceByClone makes a copy of the source beside the data directory, and replaces the data
-// directory when the copy is complete. It returns the new path of the old data directory.
-func (i *Instance) replaceByClone(ctx context.Context, opt RejoinOptions, s source, done Rejoined) (kept string, err error) {
-	was := done.Was
-	dir := i.realDir()
-	if err := replaceable(dir); err != nil {
-		return "", err
+// replaceByClone makes a copy of the source on the volumes of the server, and replaces the server's
+// files when the copy is complete. With opt.Undo it leaves the old files for dropPartialCopy.
+func (i *Instance) replaceByClone(ctx context.Context, opt RejoinOptions, s source, done *Rejoined) error {
+	if err := errors.Join(i.finishClone(), i.dropPartialCopy()); err != nil {
+		return err
 	}
-	copied := dir + cloneSuffix
-	// Remove the directory of an incomplete attempt. Then create a new one in this process, because
-	// pg_basebackup runs as the server's user, who may lack the permission.
-	if err := errors.Join(i.dropPartialCopy(), i.user.mkdir(copied)); err != nil {
-		return "", err
+	keepOld := !done.Was.Empty && (!opt.DropOld || done.Was.Position.LSN == 0)
+	var p *clonePlan
+	err := i.clones.run(ctx, func(ctx context.Context) (err error) {
+		if p, err = i.planClone(ctx, opt, keepOld); err != nil {
+			return err
+		}
+		return i.copySource(ctx, opt, p)
+	})
+	if err == nil {
+		copied := p.Swaps[0].New
+		err = errors.Join(permitAsInside(copied, p.Swaps[0].Dir), i.copyConfiguration(copied, s, done.Was), syncDir(copied), p.listOld())
 	}
-	var places []string // directories outside the copy that pg_basebackup fills
-	args := []string{
-		"--pgdata", copied, "--dbname", opt.Source, "--wal-method", "stream", "--checkpoint", "fast",
+	if err != nil {
+		return errors.Join(err, i.dropPartialCopy())
+	}
+	FreeSharedMemory(i.cfg.Dir) //nolint:errcheck // a leftover of a few bytes must not stop the server
+	if err := i.replace(&p.replacement); err != nil {
+		return err
+	}
+	if done.Occupied = p.occupied; keepOld {
+		done.Kept = p.Swaps[0].Old
+	}
+	if opt.Undo && !done.Was.Empty {
+		done.undoable = &p.replacement
+		return nil
+	}
+	return i.dropPartialCopy()
+}
+
+// copySource runs pg_basebackup.
+func (i *Instance) copySource(ctx context.Context, opt RejoinOptions, p *clonePlan) error {
+	if err := i.prepareCopy(&p.replacement, p.apart); err != nil {
+		return err
+	}
+	args := append([]string{
+		"--pgdata", p.Swaps[0].New, "--dbname", opt.Source, "--wal-method", "stream", "--checkpoint", "fast",
 		"--no-password", // by default it asks again and again, even without a terminal
-	}
+	}, p.args...)
 	if opt.MaxRate > 0 {
 		args = append(args, "--max-rate", strconv.Itoa(opt.MaxRate))
 	}
-	for _, place := range s.tablespaces {
-		if empty, err := isEmpty(place); err != nil || !empty {
-			other := i.madePlace(place)
-			args = append(args, "--tablespace-mapping", escapeMapping(place)+"="+escapeMapping(other))
-			places = append(places, other)
-		}
-	}
-	// Keep pg_wal on its own device.
-	if log, err := filepath.EvalSymlinks(filepath.Join(i.cfg.Dir, "pg_wal")); err == nil && filepath.Dir(log) != resolved(i.cfg.Dir) {
-		other := i.madePlace(log)
-		args, places = append(args, "--waldir", other), append(places, other)
-	}
-	if err := i.notePlaces(places); err != nil {
-		return "", err
-	}
-	if _, err := i.tool(ctx, opt.Password, "pg_basebackup", args...); err != nil {
-		return "", errors.Join(err, i.dropPartialCopy())
-	}
-	if err := permitAsInside(copied); err != nil {
-		return "", err
-	}
-	if err := i.copyConfiguration(copied, s, was); err != nil {
-		return "", err
-	}
-	kept = fmt.Sprintf("%s.diverged-%s", dir, time.Now().UTC().Format("20060102T150405.000"))
-	if was.Empty {
-		kept = ""
-	}
-	if err := i.forgetPlaces(); err != nil {
-		return "", err
-	}
-	if err := errors.Join(i.user.writeFile(filepath.Join(copied, cloneMark), kept), syncDir(copied)); err != nil {
-		return "", err
-	}
-	FreeSharedMemory(i.cfg.Dir) //nolint:errcheck // a leftover of a few bytes must not stop the server
-	if err := i.finishClone(); err != nil {
-		return "", err
-	}
-	if opt.DropOld && kept != "" && was.Position.LSN != 0 {
-		return "", i.dropOldData(kept)
-	}
-	return kept, nil
+	_, err := i.runTool(ctx, opt.Password, p.programs.Program("pg_basebackup"), nil, args...)
+	return err
 }
 
-// permitAsInside gives the directory of a copy the same permissions as its subdirectories. They have
+// prepareCopy creates the empty directories for the new files of a replacement, and those in more.
+// This process creates them, because a tool runs as the server's user, who may lack the permission.
+func (i *Instance) prepareCopy(r *replacement, more []string) error {
+	if err := errors.Join(i.dropPartialCopy(), i.claimDir(r.Swaps[0].Dir)); err != nil {
+		return err
+	}
+	dirs := slices.Clone(more)
+	for _, s := range r.Swaps {
+		dirs = append(dirs, s.New)
+	}
+	err := i.notePlaces(dirs)
+	for _, dir := range dirs {
+		err = errors.Join(err, i.user.mkdirAll(dir))
+	}
+	return err
+}
+
+// permitAsInside gives the data directory dir the permissions of the subdirectories of a copy. They have
 // the permissions of the source, where the group may or may not read the data. PostgreSQL creates new
 // files with the permissions of the data directory.
-func permitAsInside(copied string) error {
+func permitAsInside(copied, dir string) error {
 	info, err := os.Stat(filepath.Join(copied, "base"))
 	if err != nil {
 		return err
 	}
-	return os.Chmod(copied, info.Mode().Perm())
+	return os.Chmod(dir, info.Mode().Perm())
 }
 
-// realDir returns the path of the data directory without links. A copy is made beside that path, so
+// realDir returns the path of the data directory without links. A copy is made near that path, so
 // that the copy is on the same disk, and the links stay. realDir also follows a link whose target is
 // missing, because the target is missing for a moment while two directories are exchanged.
 func (i *Instance) realDir() string {
@@ -123,34 +125,6 @@ func resolved(path string) string {
 		return target
 	}
 	return path
-}
-
-// escapeMapping escapes a path for pg_basebackup --tablespace-mapping.
-func escapeMapping(path string) string { return strings.ReplaceAll(path, "=", `\=`) }
-
-// replaceable returns an error if dir is the root of a file system, which cannot be
-// renamed.
-func replaceable(dir string) error {
-	here, err := identityOf(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	above, err := identityOf(filepath.Dir(dir))
-	if err != nil {
-		return err
-	}
-	if device(here) != device(above) {
-		return fmt.Errorf("%s is the root of a file system and cannot be replaced by a copy; move the data directory to a directory below it", dir)
-	}
-	return nil
-}
-
-func device(identity string) string {
-	dev, _, _ := strings.Cut(identity, ":")
-	return dev
 }
 
 // copyConfiguration gives a copy the configuration of this server: the files from its data
@@ -219,9 +193,12 @@ func (i *Instance) dropSettings(copied string) error {
 	return nil
 }
 
-// finishClone replaces the data directory by a complete copy. It also completes a
-// replacement that a crash has interrupted.
+// finishClone completes a replacement of the data directory that a crash has interrupted, also one
+// that an earlier release has begun.
 func (i *Instance) finishClone() error {
+	if err := i.finishReplacement(); err != nil {
+		return err
+	}
 	dir := i.realDir()
 	copied := dir + cloneSuffix
 	kept, err := os.ReadFile(filepath.Join(dir, cloneMark))
@@ -256,29 +233,13 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// exchange swaps the names of two directories, atomically if the file system supports that. If the
-// target is empty or missing, exchange only renames the other directory.
+// exchange swaps the names of two directories. If the target is empty or missing, exchange only renames
+// the other directory.
 func exchange(from, to string) error {
-	empty, err := isEmpty(to)
-	if err != nil {
-		return err
-	}
-	if empty {
-		return os.NewSyscallError("rename", syscall.Rename(from, to)) // os.Rename refuses to replace a directory
-	}
-	if err := exchangeNames(from, to); err == nil {
+	if syscall.Rename(from, to) == nil { // os.Rename refuses to replace a directory
 		return nil
 	}
 	// A crash between these steps leaves no data directory. finishClone repairs that.
 	aside := from + oldSuffix
 	return errors.Join(os.Rename(to, aside), os.Rename(from, to), os.Rename(aside, from))
-}
-
-// isEmpty reports whether a directory is empty or missing.
-func isEmpty(dir string) (bool, error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return gone(err), ignoreGone(err)
-	}
-	return len(entries) == 0, nil
 }

@@ -45,8 +45,8 @@ func (i *Instance) localData(ctx context.Context) (LocalData, error) {
 	if err := i.finishClone(); err != nil {
 		return LocalData{}, err
 	}
-	if empty, err := isEmpty(i.cfg.Dir); err != nil || empty {
-		return LocalData{Empty: empty}, err
+	if names, err := contents(i.cfg.Dir); err != nil || len(names) == 0 {
+		return LocalData{Empty: err == nil}, err
 	}
 	c, err := i.ControlData(ctx)
 	if err != nil {
@@ -162,8 +162,12 @@ type RejoinOptions struct {
 	// To is the last method that may be used; "" means Reclone.
 	To Rung
 	// DropOld removes the old data directory after a clone, if its diverged WAL was saved
-	// or nothing has diverged. Otherwise the directory is kept beside the new one.
+	// or nothing has diverged. Otherwise its files are kept; see Rejoined.Kept.
 	DropOld bool
+	// Undo gives the server its old files back if it does not start with those of a clone.
+	Undo bool
+	// NoRewind is called with the reason before a clone that takes the place of a rewind. It may be nil.
+	NoRewind func(why error)
 	// StartLimit is how long Rejoin waits until the server accepts connections. After that, a
 	// detached server continues to start, and the error is [ErrStarting]. 0 means no limit.
 	StartLimit time.Duration
@@ -181,6 +185,11 @@ type Rejoined struct {
 	Kept     string        // the old data directory after a clone; "" if there was none or it was removed
 	Prepare  time.Duration // time until the files were ready
 	Start    time.Duration // time from then until the server accepted connections
+	// Occupied are directories for tablespaces or WAL that a clone has left alone, because their files
+	// may be another server's. The copy is in a new directory on the same volume.
+	Occupied []string
+
+	undoable *replacement // the clone, while the old files wait for the start of the server; otherwise nil
 }
 
 // Errors of Rejoin that are not from the tools.
@@ -216,24 +225,36 @@ func (i *Instance) Rejoin(ctx context.Context, opt RejoinOptions) (Rejoined, err
 	if err != nil {
 		return done, i.failed(err)
 	}
-	if err := i.SetStandby(opt.Primary); err != nil {
+	err = i.startReplica(ctx, opt)
+	done.Start = time.Since(begin) - done.Prepare
+	if done.undoable == nil {
 		return done, err
+	}
+	i.control.Lock()
+	defer i.control.Unlock()
+	if err != nil && ctx.Err() == nil && !i.Running() {
+		done.Kept, err = "", errors.Join(err, i.failed(errors.Join(i.undo(done.undoable), i.setBroken(done.Was.Broken))))
+	}
+	return done, errors.Join(err, i.failed(i.dropPartialCopy()))
+}
+
+// startReplica starts a server whose files are ready as a replica.
+func (i *Instance) startReplica(ctx context.Context, opt RejoinOptions) error {
+	if err := i.SetStandby(opt.Primary); err != nil {
+		return err
 	}
 	if err := i.aimAtTarget(ctx, opt); err != nil {
-		return done, err
+		return err
 	}
 	if _, err := i.ClearOverrides(ctx); err != nil {
-		return done, err
+		return err
 	}
-	done.Prepare = time.Since(begin)
 	if opt.StartLimit != 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, opt.StartLimit, fmt.Errorf("not ready within %v", opt.StartLimit))
 		defer cancel()
 	}
-	err = i.Start(ctx)
-	done.Start = time.Since(begin) - done.Prepare
-	return done, err
+	return i.Start(ctx)
 }
 
 // becomeReplica uses the first method that is possible.
@@ -263,6 +284,9 @@ func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoin
 	}
 	reasons := unknown
 	for _, done.Rung = range opt.methods(was, unknown == nil, done.Diverged) {
+		if done.Rung == Reclone && opt.From != Reclone && !was.Empty && opt.NoRewind != nil {
+			opt.NoRewind(cmp.Or(reasons, was.whyNoRewind()))
+		}
 		err := i.prepareFiles(ctx, opt, &done)
 		if !errors.Is(err, errCannotRewind) {
 			return done, err
@@ -274,6 +298,14 @@ func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoin
 		err = fmt.Errorf("%w: %w", err, reasons)
 	}
 	return done, err
+}
+
+// whyNoRewind returns the reason why pg_rewind was not tried on readable data.
+func (d LocalData) whyNoRewind() error {
+	if d.Broken {
+		return ErrBroken
+	}
+	return errors.New("pg_rewind needs data checksums or wal_log_hints")
 }
 
 // foreign returns the error for a wrong system identifier.
@@ -299,7 +331,7 @@ func (i *Instance) prepareFiles(ctx context.Context, opt RejoinOptions, done *Re
 	if done.Rung == Follow {
 		return i.moveForeignFiles(opt, done.Was)
 	}
-	source, err := querySource(ctx, opt, done.Was.Empty)
+	source, err := querySource(ctx, opt, dataMajor(i.cfg.Dir) == 0)
 	if err != nil {
 		return err
 	}
@@ -311,6 +343,5 @@ func (i *Instance) prepareFiles(ctx context.Context, opt RejoinOptions, done *Re
 	if done.Rung == Rewind {
 		return i.rewindFiles(ctx, opt, source, done.Was)
 	}
-	done.Kept, err = i.replaceByClone(ctx, opt, source, *done)
-	return err
+	return i.replaceByClone(ctx, opt, source, done)
 }

@@ -17,11 +17,10 @@ import (
 
 // source describes the server that the new replica will follow.
 type source struct {
-	systemID    uint64
-	checkpoint  wal.Timeline // of its latest checkpoint
-	tablespaces []string     // their directories
-	settings    map[string]string
-	config      *sourceConfig // only for an empty data directory
+	systemID   uint64
+	checkpoint wal.Timeline // of its latest checkpoint
+	settings   map[string]string
+	config     *sourceConfig // only for an empty data directory
 }
 
 // replicaNeeds are the settings whose values on a replica must not be lower than on its
@@ -30,18 +29,27 @@ var replicaNeeds = []string{
 	"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions", "max_locks_per_transaction",
 }
 
-// querySource queries the source and checks its system identifier. For a fresh replica it also reads
-// the configuration that a copy would lack.
-func querySource(ctx context.Context, opt RejoinOptions, fresh bool) (source, error) {
+// connectSource opens a connection to the source. The caller closes it.
+func connectSource(ctx context.Context, opt RejoinOptions) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(opt.Source)
 	if err != nil {
-		return source{}, fmt.Errorf("source: %w", err)
+		return nil, fmt.Errorf("source: %w", err)
 	}
 	cfg.Password = cmp.Or(opt.Password, cfg.Password)
 	SafeSession(&cfg.Config)
 	conn, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {
-		return source{}, fmt.Errorf("source: %w", err)
+		return nil, fmt.Errorf("source: %w", err)
+	}
+	return conn, nil
+}
+
+// querySource queries the source and checks its system identifier. For a fresh replica it also reads
+// the configuration that a copy would lack.
+func querySource(ctx context.Context, opt RejoinOptions, fresh bool) (source, error) {
+	conn, err := connectSource(ctx, opt)
+	if err != nil {
+		return source{}, err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // all answers have arrived
 	s := source{settings: map[string]string{}}
@@ -53,13 +61,6 @@ func querySource(ctx context.Context, opt RejoinOptions, fresh bool) (source, er
 	s.systemID, s.checkpoint = uint64(system), wal.Timeline(timeline)
 	if opt.SystemID != 0 && s.systemID != opt.SystemID {
 		return s, fmt.Errorf("source: %w", foreign(s.systemID, opt.SystemID))
-	}
-	rows, err := conn.Query(ctx, "SELECT l FROM pg_tablespace, pg_tablespace_location(oid) l WHERE l <> ''")
-	if err != nil {
-		return s, fmt.Errorf("source: %w", err)
-	}
-	if s.tablespaces, err = pgx.CollectRows(rows, pgx.RowTo[string]); err != nil {
-		return s, fmt.Errorf("source: %w", err)
 	}
 	for _, name := range replicaNeeds {
 		var value string
@@ -95,6 +96,10 @@ func (i *Instance) rewindFiles(ctx context.Context, opt RejoinOptions, s source,
 	if s.checkpoint < opt.Target {
 		return fmt.Errorf("%w: its latest checkpoint is on timeline %s, not %s", ErrNoCheckpoint, s.checkpoint, opt.Target)
 	}
+	// pg_rewind removes every file that the source lacks (decide_file_action in filemap.c).
+	if kept := i.keptInside(); len(kept) > 0 {
+		return fmt.Errorf("%w: pg_rewind would remove the old data in %s", errCannotRewind, kept[0])
+	}
 	// pg_rewind needs the files of a server that was shut down cleanly. It could perform recovery
 	// itself, but does not know where the configuration is.
 	if err := i.recoverSingleUser(ctx, c); err != nil {
@@ -121,6 +126,11 @@ func (i *Instance) rewindFiles(ctx context.Context, opt RejoinOptions, s source,
 	}
 	if err := i.restoreConfigFiles(); err != nil {
 		return err
+	}
+	for _, dir := range i.keptInside() { // pg_rewind has copied them from the source
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
 	}
 	if err := i.checkRewound(ctx, opt); err != nil {
 		return fmt.Errorf("%w: %w", errCannotRewind, err)

@@ -57,6 +57,12 @@ func (i *Instance) Start(ctx context.Context) error {
 	if err := i.AwaitTools(ctx); err != nil {
 		return err
 	}
+	if err := errors.Join(i.finishReplacement(), i.checkPrograms()); err != nil {
+		return i.failed(err)
+	}
+	if i.cfg.Detached && !hasEntry(i.cfg.Dir, versionFile) {
+		return i.failed(fmt.Errorf("there is no server in %s", i.cfg.Dir))
+	}
 	if err := i.requirePrimarys(ctx); err != nil {
 		return i.failed(err)
 	}
@@ -122,7 +128,7 @@ func (i *Instance) launch() (from int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	cmd := exec.Command(i.cfg.Binaries.Program("postgres"), args...) //nolint:noctx // the server outlives the call
+	cmd := exec.Command(i.Binaries().Program("postgres"), args...) //nolint:noctx // the server outlives the call
 	i.user.prepare(cmd)
 	cmd.Stdout, cmd.Stderr = log, log
 	i.server, err = i.startServer(cmd)

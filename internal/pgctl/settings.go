@@ -44,8 +44,7 @@ const requiredTitle = "# A replica needs at least the values of its primary.\n"
 func (i *Instance) Configure(settings map[string]string) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_, err := os.Stat(i.cfg.Dir)
-	missing := errors.Is(err, fs.ErrNotExist)
+	missing := !hasEntry(i.cfg.Dir, versionFile) && !hasEntry(i.cfg.Dir, "postgresql.conf")
 	if !missing {
 		if err := i.loadSettingsLocked(); err != nil {
 			return i.failed(err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -31,11 +32,17 @@ const toolPatience = 10 * time.Second
 // tool runs a program that changes the server's files, and returns its standard error.
 // The program ends with this process.
 func (i *Instance) tool(ctx context.Context, password, program string, args ...string) (said string, err error) {
+	return i.runTool(ctx, password, i.Binaries().Program(program), nil, args...)
+}
+
+// runTool is like tool, for the program at a path. Its standard input may be nil.
+func (i *Instance) runTool(ctx context.Context, password, path string, input io.Reader, args ...string) (said string, err error) {
 	lock, err := i.lockTools(ctx)
 	if err != nil {
 		return "", err
 	}
-	cmd := i.user.withPassword(password).command(ctx, i.cfg.Binaries.Program(program), args...)
+	cmd := i.user.withPassword(password).command(ctx, path, args...)
+	cmd.Stdin = input
 	if lock != nil {
 		defer lock.Close() //nolint:errcheck // nothing was written to it
 		cmd.ExtraFiles = []*os.File{lock}

@@ -28,6 +28,11 @@ func (a *Agent) takeOver(ctx context.Context) error {
 	}
 	if running {
 		a.noteRunning()
+		if a.pg.Status() == "starting" && !a.isReplica() { // an interrupted first start may have left it so
+			if err := a.pg.AwaitReady(ctx); err != nil {
+				return err
+			}
+		}
 		if err := a.checkServer(ctx, true); err != nil {
 			return err
 		}

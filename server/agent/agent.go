@@ -47,6 +47,7 @@ type Agent struct {
 	loggedPlan failover.RejoinPlan // the last plan that was logged; guarded by serverLock
 
 	recovered wal.LSN // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
+	clones cloneStatus
 
 	certificateLoads int // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
 
@@ -128,7 +129,7 @@ func newServer(cfg Config) (*pgctl.Instance, error) {
 func (c Config) server() pgctl.Config {
 	return pgctl.Config{
 		Binaries: c.Binaries, Name: c.Name, Dir: c.DataDir, Port: c.Port, SocketDir: c.SocketDir,
-		Superuser: c.Superuser, Detached: true, Original: filepath.Join(c.StateDir, originalFile),
+		Superuser: c.Superuser, Detached: true, Spare: c.StateDir, Original: filepath.Join(c.StateDir, originalFile),
 	}
 }
 

@@ -39,31 +39,44 @@ func (a *Agent) Found(ctx context.Context) (failover.Found, error) {
 
 // startFirst makes the first server of the cluster run with the companion's settings.
 func (a *Agent) startFirst(ctx context.Context) error {
-	if exists(filepath.Join(a.cfg.DataDir, "PG_VERSION")) {
+	if err := a.pg.Settle(ctx); err != nil {
+		return err
+	}
+	if a.HasData() {
 		return a.takeOver(ctx)
 	}
-	if err := a.initData(ctx); err != nil {
+	if epoch := a.promises.get().newest(); epoch != 0 {
+		return fmt.Errorf("agent: %s contains no server, but this node has been part of a cluster (epoch %d): "+
+			"mount or restore the data, or let the node join the other members", a.cfg.DataDir, epoch)
+	}
+	if err := a.pg.Configure(a.ownSettings()); err != nil {
 		return err
 	}
-	if err := a.startReady(ctx); err != nil || a.cfg.Role == "" {
+	if err := a.pg.Create(ctx, a.seed()); err != nil {
 		return err
 	}
-	return a.makeRole(ctx)
+	return a.startReady(ctx)
 }
 
-// initData creates the data directory of a new cluster.
-func (a *Agent) initData(ctx context.Context) error {
-	if err := a.pg.Init(ctx); err != nil {
-		return err
+// seed returns the access rules of a new cluster, and the role that other nodes use for replication and
+// pg_rewind.
+func (a *Agent) seed() pgctl.Seed {
+	var s pgctl.Seed
+	if len(a.cfg.HBA) > 0 {
+		text := func(lines []string) string {
+			return "# Written by the companion that created the cluster. Change it as you like.\n" + strings.Join(lines, "\n") + "\n"
+		}
+		s.Files = map[string]string{"pg_ident.conf": text(a.cfg.Ident), "pg_hba.conf": text(a.cfg.HBA)}
 	}
-	if err := a.pg.Configure(a.ownSettings()); err != nil || len(a.cfg.HBA) == 0 {
-		return err
+	if a.cfg.Role != "" {
+		role := pgx.Identifier{a.cfg.Role}.Sanitize()
+		s.Statements = []string{
+			"CREATE ROLE " + role + " LOGIN REPLICATION",
+			"GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), " +
+				"pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) TO " + role,
+		}
 	}
-	const title = "# Written by the companion that created the cluster. Change it as you like.\n"
-	write := func(file string, lines []string) error {
-		return pgctl.WriteFile(filepath.Join(a.cfg.DataDir, file), title+strings.Join(lines, "\n")+"\n")
-	}
-	return errors.Join(write("pg_ident.conf", a.cfg.Ident), write("pg_hba.conf", a.cfg.HBA))
+	return s
 }
 
 // replaceMissing replaces our own settings of a stopped server if they name files that no longer
@@ -116,42 +129,45 @@ func (a *Agent) socketDir() string {
 	return dir
 }
 
-// makeRole creates the role that other nodes use for replication and pg_rewind. It commits locally,
-// since no gate confirms commits yet.
-func (a *Agent) makeRole(ctx context.Context) error {
-	role := pgx.Identifier{a.cfg.Role}.Sanitize()
-	return a.actionConn.do(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, `BEGIN;
-SET LOCAL synchronous_commit = local;
-CREATE ROLE `+role+` LOGIN REPLICATION;
-GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
-	pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) TO `+role+`;
-COMMIT`)
-		return err
-	})
-}
-
 // CloneFrom makes the data directory a copy of a member's, and starts the server as its standby.
-// The directory must not exist.
+// The directory must be missing or empty, or contain only the remains of this node's server.
 func (a *Agent) CloneFrom(ctx context.Context, m failover.Member) error {
+	if a.HasData() {
+		return fmt.Errorf("agent: %s already contains a server", a.cfg.DataDir)
+	}
 	if err := a.lockServer(ctx); err != nil {
 		return err
 	}
 	defer a.unlockServer()
-	if err := a.pg.AwaitTools(ctx); err != nil {
+	if err := a.checkData(ctx); err != nil || a.HasData() { // another step was replacing the files
 		return err
 	}
-	if exists(filepath.Join(a.cfg.DataDir, "PG_VERSION")) {
-		return fmt.Errorf("agent: %s already contains a server", a.cfg.DataDir)
-	}
-	if err := a.pg.Configure(a.ownSettings()); err != nil {
+	err := a.cloneFirst(ctx, m)
+	a.clones.noteResult("the clone has failed", err, a.clock())
+	if err != nil {
 		return err
 	}
+	return a.dropOrder()
+}
+
+// cloneFirst clones a node that has no server.
+func (a *Agent) cloneFirst(ctx context.Context, m failover.Member) error {
 	a.mu.Lock()
 	as, other := failover.Assignment{Epoch: max(a.assignment.Epoch, a.promises.get().newest()), Primary: m}, a.assignment.Primary.Name
 	a.mu.Unlock()
 	if other != "" && other != m.Name {
 		return fmt.Errorf("agent: the leader reports %s as the primary, not %s", other, m.Name)
+	}
+	if a.clones.isHeld() {
+		return pgctl.ErrCloneCancelled
+	}
+	if !a.promises.get().CloneWanted {
+		if err := a.pg.CheckUnused(); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(a.pg.AwaitTools(ctx), a.pg.Configure(a.ownSettings())); err != nil {
+		return err
 	}
 	return a.becomeStandby(ctx, as, pgctl.Reclone)
 }

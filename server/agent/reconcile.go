@@ -101,6 +101,9 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 		return attempt{step: stepNone}, err
 	}
 	defer a.unlockServer()
+	if err := a.checkData(ctx); err != nil {
+		return attempt{step: stepNone}, err
+	}
 	if err := a.adoptRestarted(ctx); err != nil {
 		return attempt{step: stepNone}, err
 	}
@@ -199,9 +202,6 @@ func (a *Agent) perform(ctx context.Context, s step, as failover.Assignment) err
 	case stepRejoin:
 		return a.rejoin(ctx, as)
 	case stepClone:
-		if at, long := a.relay.Stranded(a.cfg.Name); !a.promises.get().CloneWanted {
-			a.log.WarnContext(ctx, "the WAL that the standby needs was removed: cloning it again", "from", at, "after", long.Round(time.Second))
-		}
 		return a.reinit(ctx, as)
 	}
 	panic(fmt.Sprintf("agent: step %q", s))
@@ -210,7 +210,9 @@ func (a *Agent) perform(ctx context.Context, s step, as failover.Assignment) err
 // keepPrimary keeps a primary running, with its gate and its settings.
 func (a *Agent) keepPrimary(ctx context.Context, as failover.Assignment) error {
 	if a.promises.get().PrimaryEpoch != as.Epoch {
-		err := a.promises.change(func(p *promise) { p.PrimaryEpoch, p.CloneWanted = max(p.PrimaryEpoch, as.Epoch), false })
+		err := a.promises.change(func(p *promise) {
+			p.PrimaryEpoch, p.CloneWanted, p.CloneForced = max(p.PrimaryEpoch, as.Epoch), false, false
+		})
 		if err != nil {
 			return err
 		}

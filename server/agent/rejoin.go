@@ -19,14 +19,6 @@ func (a *Agent) rejoin(ctx context.Context, as failover.Assignment) error {
 	return a.becomeStandby(ctx, as, pgctl.Follow)
 }
 
-// reinit clones the data directory again. The old one is deleted when the new one is complete.
-func (a *Agent) reinit(ctx context.Context, as failover.Assignment) error {
-	if err := a.becomeStandby(ctx, as, pgctl.Reclone); err != nil {
-		return err
-	}
-	return a.promises.change(func(p *promise) { p.CloneWanted = false })
-}
-
 // becomeStandby makes the server a standby of the primary. The parameter from is the first method
 // to try.
 func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from pgctl.Rung) error {
@@ -84,7 +76,7 @@ func (a *Agent) copyFrom(ctx context.Context, m failover.Member, opt pgctl.Rejoi
 		defer a.mu.Unlock()
 		a.copyingFrom, a.stopCopying = "", nil
 	}()
-	return a.pg.Rejoin(ctx, opt)
+	return a.rejoinFiles(ctx, opt)
 }
 
 // A rejoining describes how and when the server was last made a standby. It is cleared when the

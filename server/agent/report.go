@@ -58,6 +58,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 		r.Reason = a.configError
 	}
 	a.addStandingLocked(&r)
+	r.Reason = a.clones.addTo(r.Reason, r.Postgres, a.clock())
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)
 	}

@@ -47,7 +47,7 @@ type Consensus struct {
 	LastContact time.Duration // time since the last contact with the leader; 0 at the leader
 }
 
-// An Order is an operator's command to the cluster. Exactly one field besides By is set.
+// An Order is an operator's command to the cluster. Exactly one field besides By and ForceReinit is set.
 type Order struct {
 	By string `json:"by,omitempty"` // who gave the order, for logs and the history
 
@@ -59,6 +59,9 @@ type Order struct {
 	Settings    *SettingsPatch `json:"settings,omitempty"`
 	Reinit      string         `json:"reinit,omitempty"` // a node whose data directory is replaced by a new copy
 	Remove      string         `json:"remove,omitempty"` // a node to remove from the cluster
+
+	ForceReinit  bool   `json:"force_reinit,omitempty"`  // with Reinit: even if the node may have acknowledged commits that the primary lacks
+	CancelReinit string `json:"cancel_reinit,omitempty"` // a node whose clone is ended
 }
 
 // Name returns the name of the order, such as "switchover".
@@ -80,6 +83,8 @@ func (o Order) Name() string {
 		return "settings"
 	case o.Reinit != "":
 		return "reinit"
+	case o.CancelReinit != "":
+		return "cancel_reinit"
 	case o.Remove != "":
 		return "remove"
 	default:

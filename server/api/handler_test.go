@@ -111,6 +111,8 @@ func TestOrdersReachTheCluster(t *testing.T) {
 		"resume":          {"POST", "/v1/resume", `{}`, api.Order{Pause: new(false)}},
 		"maintenance":     {"POST", "/v1/maintenance", `{"node": "n3", "on": true}`, api.Order{Maintenance: &api.Maintenance{Node: "n3", On: true}}},
 		"maintenance off": {"POST", "/v1/maintenance", `{"node": "n3"}`, api.Order{Maintenance: &api.Maintenance{Node: "n3"}}},
+		"forced reinit":   {"POST", "/v1/reinit/force", `{"node": "n3"}`, api.Order{Reinit: "n3", ForceReinit: true}},
+		"cancel reinit":   {"POST", "/v1/reinit/cancel", `{"node": "n3"}`, api.Order{CancelReinit: "n3"}},
 		"reinit":          {"POST", "/v1/reinit", `{"node": "n3"}`, api.Order{Reinit: "n3"}},
 		"remove":          {"DELETE", "/v1/nodes/n3", ``, api.Order{Remove: "n3"}},
 		"settings": {"PATCH", "/v1/settings", `{"lease": "3s", "auto_failover": false}`, api.Order{

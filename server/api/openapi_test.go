@@ -95,13 +95,15 @@ func TestDescriptionListsTheCodes(t *testing.T) {
 // bodies contains a valid body with all fields for each order. The names fit the cluster of
 // apifake.
 var bodies = map[string]string{
-	"/v1/switchover":  `{"to": "n1"}`,
-	"/v1/failover":    `{"to": "n1", "force": true, "accept_loss": "n2"}`,
-	"/v1/promote":     `{"node": "n1"}`,
-	"/v1/pause":       `{}`,
-	"/v1/resume":      `{}`,
-	"/v1/maintenance": `{"node": "n3", "on": true}`,
-	"/v1/reinit":      `{"node": "n3"}`,
+	"/v1/switchover":    `{"to": "n1"}`,
+	"/v1/failover":      `{"to": "n1", "force": true, "accept_loss": "n2"}`,
+	"/v1/promote":       `{"node": "n1"}`,
+	"/v1/pause":         `{}`,
+	"/v1/resume":        `{}`,
+	"/v1/maintenance":   `{"node": "n3", "on": true}`,
+	"/v1/reinit":        `{"node": "n3"}`,
+	"/v1/reinit/force":  `{"node": "n3"}`,
+	"/v1/reinit/cancel": `{"node": "n3"}`,
 	"/v1/settings": `{"replication_mode": "semisync", "k": 2, "min_replicas": 1, "auto_failover": false, "lease": "1s500ms", "seal_budget": "100ms",
 		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216}`,
 }

@@ -20,6 +20,8 @@ func orders() []route {
 		post("/v1/resume", withBody(func(o *Order, _ struct{}) error { o.Pause = new(false); return nil })),
 		post("/v1/maintenance", withBody(func(o *Order, b Maintenance) error { o.Maintenance = &b; return requireNode(b.Node) })),
 		post("/v1/reinit", withBody(func(o *Order, b Target) error { o.Reinit = b.Node; return requireNode(b.Node) })),
+		post("/v1/reinit/force", withBody(func(o *Order, b Target) error { o.Reinit, o.ForceReinit = b.Node, true; return requireNode(b.Node) })),
+		post("/v1/reinit/cancel", withBody(func(o *Order, b Target) error { o.CancelReinit = b.Node; return requireNode(b.Node) })),
 		orderRoute(http.MethodPatch, "/v1/settings", withBody(readSettings)),
 		orderRoute(http.MethodDelete, "/v1/nodes/{name}", func(_ http.ResponseWriter, r *http.Request) (Order, error) {
 			return Order{Remove: r.PathValue("name")}, nil
@@ -77,7 +79,7 @@ func requireNode(node string) error {
 // error is found without the leader.
 func (h *Handler) check(o Order) error {
 	s := h.cfg.Cluster.State()
-	nodes := []string{o.Promote, o.Reinit, o.Remove}
+	nodes := []string{o.Promote, o.Reinit, o.CancelReinit, o.Remove}
 	if o.Switchover != nil {
 		nodes = append(nodes, o.Switchover.To)
 	}

@@ -107,6 +107,17 @@ func (c *Client) Reinit(ctx context.Context, node string) (*api.Done, error) {
 	return c.post(ctx, "reinit", api.Target{Node: node})
 }
 
+// ForceReinit is like [Client.Reinit], also for a node that may have acknowledged commits that the
+// primary lacks.
+func (c *Client) ForceReinit(ctx context.Context, node string) (*api.Done, error) {
+	return c.post(ctx, "reinit/force", api.Target{Node: node})
+}
+
+// CancelReinit ends the clone of a node, which keeps its old data.
+func (c *Client) CancelReinit(ctx context.Context, node string) (*api.Done, error) {
+	return c.post(ctx, "reinit/cancel", api.Target{Node: node})
+}
+
 // ChangeSettings changes the settings that are set in the patch.
 func (c *Client) ChangeSettings(ctx context.Context, p api.SettingsPatch) (*api.Done, error) {
 	return c.order(ctx, http.MethodPatch, "/v1/settings", p)

@@ -1,0 +1,68 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// A Seed is what [Instance.Create] adds to the result of initdb.
+type Seed struct {
+	Files      map[string]string // content of files in the data directory, by name
+	Statements []string          // run in the database postgres; none may contain a line break
+}
+
+// Create is like [Instance.Init], but the data directory gets the server only when it is complete,
+// with the seed and the settings given to Configure. So Create may be repeated after an interruption
+// at any point. The directory must be missing or empty. It may be a mount point, and its pg_wal may be
+// a mount point or a link to an empty directory.
+func (i *Instance) Create(ctx context.Context, seed Seed) error {
+	i.control.Lock()
+	defer i.control.Unlock()
+	if err := i.AwaitTools(ctx); err != nil {
+		return err
+	}
+	if err := errors.Join(i.finishClone(), checkEmpty(i.cfg.Dir)); err != nil {
+		return i.failed(err)
+	}
+	return i.failed(errors.Join(i.create(ctx, seed), i.dropPartialCopy()))
+}
+
+func (i *Instance) create(ctx context.Context, seed Seed) error {
+	r := &replacement{Swaps: []swap{i.dataSwap(false)}}
+	var args []string
+	if dir := i.walDir(); dir != "" && hasEntry(i.cfg.Dir, walLink) { // a former place may contain WAL
+		r.Swaps = append(r.Swaps, i.placeSwap(dir, walLink, false))
+		args = []string{"--waldir", r.Swaps[1].New}
+	}
+	if err := errors.Join(r.listOld(), i.prepareCopy(r, nil)); err != nil {
+		return err
+	}
+	made := r.Swaps[0].New
+	if err := i.initdb(ctx, made, args...); err != nil {
+		return err
+	}
+	if len(seed.Statements) > 0 {
+		input := strings.NewReader(strings.Join(seed.Statements, "\n") + "\n")
+		_, err := i.runTool(ctx, "", i.Binaries().Program("postgres"), input, "--single", "-D", made, "-c", "exit_on_error=on", "postgres")
+		if err != nil {
+			return err
+		}
+	}
+	write := func(name, text string) error {
+		return i.user.replace(filepath.Join(made, name), strings.NewReader(text), 0o600, true)
+	}
+	i.mu.Lock()
+	settings := i.settingsTitle() + confText(i.settings)
+	i.mu.Unlock()
+	err := errors.Join(write(settingsFile, settings), os.Chmod(r.Swaps[0].Dir, 0o700))
+	for name, text := range seed.Files {
+		err = errors.Join(err, write(name, text))
+	}
+	if err := errors.Join(err, syncDir(made)); err != nil {
+		return err
+	}
+	return i.replace(r)
+}

@@ -1,0 +1,65 @@
+package pgctl
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// programs chooses the installation for a major version of PostgreSQL. It is safe for concurrent use.
+type programs struct {
+	given Binaries
+
+	mu    sync.Mutex
+	found Binaries // the result of the last search
+}
+
+// of returns the installation for a major version; 0 means any.
+func (p *programs) of(major int) (Binaries, error) {
+	if major == 0 || major == p.given.Major() {
+		return p.given, nil
+	}
+	if !p.given.Searched {
+		return p.given, fmt.Errorf("it needs PostgreSQL %d, but the programs in %s are those of PostgreSQL %d; "+
+			"set pg_bin to the programs of PostgreSQL %[1]d, or remove pg_bin and HELIOS_PG_BIN", major, p.given.Dir, p.given.Major())
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.found.Major() != major {
+		b, ok := search(major)
+		if !ok {
+			return p.given, fmt.Errorf("it needs PostgreSQL %d, which was not found on this machine; install it, or set pg_bin to its programs", major)
+		}
+		p.found = b
+	}
+	return p.found, nil
+}
+
+// dataMajor returns the major version in a data directory's PG_VERSION, or 0 if it is unknown.
+func dataMajor(dir string) int {
+	text, err := os.ReadFile(filepath.Join(dir, versionFile))
+	if err != nil {
+		return 0
+	}
+	first, _, _ := strings.Cut(strings.TrimSpace(string(text)), ".") // two numbers before PostgreSQL 10
+	major, _ := strconv.Atoi(first)
+	return major
+}
+
+// Binaries returns the PostgreSQL installation for the version of the server's data. If there is no
+// data, or no such installation, it returns that of the Config.
+func (i *Instance) Binaries() Binaries {
+	b, _ := i.programs.of(dataMajor(i.cfg.Dir)) // checkPrograms reports the error
+	return b
+}
+
+// checkPrograms returns an error if no installation fits the server's data.
+func (i *Instance) checkPrograms() error {
+	if _, err := i.programs.of(dataMajor(i.cfg.Dir)); err != nil {
+		return fmt.Errorf("the data in %s cannot be used: %w", i.cfg.Dir, err)
+	}
+	return nil
+}
