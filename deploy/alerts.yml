@@ -51,6 +51,26 @@ groups:
         annotations:
           summary: Cluster {{ $labels.cluster }} has replaced a failed primary several times in an hour
           runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosmanyfailovers
+      - alert: HeliosArchiveFailing
+        expr: max by (cluster) (helios_archive_failing * on (instance, node) group_left (cluster) helios_cluster_info) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: WAL of cluster {{ $labels.cluster }} is not archived
+          runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosarchivefailing
+      - alert: HeliosArchiveGap
+        expr: max by (cluster) (helios_archive_gaps * on (instance, node) group_left (cluster) helios_cluster_info) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The WAL archive of cluster {{ $labels.cluster }} has a gap
+          runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosarchivegap
+      - alert: HeliosArchiveUnverified
+        expr: helios_archive_unverified_files > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The WAL archive has refused files of {{ $labels.node }} that must be compared with it
+          runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosarchiveunverified
       - alert: HeliosPaused
         expr: max by (cluster) (helios_paused * on (instance, node) group_left (cluster) helios_cluster_info) == 1
         for: 1d

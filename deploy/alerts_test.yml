@@ -91,6 +91,45 @@ tests:
             exp_annotations:
               summary: "Cluster 7 has replaced a failed primary several times in an hour"
               runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosmanyfailovers
+  - name: HeliosArchiveFailing
+    interval: 1m
+    input_series:
+      - {series: 'helios_cluster_info{cluster="7", instance="db1:7101", node="n1"}', values: 1+0x100}
+      - {series: 'helios_archive_failing{instance="db1:7101", node="n1"}', values: 1+0x100}
+    alert_rule_test:
+      - alertname: HeliosArchiveFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: "7"}
+            exp_annotations:
+              summary: "WAL of cluster 7 is not archived"
+              runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosarchivefailing
+  - name: HeliosArchiveGap
+    interval: 1m
+    input_series:
+      - {series: 'helios_cluster_info{cluster="7", instance="db1:7101", node="n1"}', values: 1+0x100}
+      - {series: 'helios_archive_gaps{instance="db1:7101", node="n1"}', values: 1+0x100}
+    alert_rule_test:
+      - alertname: HeliosArchiveGap
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: "7"}
+            exp_annotations:
+              summary: "The WAL archive of cluster 7 has a gap"
+              runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosarchivegap
+  - name: HeliosArchiveUnverified
+    interval: 1m
+    input_series:
+      - {series: 'helios_cluster_info{cluster="7", instance="db1:7101", node="n1"}', values: 1+0x100}
+      - {series: 'helios_archive_unverified_files{instance="db1:7101", node="n1"}', values: 1+0x100}
+    alert_rule_test:
+      - alertname: HeliosArchiveUnverified
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "db1:7101", node: n1}
+            exp_annotations:
+              summary: "The WAL archive has refused files of n1 that must be compared with it"
+              runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosarchiveunverified
   - name: HeliosPaused
     interval: 1m
     input_series:

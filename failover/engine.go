@@ -41,6 +41,8 @@ type Report struct {
 	// BoundSlots are the replication slots that exist only on the primary. If another node becomes
 	// the primary, it does not have these slots.
 	BoundSlots []string `json:"bound_slots,omitempty"`
+	// Archive is what the node knows about the WAL archive; nil if it knows nothing.
+	Archive *wal.Archive `json:"archive,omitempty"`
 
 	// Evidence about the node's WAL. Companions of earlier releases send none.
 	Mark    Mark    `json:"mark,omitzero"`

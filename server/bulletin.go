@@ -149,6 +149,7 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		return n
 	}
 	n.Age = now.Sub(r.at)
+	n.Archive = r.Archive
 	n.State, n.Reason = string(r.Postgres), r.Reason
 	if m.Witness {
 		n.State = "up"

@@ -228,7 +228,7 @@ func (s *Server) switchOver(ctx context.Context, to string) error {
 		case now.Epoch > before.Epoch && now.Phase == failover.PhaseReady && now.Primary == before.Primary:
 			return true, refused("", "the switchover was cancelled, and %s is the primary again: %s", now.Primary, reasonOf(now))
 		}
-		return now.Epoch > before.Epoch && now.Phase == failover.PhaseReady, nil
+		return now.Epoch > before.Epoch && now.Phase == failover.PhaseReady, wrongPrimary("switchover", to, before, now)
 	})
 }
 
@@ -270,7 +270,7 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 	}
 	s.conductor.send(ctx, failover.Forced{To: f.To, Reason: reason})
 	return s.awaitState(ctx, func(now *failover.State) (bool, error) {
-		return now.Epoch > before.Epoch && now.Phase == failover.PhaseReady, nil
+		return now.Epoch > before.Epoch && now.Phase == failover.PhaseReady, wrongPrimary("failover", f.To, before, now)
 	})
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/zstd"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -90,6 +91,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		return nil, err
 	}
 	c := &companion{}
+	w.bulletin = func() *topology.Bulletin { b, _ := c.server.Bulletin(); return b }
 	if c.port, err = new(net.ListenConfig).Listen(ctx, "tcp", cfg.Listen); err != nil {
 		return nil, err
 	}
@@ -135,6 +137,8 @@ func knownState(log *consensus.Node) func() *failover.State {
 
 // wiring holds what the parts of a companion share.
 type wiring struct {
+	bulletin func() *topology.Bulletin // valid once the server is made
+
 	cfg   config.Config
 	log   *slog.Logger
 	serve *tls.Config // nil without certificates
@@ -205,6 +209,7 @@ func (w *wiring) agent(l net.Listener, state func() *failover.State) (*agent.Age
 		w.newPassword = randomPassword() // stored only if the node creates a cluster
 		cfg.Password = w.newPassword
 	}
+	cfg.Bulletin = w.bulletin
 	cfg.Guard = w.guard(cfg.Guarded(consensus.LogFile(w.logDir())))
 	a, err := agent.New(cfg)
 	if err != nil {

@@ -46,4 +46,6 @@ type Reported struct {
 	// BoundSlots are the replication slots of a primary that no other node has: logical ones, and those
 	// of programs that receive WAL.
 	BoundSlots []string `json:"bound_slots,omitempty"`
+	// Archive is what the node knows about the WAL archive; nil if it has not reported that.
+	Archive *wal.Archive `json:"archive,omitempty"`
 }

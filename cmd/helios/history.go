@@ -17,7 +17,7 @@ func historyCommand() command {
 		summary: "list failovers and switchovers with their durations",
 		about: `Durations are in milliseconds. DETECT is the time from the last sign of the old primary to the
 decision. The next steps are the commit of the fence, the answers of enough standbys, the election,
-and the promotion.`,
+and the promotion. FROM is the last node that took writes. The first primary has the KIND start.`,
 	}, func(fs *flag.FlagSet, c *companion) action {
 		limit := fs.Int("n", 20, "the newest `N` transitions; 0 is all")
 		return show(c, func(ctx context.Context) (*api.History, error) { return c.client.History(ctx, *limit) }, writeHistory)
@@ -37,14 +37,19 @@ func writeHistory(w io.Writer, h *api.History) error {
 func transitionRow(tr *api.Transition) []cell {
 	kind, why := "failover", tr.Reason
 	switch {
+	case tr.From == "":
+		kind = "start"
 	case tr.Forced:
 		kind = "forced"
 	case tr.Planned:
 		kind = "switchover"
 	}
 	to := cell{text: cmp.Or(tr.To, dash)}
-	if tr.Aborted != "" {
+	switch {
+	case tr.Aborted != "":
 		to.shade, why = badShade, why+"; aborted: "+tr.Aborted
+	case tr.Planned && tr.To == tr.From: // the reason says why it was given up
+		to.shade = badShade
 	}
 	row := []cell{
 		{text: fmt.Sprint(tr.Epoch)},

@@ -131,6 +131,9 @@ func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health) error
 	for _, line := range warningLines(o.Bulletin) {
 		fmt.Fprintln(w, printable(line))
 	}
+	for _, line := range archiveLines(o.Bulletin) {
+		fmt.Fprintln(w, printable(line))
+	}
 	t := newTable("MEMBER", "HOST", "ROLE", "STATE", "TL", "LSN", "RECV", "REPLAY", "LAG", "EPOCH", "LEASE", "NOTE")
 	for _, m := range o.Members {
 		epoch, lease := cell{text: dash}, cell{text: dash}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/walarchive"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -35,6 +36,7 @@ type Agent struct {
 	files      *walFiles
 	probeConn  *sharedConn // for health checks
 	actionConn *sharedConn // for actions on the server
+	archive    *walarchive.Keeper
 
 	serverLock    chan struct{}  // holds one element while an action changes the server
 	wake          chan struct{}  // an element requests the next step at once
@@ -111,6 +113,7 @@ func New(cfg Config) (*Agent, error) {
 		state: failover.ServerDown, changed: make(chan struct{}), downSince: cfg.Clock(), declinesLease: true,
 	}
 	a.probeConn, a.actionConn = newSharedConn(pg.ConnectSafely), newSharedConn(pg.ConnectSafely)
+	a.archive = a.newArchiveKeeper()
 	if err := a.makeRelay(); err != nil {
 		return nil, err
 	}
@@ -192,6 +195,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.watchCrash(ctx) })
 	parts.Go(func() { a.reconcile(ctx) })
 	parts.Go(func() { a.instructGuard(ctx) })
+	parts.Go(func() { a.keepArchive(ctx) })
 	if a.cfg.State != nil {
 		parts.Go(func() { a.keepSlots(ctx) })
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/guard"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -71,6 +72,8 @@ type Config struct {
 	// State returns the current state of the log. The agent uses it to tell which timelines belong
 	// to the cluster. The field is nil if there is no log.
 	State func() *failover.State
+	// Bulletin returns the newest bulletin. If it is nil, the agent does not look after the WAL archive.
+	Bulletin func() *topology.Bulletin
 	// Around asks all other voting companions whether they know of another primary. The answers
 	// decide whether a primary without a lease is stopped. If Around is nil, such a primary is
 	// stopped only when an assignment names another one.

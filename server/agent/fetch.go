@@ -24,27 +24,29 @@ func (a *Agent) awaitWAL(ctx context.Context, p failover.Promote) error {
 		if err := a.awaitFlush(ctx, conn, &f, promoteWait); err != nil {
 			return err
 		}
-		at, by := f.LSN, a.clock()+fetchLimit
-		for round := 0; !hasWAL(f, p.Until); round++ {
-			if ctx.Err() != nil {
-				return fmt.Errorf("agent: the standby has WAL up to %s, but needs %s: %w", f.position(), p.Until, context.Cause(ctx))
-			}
-			if f.LSN > at {
-				at, by = f.LSN, a.clock()+fetchLimit
-			}
-			if round >= 2*len(p.Fetch) && a.clock() >= by {
-				return fmt.Errorf("agent: the standby has WAL up to %s, but needs %s, and none of the nodes that have it (%s) has sent any for %v",
-					f.position(), p.Until, names(p.Fetch), fetchLimit)
-			}
-			if err := a.fetchNext(ctx, p, round, f); err != nil {
-				return err
-			}
-			if err := a.awaitProgress(ctx, conn, &f, p.Until); err != nil {
-				return err
-			}
-		}
-		return nil
+		return a.fetchWAL(ctx, conn, p, f)
 	})
+}
+
+// fetchWAL fetches WAL until the standby has all that the promotion needs.
+func (a *Agent) fetchWAL(ctx context.Context, conn *pgx.Conn, p failover.Promote, f facts) error {
+	t := transfer{relayed: a.relay.Replicator().Position(), movedAt: a.clock()}
+	for round := 0; !hasWAL(f, p.Until); round++ {
+		if ctx.Err() != nil {
+			return fmt.Errorf("agent: the standby has WAL up to %s, but needs %s: %w", f.position(), p.Until, context.Cause(ctx))
+		}
+		if round >= 2*len(p.Fetch) && a.clock()-t.movedAt >= fetchLimit {
+			return fmt.Errorf("agent: the standby has WAL up to %s, but needs %s, and none of the nodes that have it (%s) has sent any for %v",
+				f.position(), p.Until, names(p.Fetch), fetchLimit)
+		}
+		if err := a.fetchNext(ctx, p, round, f); err != nil {
+			return err
+		}
+		if err := a.awaitProgress(ctx, conn, &f, &t, p.Until); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // fetchLimit is the time after which a promotion fails if no member has sent more WAL. The
@@ -93,26 +95,73 @@ func (a *Agent) fetchFrom(epoch failover.Epoch, m failover.Member, relay bool) e
 	return a.setSource(epoch, "fetch from "+m.Name+" "+from, []*pgconn.Config{cfg})
 }
 
-// fetchPatience is how long a member may send nothing before the next one is tried.
-const fetchPatience = 300 * time.Millisecond
+// Times after which the next member is tried. A member that the relay is connected to gets more
+// time, because a busy machine sends with pauses, and a new connection discards WAL that is on its
+// way.
+const (
+	fetchPatience     = 300 * time.Millisecond
+	connectedPatience = time.Second
+)
 
-// awaitProgress waits until all wanted WAL is there, or none has arrived for fetchPatience.
-func (a *Agent) awaitProgress(ctx context.Context, conn *pgx.Conn, f *facts, until wal.Position) error {
+// A transfer records how far WAL has come on its way to the standby's disk.
+//
+// The standby's position does not show this. A standby that replays a segment switch is at the end
+// of the segment at once, while up to a segment of padding must still arrive (XLogReadRecord in
+// xlogreader.c). With archive_mode = on, every shutdown of a primary switches the segment
+// (ShutdownXLOG in xlog.c).
+type transfer struct {
+	relayed wal.Position  // end of the relay's WAL
+	written wal.LSN       // end of the WAL that the walreceiver has written
+	movedAt time.Duration // when one of them last advanced
+}
+
+// writtenSQL returns the end of the WAL that the walreceiver has written.
+const writtenSQL = `SELECT greatest((SELECT written_lsn FROM pg_stat_wal_receiver), pg_last_wal_receive_lsn(), '0/0')::text`
+
+// readTransfer updates t, and the standby's position in f.
+func (a *Agent) readTransfer(ctx context.Context, conn *pgx.Conn, f *facts, t *transfer) error {
+	flushed, _, err := received(ctx, conn)
+	if err != nil {
+		return err
+	}
+	var text string
+	if err := conn.QueryRow(ctx, writtenSQL).Scan(&text); err != nil {
+		return err
+	}
+	written, err := wal.ParseLSN(text)
+	if err != nil {
+		return err
+	}
+	relayed := a.relay.Replicator().Position()
+	if flushed > f.LSN || relayed.Compare(t.relayed) > 0 || t.written != 0 && written > t.written {
+		t.movedAt = a.clock()
+	}
+	f.LSN, t.written, t.relayed = max(f.LSN, flushed), max(t.written, written), relayed
+	return nil
+}
+
+// awaitProgress waits until all wanted WAL is there, or until it is time to try the next member.
+func (a *Agent) awaitProgress(ctx context.Context, conn *pgx.Conn, f *facts, t *transfer, until wal.Position) error {
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	by := a.clock() + fetchPatience
-	for !hasWAL(*f, until) && a.clock() < by {
+	for began := a.clock(); !hasWAL(*f, until); {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return nil
 		}
-		flushed, _, err := received(ctx, conn)
-		if err != nil {
+		if err := a.readTransfer(ctx, conn, f, t); err != nil {
 			return err
 		}
-		if flushed > f.LSN {
-			f.LSN, by = flushed, a.clock()+fetchPatience
+		patience := fetchPatience
+		switch {
+		case t.relayed.Compare(until) >= 0 && a.streamsHere() && a.relay.Holds(f.position()):
+			t.movedAt = a.clock() // only the standby is slow: promote_budget limits the time
+		case a.relay.Status().Connected:
+			patience = connectedPatience
+		}
+		if a.clock()-max(began, t.movedAt) >= patience {
+			return nil
 		}
 	}
 	return nil

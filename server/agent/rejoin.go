@@ -29,6 +29,7 @@ func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from 
 			return a.noteStartResult(err)
 		}
 	}
+	a.closeArchive(ctx)
 	opt, err := a.planRejoin(ctx, as, from)
 	if err != nil {
 		return a.noteStartResult(err)

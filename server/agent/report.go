@@ -42,6 +42,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 		LSN: f.LSN, ReplayLSN: f.Replay, StartedAt: f.StartedAt, Reign: promised.WALEpoch,
 		GivesBack: a.declinesLease, WantsLease: reign != 0 && reign >= promised.newest() && !a.declinesLease && runs && a.known, Gate: gated,
 	}
+	r.Archive = a.archive.State()
 	switch {
 	case !f.Recovery:
 		a.addPrimary(&r, status)

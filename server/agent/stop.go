@@ -132,6 +132,7 @@ func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch) (wal.Posi
 	a.gate.setFinished(true)
 	a.noteStopped()
 	a.relay.Release()
+	a.awaitRelayed(ctx, at.LSN)
 	a.deliver(ctx, at.LSN)
 	a.log.InfoContext(ctx, "stopped the server for a switchover", "epoch", epoch, "at", at, "drained", (drained - began).Round(time.Millisecond),
 		"took", (stopped - drained).Round(time.Millisecond), "delivered", (a.clock() - stopped).Round(time.Millisecond))
@@ -176,26 +177,54 @@ func (a *Agent) finishStop(ctx context.Context) {
 	if err := a.pg.Configure(map[string]string{readOnlySetting: "off"}); err != nil {
 		a.log.WarnContext(ctx, "could not reset a setting: a server that is started by hand would refuse writes", "setting", readOnlySetting, "error", err)
 	}
-	grace := time.NewTimer(endGrace)
-	defer grace.Stop()
+	if !a.awaitEnd(ctx, endGrace) {
+		a.endStopped(ctx)
+	}
+	a.leaveArchive(ctx)
+	a.lease.GiveBack(a.clock())
+}
+
+// awaitEnd waits until the server or ctx has ended. It returns false after the time limit.
+func (a *Agent) awaitEnd(ctx context.Context, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
 	select {
 	case <-a.pg.Done():
-	case <-grace.C:
+	case <-ctx.Done():
+	case <-timer.C:
+		return false
+	}
+	return true
+}
+
+// fileGrace is how long the archiver of a stopping server may take to finish its file. If
+// archive_command is killed, a part of the file may stay in the archive.
+const fileGrace = 3 * time.Second
+
+// endStopped ends a server that has written its last record, and still waits for its archiver or for
+// clients.
+func (a *Agent) endStopped(ctx context.Context) {
+	if !a.pg.HasUnarchived() || a.pg.EndHelpers() != nil || !a.awaitEnd(ctx, fileGrace) {
 		a.log.InfoContext(ctx, "the server has written all WAL, but still waits for its archiver or for clients: stopping it immediately")
 		if err := a.pg.HardStop(ctx, time.Second); err != nil {
 			a.log.WarnContext(ctx, "could not end PostgreSQL after a switchover", "error", err)
 		}
-		ended := make(chan struct{})
-		a.mu.Lock()
-		a.archiving = ended
-		a.mu.Unlock()
-		a.inBackground(ctx, func(ctx context.Context) {
-			defer close(ended)
-			a.finishArchiving(ctx)
-		})
-	case <-ctx.Done():
 	}
-	a.lease.GiveBack(a.clock())
+}
+
+// leaveArchive makes sure that the WAL which the stopped server has not archived gets archived.
+func (a *Agent) leaveArchive(ctx context.Context) {
+	if ctx.Err() != nil || !a.pg.HasUnarchived() || a.successorArchives() {
+		return
+	}
+	ended := make(chan struct{})
+	a.mu.Lock()
+	a.archiving = ended
+	a.mu.Unlock()
+	a.inBackground(ctx, func(ctx context.Context) {
+		defer close(ended)
+		a.finishArchiving(ctx)
+	})
 }
 
 // finishArchiving archives the WAL that the server had not archived when it ended.
@@ -224,6 +253,15 @@ func (a *Agent) awaitArchiving(ctx context.Context) {
 	case <-limit.C:
 	case <-ctx.Done():
 	}
+}
+
+// awaitRelayed waits until the relay has the last WAL of the stopping server. Once the server has
+// ended, the next primary can fetch this WAL only from the relay.
+func (a *Agent) awaitRelayed(ctx context.Context, at wal.LSN) {
+	wait.Until(ctx, 2*time.Millisecond, func() (bool, error) {
+		s := a.relay.Status()
+		return s.Head >= at || !s.Connected, nil
+	})
 }
 
 // deliverBudget is the time limit for the standbys to flush the last WAL of a stopped primary. The

@@ -55,6 +55,12 @@ var (
 	memberLagFigure    = gauge("helios_member_lag_seconds", "Age of the data that queries on the replica see, by the newest bulletin.", "member")
 	memberBehindFigure = gauge("helios_member_behind_bytes", "WAL that the replica has not replayed, by the newest bulletin.", "member")
 
+	archiveCompleteFigure   = gauge("helios_archive_complete_lsn", "On a primary that archives: WAL position up to which the archive is complete, except for gaps.")
+	archiveWaitingFigure    = gauge("helios_archive_waiting_files", "On a primary that archives: finished WAL files that are not archived yet.")
+	archiveGapsFigure       = gauge("helios_archive_gaps", "On a primary that archives: number of known gaps in the archive.")
+	archiveFailingFigure    = gauge("helios_archive_failing", "1 if this primary cannot archive WAL, or this replica cannot keep the WAL that is not archived.")
+	archiveUnverifiedFigure = gauge("helios_archive_unverified_files", "WAL files that the archive has refused and probably has. This node keeps copies.")
+
 	walConnectedFigure  = gauge("helios_wal_connected", "1 if the relay is connected to its source.")
 	walHeadFigure       = gauge("helios_wal_head_lsn", "End of the WAL that the relay has.")
 	walBytesFigure      = count("helios_wal_received_bytes_total", "Bytes of WAL that the relay has received.")
@@ -80,6 +86,7 @@ func (g gauges) Collect(to chan<- prometheus.Metric) {
 	g.node(put)
 	g.bulletin(put)
 	g.relay(put)
+	g.archive(put)
 }
 
 type put func(f figure, value float64, labels ...string)
@@ -164,6 +171,21 @@ func (g gauges) relay(put put) {
 	put(walFramedFigure, float64(w.FrameBytes))
 	put(walCompressedFigure, float64(w.CompressedBytes))
 	put(walListenersFigure, float64(len(w.Subscribers)))
+}
+
+func (g gauges) archive(put put) {
+	local := g.cfg.Cluster.Local()
+	a := local.Archive
+	if !a.Enabled() {
+		return
+	}
+	put(archiveFailingFigure, boolValue(a.Problem != ""))
+	put(archiveUnverifiedFigure, float64(len(a.Unverified)))
+	if local.Primary && local.Node == g.cfg.Cluster.State().Primary {
+		put(archiveCompleteFigure, float64(a.Complete.LSN))
+		put(archiveWaitingFigure, float64(a.Waiting))
+		put(archiveGapsFigure, float64(len(a.Missing)))
+	}
 }
 
 func boolValue(yes bool) float64 {

@@ -106,7 +106,8 @@ func (t *transitions) Collect(to chan<- prometheus.Metric) {
 func (t *transitions) count(s *failover.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, h := range s.History {
+	history := realOrigins(s.History)
+	for i, h := range history {
 		switch {
 		case h.Epoch <= t.counted:
 			continue
@@ -117,8 +118,10 @@ func (t *transitions) count(s *failover.State) {
 		if h.From == "" || h.At.Before(t.started) { // the first primary of a cluster replaces none
 			continue
 		}
-		t.ended.WithLabelValues(reasonOf(h), outcomeOf(h)).Inc()
-		if h.Aborted == "" {
+		cause := causeOf(history, i)
+		outcome := outcomeOf(h, cause)
+		t.ended.WithLabelValues(reasonOf(cause), outcome).Inc()
+		if outcome == "done" {
 			t.observe(h.Timing)
 		}
 	}
@@ -143,8 +146,9 @@ func reasonOf(h failover.Transition) string {
 	}
 }
 
-func outcomeOf(h failover.Transition) string {
-	if h.Aborted != "" {
+// outcomeOf returns the outcome of h. A switchover that leaves the same primary is aborted.
+func outcomeOf(h, cause failover.Transition) string {
+	if h.Aborted != "" || cause.Planned && h.To == h.From {
 		return "aborted"
 	}
 	return "done"

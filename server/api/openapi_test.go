@@ -45,6 +45,7 @@ func TestDescriptionHasEveryRouteAndNoOther(t *testing.T) {
 
 func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 	answers := map[string]reflect.Type{
+		"Archive":  reflect.TypeFor[wal.Archive](),
 		"Bulletin": reflect.TypeFor[topology.Bulletin](), "Confirmation": reflect.TypeFor[relay.Confirmation](),
 		"Done": reflect.TypeFor[api.Done](), "Error": reflect.TypeFor[api.Error](), "Health": reflect.TypeFor[api.Health](),
 		"History": reflect.TypeFor[api.History](), "Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),

@@ -74,7 +74,7 @@ func (h *Handler) lag(w http.ResponseWriter, r *http.Request) error {
 
 // history answers GET /v1/history.
 func (h *Handler) history(w http.ResponseWriter, r *http.Request) error {
-	list := h.cfg.Cluster.State().History
+	list := realOrigins(h.cfg.Cluster.State().History)
 	if text := r.URL.Query().Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil || limit < 1 {

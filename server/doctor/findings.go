@@ -17,7 +17,7 @@ func (p *picture) findings() []Finding {
 	var all []Finding
 	for _, check := range []func(*picture) []Finding{
 		unreachable, quorum, twoPrimaries, voters, members, replication, syncStandbys,
-		credentials, servers, localServer, openAccess, pausedReplay, archives, slots, clocks, disks, certificates, disabled,
+		credentials, servers, localServer, openAccess, pausedReplay, archives, archiveState, slots, clocks, disks, certificates, disabled,
 	} {
 		all = append(all, check(p)...)
 	}
