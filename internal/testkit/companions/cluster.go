@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,6 +30,9 @@ type Options struct {
 	Nodes int
 	// Witness adds a companion without PostgreSQL.
 	Witness bool
+	// Peers configures all companions alike with --peers, instead of --join, and starts them at the
+	// same time. Nodes that [Cluster.Add] starts later use --join.
+	Peers bool
 	// Flags are passed to every companion, such as "--lease=1s".
 	Flags []string
 	// Command returns the command that runs a companion. args are flags of helios server.
@@ -55,6 +59,7 @@ type Cluster struct {
 
 	opts   Options
 	dir    string
+	peers  []string     // addresses of the companions that have --peers
 	client *http.Client // for requests to companions; it has a timeout, since a frozen companion does not answer
 }
 
@@ -93,6 +98,9 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 }
 
 func (c *Cluster) start(ctx context.Context) error {
+	if c.opts.Peers {
+		return c.startPeers(ctx)
+	}
 	for i := range c.opts.Nodes {
 		n, err := c.Add(ctx, fmt.Sprintf("n%d", i+1), false)
 		if err == nil && i == 0 {
@@ -109,6 +117,37 @@ func (c *Cluster) start(ctx context.Context) error {
 	}
 	_, err := c.Await(ctx, "all standbys stream", Healthy(len(c.Nodes)))
 	return err
+}
+
+// startPeers starts a cluster with Options.Peers.
+func (c *Cluster) startPeers(ctx context.Context) error {
+	for i := range c.opts.Nodes {
+		if _, err := c.place(ctx, fmt.Sprintf("n%d", i+1), false, nil); err != nil {
+			return err
+		}
+	}
+	if c.opts.Witness {
+		if _, err := c.place(ctx, "w", true, nil); err != nil {
+			return err
+		}
+	}
+	for _, n := range c.Nodes {
+		c.peers = append(c.peers, cmp.Or(n.Advertise, n.Companion))
+	}
+	for _, n := range c.Nodes {
+		if err := n.Start(); err != nil {
+			return err
+		}
+	}
+	if _, err := c.Await(ctx, "all standbys stream", Healthy(len(c.Nodes))); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes[:c.opts.Nodes] { // any of them may be the first primary
+		if err := c.trustAddresses(ctx, n); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // trustAddresses lets the superuser log in from this machine and from the addresses in
@@ -142,6 +181,15 @@ func (c *Cluster) trustAddresses(ctx context.Context, n *Node) error {
 
 // Add starts another node, which joins the cluster.
 func (c *Cluster) Add(ctx context.Context, name string, isWitness bool, flags ...string) (*Node, error) {
+	n, err := c.place(ctx, name, isWitness, flags)
+	if err != nil {
+		return nil, err
+	}
+	return n, n.Start()
+}
+
+// place adds a node with its addresses and directories, but does not start it.
+func (c *Cluster) place(ctx context.Context, name string, isWitness bool, flags []string) (*Node, error) {
 	n := &Node{Name: name, cluster: c, Flags: flags, State: filepath.Join(c.dir, name+".state")}
 	for _, addr := range []*string{&n.Companion, &n.Postgres} {
 		port, err := pgtest.TakePort(ctx)
@@ -160,7 +208,7 @@ func (c *Cluster) Add(ctx context.Context, name string, isWitness bool, flags ..
 		}
 	}
 	c.Nodes = append(c.Nodes, n)
-	return n, n.Start()
+	return n, nil
 }
 
 // Wrap sets a function that may change the command before each start of the node's companion, for
@@ -184,7 +232,9 @@ func (n *Node) Start() error {
 			others = append(others, cmp.Or(other.Advertise, other.Companion))
 		}
 	}
-	if len(others) > 0 && n != n.cluster.Nodes[0] {
+	if slices.Contains(n.cluster.Nodes[:len(n.cluster.peers)], n) {
+		args = append(args, "--peers="+strings.Join(n.cluster.peers, ","))
+	} else if len(others) > 0 && n != n.cluster.Nodes[0] {
 		args = append(args, "--join="+strings.Join(others, ","))
 	}
 	args = append(append(args, n.cluster.opts.Flags...), n.Flags...)
