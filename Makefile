@@ -14,7 +14,9 @@ BENCH    ?= .
 COUNT    ?= 6
 DURATION ?= 10s
 SOAK     ?= 10m
-ROUNDS   ?= 20
+ROUNDS   ?= 10
+FAULTS   ?=
+JOBS     ?= 1
 
 export PKG RUN TIMEOUT FUZZTIME BENCH COUNT DURATION
 
@@ -62,11 +64,11 @@ soak: ## run a cluster with failovers and faults for SOAK (10m), and report
 		go test -race -count=1 -v -timeout=0 -run='^TestSoak$$' ./integration_test
 
 .PHONY: campaign
-campaign: ## repeat each kind of fault ROUNDS (20) times under load, and measure the effects; the log is campaign.out
+campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with Patroni, and print a table (FAULTS=, JOBS=); the log is campaign.out
 	@scripts/setup
-	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_CAMPAIGN=$(ROUNDS) \
-		go test -count=1 -v -timeout=0 -run='^TestCampaign' ./integration_test 2>&1 | \
-		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*'
+	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_CAMPAIGN=$(ROUNDS) HELIOS_CAMPAIGN_FAULTS="$(FAULTS)" HELIOS_CAMPAIGN_JOBS=$(JOBS) \
+		go test -count=1 -v -timeout=0 -run='^TestCampaign$$' ./integration_test 2>&1 | \
+		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*|^\|.*'
 
 .PHONY: check
 check: fmt-check tidy lint house released ## check format, go.mod files, lint, the project's own rules and released interfaces; change no file

@@ -6,117 +6,251 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
-// A campaignRound causes a fault and waits until all nodes are healthy again. It returns the
-// longest time without an acknowledged write, and the time until all nodes were healthy.
-type campaignRound func(*testing.T, *companions.Cluster, *ledgerWriters) (gap, back time.Duration)
-
-// TestCampaign measures each kind of fault and switchover in a cluster with semisync replication.
-// HELIOS_CAMPAIGN is the number of rounds of each kind. If it is not set, there is only one
-// switchover.
-func TestCampaign(t *testing.T) {
-	rounds := campaignRounds(t)
-	for _, tt := range []struct {
-		name  string
-		round campaignRound
-	}{
-		{"machine crashes", failOverRound(machineCrashes)},
-		{"machine freezes", failOverRound(machineFreezes)},
-		{"companion is killed", failOverRound(nodeFault{(*companions.Node).KillCompanion, restart})},
-		{"companion is killed in a switchover", switchWithoutCompanion},
-		{"successor crashes too", failOverTwice},
-		{"switchover", func(t *testing.T, c *companions.Cluster, k *ledgerWriters) (gap, back time.Duration) {
-			return switchOnce(t, c, k, standbyOf(t, c))
-		}},
-	} {
-		if rounds == 0 && tt.name != "switchover" {
-			continue
-		}
-		t.Run(tt.name, func(t *testing.T) {
-			c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
-			runCampaign(t, tt.name, max(1, rounds), c, startLedgerWriters(t, c, writerCount), tt.round)
-		})
-	}
+// A campaignFault is a row of the campaign's table: one kind of fault in one system.
+type campaignFault struct {
+	name   string // for HELIOS_CAMPAIGN_FAULTS
+	system string // heliosSystem or patroniSystem
+	text   string // for the table
+	run    func(t *testing.T, result *campaignResult)
 }
 
-// campaignRounds returns the number in HELIOS_CAMPAIGN, or 0 if it is not set.
-func campaignRounds(t *testing.T) int {
-	t.Helper()
+const (
+	heliosSystem  = "helios"
+	patroniSystem = "Patroni"
+)
+
+// campaignFaults returns all faults in the order of the table.
+func campaignFaults() []campaignFault {
+	const crash, freeze, switchover = "the primary's machine crashes", "the primary's machine freezes", "none: a switchover"
+	return slices.Concat([]campaignFault{
+		{"crash", heliosSystem, crash, onCompanions(failingOver(machineCrashes))},
+		{"patroni-crash", patroniSystem, crash, onPatroni((*patroniCampaign).crash)},
+		{"freeze", heliosSystem, freeze, onCompanions(failingOver(machineFreezes))},
+		{"patroni-freeze", patroniSystem, freeze, onPatroni((*patroniCampaign).freeze)},
+		{"switchover", heliosSystem, switchover, onCompanions((*campaign).switchover)},
+		{"patroni-switchover", patroniSystem, switchover, onPatroni((*patroniCampaign).switchover)},
+		{"successor", heliosSystem, "the primary's machine crashes, then its successor", onCompanions((*campaign).crashTwice)},
+		{"companion", heliosSystem, "the primary's companion is killed", onCompanions(failingOver(companionIsKilled))},
+		{"companion-switchover", heliosSystem, "the primary's companion is killed during a switchover", onCompanions((*campaign).killInSwitchover)},
+		{"reverted-disk", heliosSystem, "the primary's disk is reverted to a snapshot", onCompanions((*campaign).revertDisk)},
+		{"emptied-disk", heliosSystem, "the primary's disk is emptied", onCompanions((*campaign).emptyDisk)},
+		{"foreign-timeline", heliosSystem, "the archive has a foreign timeline, and the primary crashes", onCompanions((*campaign).foreignTimeline)},
+	}, linuxFaults())
+}
+
+// TestCampaign repeats each kind of fault in a new cluster under load, and prints the table of
+// docs/benchmarks.md. make campaign runs it, and shows the lines that contain CAMPAIGN.
+//
+//   - HELIOS_CAMPAIGN is the number of rounds. If it is not set, there is only one switchover.
+//   - HELIOS_CAMPAIGN_FAULTS lists names of faults or of systems. The default is all.
+//   - HELIOS_CAMPAIGN_JOBS is the number of helios clusters that run at the same time.
+func TestCampaign(t *testing.T) {
 	if testing.Short() {
 		t.Skip("make campaign runs it")
 	}
-	text := os.Getenv("HELIOS_CAMPAIGN")
+	names := os.Getenv("HELIOS_CAMPAIGN_FAULTS")
+	if os.Getenv("HELIOS_CAMPAIGN") == "" {
+		names = "switchover"
+	}
+	var results []*campaignResult
+	for _, f := range selectFaults(t, names) {
+		results = append(results, &campaignResult{fault: f, rounds: campaignNumber(t, "HELIOS_CAMPAIGN")})
+	}
+	runFaults(t, results, heliosSystem, campaignNumber(t, "HELIOS_CAMPAIGN_JOBS"))
+	runFaults(t, results, patroniSystem, len(results)) // its rounds mostly wait
+	fmt.Println(campaignHeader)
+	for _, r := range results {
+		fmt.Println(r)
+	}
+}
+
+// campaignNumber returns the positive number in an environment variable, or 1 if it is not set.
+func campaignNumber(t *testing.T, variable string) int {
+	t.Helper()
+	text := os.Getenv(variable)
 	if text == "" {
-		return 0
+		return 1
 	}
-	rounds, err := strconv.Atoi(text)
-	pgtest.OK(t, err)
-	return rounds
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 {
+		t.Fatalf("CAMPAIGN %s is %q, want a positive number", variable, text)
+	}
+	return n
 }
 
-// runCampaign repeats a round and reports the effects on clients. make campaign prints the line
-// that begins with CAMPAIGN.
-func runCampaign(t *testing.T, name string, rounds int, c *companions.Cluster, k *ledgerWriters, round campaignRound) {
+// selectFaults returns the faults with these names or systems, or all if there is no name.
+func selectFaults(t *testing.T, list string) []campaignFault {
 	t.Helper()
-	k.tolerant = true // errors are allowed, but neither lost rows nor stale reads
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	k.running.Go(func() { k.readBack(ctx) })
-	var gaps, backs durations
-	for range rounds {
-		gap, back := round(t, c, k)
-		gaps, backs = append(gaps, gap), append(backs, back)
+	names := strings.Fields(strings.ToLower(strings.ReplaceAll(list, ",", " ")))
+	known := []string{heliosSystem, strings.ToLower(patroniSystem)}
+	var selected []campaignFault
+	for _, f := range campaignFaults() {
+		known = append(known, f.name)
+		if len(names) == 0 || slices.Contains(names, f.name) || slices.Contains(names, strings.ToLower(f.system)) {
+			selected = append(selected, f)
+		}
 	}
-	stop()
-	verdict := k.audit(0)
-	stale := k.errors()[errStaleRead.Error()]
-	t.Logf("CAMPAIGN %-38s %d rounds; write gap %v; %d rows lost; %d stale reads; healthy again after %v",
-		name+":", rounds, gaps, len(verdict.Lost), stale, backs)
-	if stale > 0 {
-		t.Errorf("%d times %v", stale, errStaleRead)
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			t.Fatalf("CAMPAIGN there is no fault %q; choose from %s", name, strings.Join(known, ", "))
+		}
 	}
+	return selected
 }
 
-// failOverRound returns a round that causes the fault on the primary's node.
-func failOverRound(f nodeFault) campaignRound {
-	return func(t *testing.T, c *companions.Cluster, k *ledgerWriters) (gap, back time.Duration) {
-		return failOverOnce(t, c, k, f)
+// runFaults runs the faults of one system as subtests, at most jobs of them at the same time.
+func runFaults(t *testing.T, results []*campaignResult, system string, jobs int) {
+	var running sync.WaitGroup
+	free := make(chan struct{}, jobs)
+	for _, r := range results {
+		if r.fault.system != system {
+			continue
+		}
+		free <- struct{}{}
+		running.Go(func() {
+			defer func() { <-free }()
+			began := time.Now()
+			r.failed = !t.Run(r.fault.name, func(t *testing.T) { r.fault.run(t, r) })
+			t.Logf("CAMPAIGN %s after %v: %v", r.fault.name, time.Since(began).Round(time.Second), r)
+		})
 	}
+	running.Wait()
 }
 
-// failOverTwice crashes the primary. When the new primary has acknowledged a write, failOverTwice
-// crashes it too.
-func failOverTwice(t *testing.T, c *companions.Cluster, k *ledgerWriters) (gap, back time.Duration) {
-	t.Helper()
-	first := primaryOf(t, c)
-	fault := time.Now()
-	pgtest.OK(t, first.Kill())
-	second := c.Node(awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(first.Name)).Primary)
-	k.await(1)
-	pgtest.OK(t, first.Start()) // two of three companions must run
-	between := time.Since(fault)
-	pgtest.OK(t, second.Kill())
-	awaitBulletin(t, c, "a third node is the primary", companions.NewPrimary(second.Name))
-	k.await(50)
-	gap = k.ledger.Gap(fault)
-	mended := time.Now()
-	pgtest.OK(t, second.Start())
-	awaitBulletin(t, c, "the old primaries are replicas", companions.Healthy(len(c.Nodes)))
-	back = time.Since(mended)
-	t.Logf("FIGURES write gap %v, second crash %v after the first, second primary back after %v", gap, between, back)
-	return gap, back
+// A campaignResult is what the rounds of one fault have measured.
+type campaignResult struct {
+	fault  campaignFault
+	rounds int // as planned
+
+	gaps     durations // for each completed round, the longest time without an acknowledged write
+	backs    durations // for each completed round, the time from the repair until all nodes were healthy
+	commands int       // rounds that needed a command of an operator
+	lost     int       // acknowledged rows that the primary lacks
+	stale    int       // reads that did not see the write of their session
+	archive  string    // verdict on the archive; "" if there is none
+	failed   bool
+}
+
+const campaignHeader = `| fault | system | rounds | longest time without an acknowledged write: median, maximum | all nodes healthy after the repair: median, maximum | rounds that needed a command | rows lost | stale reads | archive |
+|---|---|---|---|---|---|---|---|---|`
+
+// String returns the row of the table.
+func (r *campaignResult) String() string {
+	rounds := strconv.Itoa(len(r.gaps))
+	if r.failed {
+		rounds += fmt.Sprintf(" of %d, **failed**", r.rounds)
+	}
+	archive := r.archive
+	if archive == "" {
+		archive = "–"
+	}
+	return fmt.Sprintf("| %s | %s | %s | %v | %v | %d | %d | %d | %s |", r.fault.text, r.fault.system, rounds, r.gaps, r.backs, r.commands, r.lost, r.stale, archive)
 }
 
 type durations []time.Duration
 
 // String returns the median and the longest duration.
 func (d durations) String() string {
+	if len(d) == 0 {
+		return "–"
+	}
 	d = slices.Sorted(slices.Values(d))
-	return fmt.Sprintf("%v, at most %v", d[(len(d)-1)/2].Round(time.Millisecond), d[len(d)-1].Round(time.Millisecond))
+	median := (d[(len(d)-1)/2] + d[len(d)/2]) / 2
+	return fmt.Sprintf("%.2f s, %.2f s", median.Seconds(), d[len(d)-1].Seconds())
+}
+
+// A campaignClient is the application of a campaign, the same for all systems. Besides its writers
+// it has a session that reads each row that it has written.
+type campaignClient struct {
+	*ledgerWriters
+
+	result *campaignResult
+}
+
+// startCampaignClient adds the reading session to running writers.
+func startCampaignClient(t *testing.T, k *ledgerWriters, result *campaignResult) campaignClient {
+	k.tolerant = true // errors are allowed, but neither lost rows nor stale reads
+	ctx, stop := context.WithCancel(t.Context())
+	stopWriters := k.stop
+	k.stop = func() {
+		stop()
+		stopWriters()
+	}
+	k.running.Go(func() { k.readBack(ctx) })
+	return campaignClient{k, result}
+}
+
+// awaitWrites waits until n more writes were acknowledged.
+func (k campaignClient) awaitWrites(ctx context.Context, n int) error {
+	want := k.ledger.Acks() + n
+	return poll(ctx, 5*time.Millisecond, func() error {
+		if left := want - k.ledger.Acks(); left > 0 {
+			return fmt.Errorf("%d of %d writes were not acknowledged", left, n)
+		}
+		return nil
+	})
+}
+
+// judge compares the ledger with the rows of the primary, while the writers continue. It ends the
+// test if a row was lost or a read was stale.
+func (k campaignClient) judge(ids func() []int64) {
+	k.t.Helper()
+	asked := time.Now()
+	verdict := k.ledger.Judge(ids())
+	verdict.Lost = slices.DeleteFunc(verdict.Lost, func(id int64) bool {
+		acknowledged, _ := k.ledger.Answer(id)
+		return acknowledged.After(asked)
+	})
+	k.mu.Lock()
+	k.result.lost, k.result.stale = len(verdict.Lost), k.errs[errStaleRead.Error()]
+	k.mu.Unlock()
+	k.must(verdict.Err(0))
+	if k.result.stale > 0 {
+		k.must(fmt.Errorf("%d times %w", k.result.stale, errStaleRead))
+	}
+}
+
+// must ends the test if there is an error, with a line that make campaign shows.
+func (k campaignClient) must(err error) {
+	k.t.Helper()
+	if err != nil {
+		k.t.Fatalf("CAMPAIGN %s, after %d rounds: %v", k.result.fault.name, len(k.result.gaps), err)
+	}
+}
+
+// record adds the figures of a round to the result.
+func (k campaignClient) record(fault time.Time, back time.Duration) {
+	gap := k.ledger.Gap(fault)
+	k.result.gaps, k.result.backs = append(k.result.gaps, gap), append(k.result.backs, back)
+	k.t.Logf("FIGURES round %d: write gap %v, all nodes healthy after %v", len(k.result.gaps), gap, back)
+}
+
+// within returns a context that ends after a time limit.
+func within(t testing.TB, limit time.Duration) context.Context {
+	ctx, cancel := context.WithTimeoutCause(pgtest.Context(t), limit, fmt.Errorf("not within %v", limit))
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// poll repeats a check until it succeeds. If ctx ends first, the error includes that of the check.
+func poll(ctx context.Context, every time.Duration, check func() error) error {
+	for {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(every):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
+		}
+	}
 }
