@@ -264,14 +264,27 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 	if f.Force && f.AcceptLoss != "" && f.AcceptLoss != before.Primary {
 		return refused("", "commits of %s cannot be lost, because the primary is %s", f.AcceptLoss, before.Primary)
 	}
+	if m, ok := before.Member(f.To); ok && !f.Force && !m.Candidate() {
+		return refused("helios failover --force promotes it all the same", "%s is in maintenance or has nocandidate", f.To)
+	}
 	reason := "ordered"
 	if by != "" {
 		reason += " by " + by
 	}
-	s.conductor.send(ctx, failover.Forced{To: f.To, Reason: reason})
-	return s.awaitState(ctx, func(now *failover.State) (bool, error) {
+	s.conductor.send(ctx, failover.Forced{To: f.To, Reason: reason, Safe: !f.Force})
+	done := func(now *failover.State) (bool, error) {
 		return now.Epoch > before.Epoch && now.Phase == failover.PhaseReady, wrongPrimary("failover", f.To, before, now)
-	})
+	}
+	// An election waits for at most two leases unless it lacks nodes. Its warning then names them.
+	patient, cancel := context.WithTimeout(ctx, 2*before.LongestLease+time.Second)
+	defer cancel()
+	if err := s.awaitState(patient, done); patient.Err() == nil {
+		return err
+	}
+	if b, _ := s.board.peek(); s.log.State().Phase == failover.PhaseFenced && len(b.Warnings) > 0 {
+		return refused("the election continues as soon as it can", "%s", strings.Join(b.Warnings, "; "))
+	}
+	return s.awaitState(ctx, done)
 }
 
 // reinit tells a node to replace its data directory with a new copy of the primary's.

@@ -111,7 +111,7 @@ func (g gauges) state(put put) {
 			continue
 		}
 		for _, sealed := range last.Sealed {
-			if !sealed.Absent {
+			if !sealed.Absent && sealed.Position.LSN > 1 { // 1 stands for a primary that was not asked
 				put(sealedFigure, float64(sealed.Position.LSN), sealed.Node)
 			}
 		}
