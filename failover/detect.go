@@ -75,7 +75,7 @@ func (e *Engine) suspicion() string {
 func (e *Engine) serveDeadline(p *peer) time.Time {
 	serves := p.Postgres == ServerUp && p.Primary && p.WantsLease && p.Epoch == e.state.Epoch
 	switch {
-	case serves:
+	case serves, p.WantsLease && p.Epoch == e.state.Epoch && len(e.postgresMembers()) == 1: // a fence would only stall the open sessions
 		p.notServingSince = time.Time{}
 		return time.Time{}
 	case p.notServingSince.IsZero():

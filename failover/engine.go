@@ -3,6 +3,7 @@ package failover
 import (
 	"time"
 
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -34,6 +35,16 @@ type Report struct {
 	Gate       GateState          `json:"gate"`
 	GateError  string             `json:"gate_error,omitempty"` // why the commit gate cannot connect to the server: commits there would wait for ever
 	Confirmed  map[string]wal.LSN `json:"confirmed,omitempty"`  // flush LSN of each standby of a primary, by name
+
+	NoWrites   string        `json:"no_writes,omitempty"`   // why writes to a primary fail or wait although it is up
+	Unfit      string        `json:"unfit,omitempty"`       // why a standby must not take over in a switchover; a failover ignores it
+	ApplyDelay string        `json:"apply_delay,omitempty"` // recovery_min_apply_delay of a standby, with its unit; "" if it is 0
+	ReplayAge  time.Duration `json:"replay_age,omitempty"`  // age of the last commit that a standby has replayed, by its own clock
+	// Problems are the faults that the companion has found on its node, for operators.
+	Problems []topology.Problem `json:"problems,omitempty"`
+	// Compared contains the values that should be equal on all nodes: limits such as max_connections
+	// by name, and [ComparedHBA].
+	Compared map[string]string `json:"compared,omitempty"`
 
 	// Lags contains a duration for each standby of a primary: the age of the oldest WAL that the
 	// standby has not replayed.
@@ -73,6 +84,9 @@ const (
 // ReasonConfig begins the [Report].Reason of a server that is up, but has errors in its
 // configuration files. The wrong lines follow.
 const ReasonConfig = "PostgreSQL would not start again: "
+
+// ComparedHBA is the key in [Report].Compared for a digest of the rules in pg_hba.conf.
+const ComparedHBA = "pg_hba.conf"
 
 // A GateState is the state of the commit gate, a part of the primary's companion. The gate confirms
 // commits to PostgreSQL only while the primary has a lease. In semisync mode, it also waits until K

@@ -103,8 +103,13 @@ func (e *Engine) successor(to string) (node, why string) {
 		return to, ""
 	}
 	var best Member
+	var unfit []string
 	for _, m := range e.postgresMembers() {
-		if m.Name == e.state.Primary || e.unfitReason(m.Name) != "" {
+		if m.Name == e.state.Primary {
+			continue
+		}
+		if why := e.unfitReason(m.Name); why != "" {
+			unfit = append(unfit, why)
 			continue
 		}
 		if best.Name == "" || m.Priority > best.Priority ||
@@ -113,7 +118,7 @@ func (e *Engine) successor(to string) (node, why string) {
 		}
 	}
 	if best.Name == "" && !listening {
-		return "", "no standby can take over at once"
+		return "", withReason("no standby can take over at once", strings.Join(unfit, "; "))
 	}
 	return best.Name, ""
 }
@@ -139,6 +144,8 @@ func (e *Engine) unfitReason(node string) string {
 		return "replay of " + node + " is paused"
 	case p.GateError != "":
 		return node + " cannot acknowledge commits: " + p.GateError
+	case p.Unfit != "":
+		return node + " cannot take over: " + p.Unfit
 	case have.Behind(primary.LSN) > smallBacklog:
 		return fmt.Sprintf("%s is %d bytes behind", node, have.Behind(primary.LSN))
 	case p.ReplayLSN.Behind(have) > smallBacklog:

@@ -24,7 +24,7 @@ func otherPort(t testing.TB, old string) string {
 // Only the companion is restarted, so PostgreSQL still runs at its old address.
 func TestANodeGetsNewAddresses(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
-	markData(t, c)
+	markClusterData(t, c)
 	n1, n2 := c.Nodes[0], c.Nodes[1]
 	pgtest.OK(t, n1.StopCompanion())
 	n1.Postgres = otherPort(t, n1.Postgres)
@@ -44,7 +44,7 @@ func TestANodeGetsNewAddresses(t *testing.T) {
 
 func TestAllNodesGetNewAddresses(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 3})
-	markData(t, c)
+	markClusterData(t, c)
 	restart := func(change func()) {
 		for _, n := range c.Nodes {
 			pgtest.OK(t, n.Kill())

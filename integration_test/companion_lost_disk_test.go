@@ -24,8 +24,8 @@ func lose(t testing.TB, n *companions.Node, dirs ...string) {
 	}
 }
 
-// markData creates the table marker on the primary, and waits until all nodes have it.
-func markData(t testing.TB, c *companions.Cluster) {
+// markClusterData creates the table marker on the primary, and waits until all nodes have it.
+func markClusterData(t testing.TB, c *companions.Cluster) {
 	t.Helper()
 	conn := connectTo(t, primaryOf(t, c))
 	defer conn.Close(t.Context())
@@ -69,7 +69,7 @@ func TestNodesThatLostTheirStateComeBack(t *testing.T) {
 				o = overTLS(t, o)
 			}
 			c := startCompanions(t, o)
-			markData(t, c)
+			markClusterData(t, c)
 			n1 := c.Nodes[0]
 			lose(t, n1, n1.Dir, n1.State)
 			awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(n1.Name))
@@ -89,7 +89,7 @@ func TestNodesThatLostTheirStateComeBack(t *testing.T) {
 // The first node comes back with a new disk while no other companion calls it.
 func TestTheFirstNodeYieldsToItsOldCluster(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
-	markData(t, c)
+	markClusterData(t, c)
 	n1, others := c.Nodes[0], c.Nodes[1:]
 	lose(t, n1, n1.Dir, n1.State)
 	awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(n1.Name))
@@ -142,7 +142,7 @@ func withPeers(peers *[]string) func(...string) *osexec.Cmd {
 func TestPeersCreateOneCluster(t *testing.T) {
 	var peers []string
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Command: withPeers(&peers)})
-	markData(t, c)
+	markClusterData(t, c)
 	n1, n2 := c.Nodes[0], c.Nodes[1]
 	await(t, "a switchover to n2", func() bool {
 		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), n2.Name)

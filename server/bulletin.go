@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -66,7 +67,8 @@ type bulletinWriter struct {
 // receivedReport is a node's report and the time it arrived.
 type receivedReport struct {
 	failover.Report
-	at time.Time
+	at          time.Time
+	unplacedFor time.Duration // for how long the node's positions have not been in the history of the primary's
 }
 
 // update records an input of the engine. While this companion leads, update publishes a new
@@ -84,7 +86,7 @@ func (e *bulletinWriter) update(s *failover.State, warnings []string, in failove
 		e.seq = max(e.seq, newest.Seq)
 	case failover.Heard:
 		now := time.Now()
-		e.reports[in.Report.Node] = receivedReport{in.Report, now}
+		e.reports[in.Report.Node] = e.receive(s, in.Report, now)
 		if in.Report.Node == s.Primary && in.Report.Primary && in.Report.Epoch == s.Epoch {
 			e.primary.Add(now, in.Report.LSN)
 		}
@@ -99,6 +101,16 @@ func (e *bulletinWriter) update(s *failover.State, warnings []string, in failove
 	}
 	e.seq++
 	e.s.board.post(e.compose(s, warnings, time.Now()))
+}
+
+// receive returns the record of a report that has arrived at the time now.
+func (e *bulletinWriter) receive(s *failover.State, r failover.Report, now time.Time) receivedReport {
+	next := receivedReport{Report: r, at: now}
+	_, placed := e.primary.LagOf(r.ReplayLSN, now)
+	if last, ok := e.reports[r.Node]; ok && r.Postgres == failover.ServerUp && last.Postgres == failover.ServerUp && (!placed || r.Timeline != s.Timeline) {
+		next.unplacedFor = last.unplacedFor + now.Sub(last.at)
+	}
+	return next
 }
 
 // compose returns a bulletin that describes the state at the time now.
@@ -156,10 +168,13 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 	}
 	if n.Age > silentAfter {
 		n.State, n.Reason = "unknown", fmt.Sprintf("its companion has not reported for %v", n.Age.Round(time.Second))
-	} else if m.Maintenance {
+	} else {
+		n.Problems, n.ApplyDelay = e.problemsOf(s, r.Report), r.ApplyDelay
+	}
+	if m.Maintenance && n.Age <= silentAfter {
 		n.State = "maintenance"
 	}
-	n.Timeline, n.Streaming, n.StartedAt = r.Timeline, r.Streaming, r.StartedAt
+	n.Timeline, n.Streaming, n.StartedAt, n.Ahead = r.Timeline, r.Streaming, r.StartedAt, r.Ahead
 	if m.Witness || r.Postgres == failover.ServerDown {
 		return n
 	}
@@ -179,16 +194,32 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		return n
 	}
 	n.Role, n.ReceiveLSN, n.ReplayLSN = "replica", r.LSN, r.ReplayLSN
-	if age, ok := e.primary.LagOf(r.ReplayLSN, now); ok && r.Timeline == s.Timeline {
-		n.Lag = age
-		if measured, ok := e.reports[s.Primary].Lags[m.Name]; ok {
-			n.Lag = lag.Sharpen(age, measured)
-		}
-	}
 	if newest, ok := e.primary.Newest(); ok && newest > r.ReplayLSN {
 		n.Behind = uint64(newest - r.ReplayLSN)
 	}
+	age, placed := e.primary.LagOf(r.ReplayLSN, now)
+	switch measured, ok := e.reports[s.Primary].Lags[m.Name]; {
+	case placed && r.Timeline == s.Timeline && ok:
+		n.Lag = lag.Sharpen(age, measured)
+	case placed && r.Timeline == s.Timeline:
+		n.Lag = age
+	case n.Behind > 0 && r.ReplayAge > 0 && r.unplacedFor >= placeWithin:
+		n.Lag = max(r.ReplayAge, r.unplacedFor) + n.Age
+	}
 	return n
+}
+
+// placeWithin is how long a replica usually needs to reach the positions that a new leader has seen, or
+// a new timeline. The lag of a replica that needs longer is the age of its last commit. That age compares
+// the clocks of two machines, and includes times without commits, so it is the last choice.
+const placeWithin = 2 * time.Second
+
+// problemsOf returns the problems of a node: those that it reports, and its differences from the primary.
+func (e *bulletinWriter) problemsOf(s *failover.State, r failover.Report) []topology.Problem {
+	if r.Node == s.Primary {
+		return r.Problems
+	}
+	return slices.Concat(r.Problems, differences(r, e.reports[s.Primary].Report))
 }
 
 // listen copies the leader's bulletins to the board while another companion leads.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/space"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -50,6 +51,7 @@ type Node interface {
 // witness is the node of a companion without PostgreSQL.
 type witness struct {
 	start time.Time
+	state string // directory of the companion's own files; "" if it is not known
 }
 
 // Run implements [Node].
@@ -59,7 +61,13 @@ func (w *witness) Run(ctx context.Context) error {
 }
 
 // Report implements [Node].
-func (w *witness) Report() failover.Report { return failover.Report{Postgres: failover.ServerNone} }
+func (w *witness) Report() failover.Report {
+	r := failover.Report{Postgres: failover.ServerNone}
+	if w.state != "" {
+		r.Problems, _ = space.Check("the companion's state directory", w.state)
+	}
+	return r
+}
 
 // Picture implements [Node].
 func (w *witness) Picture() failover.Report { return w.Report() }

@@ -128,7 +128,7 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	}
 	if node == nil {
 		listeners.mux.listenerFor(protocolRelay).Close() //nolint:errcheck // never fails; nothing would accept the connections
-		node = &witness{start: time.Now()}
+		node = &witness{start: time.Now(), state: cfg.stateDir}
 	}
 	s := &Server{
 		cfg: cfg, log: log, node: node, mux: listeners.mux, logger: cfg.Log,

@@ -48,4 +48,19 @@ type Reported struct {
 	BoundSlots []string `json:"bound_slots,omitempty"`
 	// Archive is what the node knows about the WAL archive; nil if it has not reported that.
 	Archive *wal.Archive `json:"archive,omitempty"`
+
+	// Ahead means that the node has WAL or data that the primary lacks, and that may contain acknowledged
+	// commits. Reason says what to do.
+	Ahead bool `json:"ahead,omitempty"`
+	// ApplyDelay is the recovery_min_apply_delay of a replica, as PostgreSQL shows it; "" if it is 0.
+	ApplyDelay string `json:"apply_delay,omitempty"`
+	// Problems need an operator, even if the node serves at the moment.
+	Problems []Problem `json:"problems,omitempty"`
+}
+
+// A Problem is a fault that a companion has found on its node, such as a full disk.
+type Problem struct {
+	Code string `json:"code"` // for programs; helios doctor uses it as the code of the finding
+	What string `json:"what"`
+	Fix  string `json:"fix"` // the remedy, for an operator on that node
 }

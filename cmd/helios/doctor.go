@@ -22,8 +22,9 @@ func doctorCommand() command {
 	return companionCommand(command{
 		name:    "doctor",
 		summary: "find problems of a cluster and how to solve them",
-		about: `It queries the companions. With --dsn it also queries all PostgreSQL servers, as the user of
-the DSN, and with --pgdata, --state and --tls it checks files on this machine. It changes nothing.
+		about: `It queries the companions, which check the disks, logins and configuration files of their
+nodes. With --dsn it also queries all PostgreSQL servers, as the user of the DSN, and with
+--pgdata, --state and --tls it checks files on this machine. It changes nothing.
 
 Problems come first, then features that were disabled. The exit code is 1 if there is a
 problem.`,

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/pglog"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"
@@ -28,7 +29,7 @@ func statusCommand() command {
 it has not received and not replayed. EPOCH and the remaining LEASE of a primary come from each
 node's own companion: - means that it does not answer.
 
-The exit code is 1 if no node takes writes.`,
+The exit code is 1 if no node takes writes, or if commits wait for missing standbys.`,
 	}, func(_ *flag.FlagSet, c *companion) action {
 		return func(ctx context.Context, s streams, args []string) error {
 			if err := c.noArguments(args); err != nil {
@@ -110,17 +111,22 @@ func servingVerdict(o *api.Overview, seen map[string]api.Health) error {
 // failover a dead primary stays the primary.
 func primaryVerdict(o *api.Overview, seen map[string]api.Health) error {
 	n, ok := reported(o.Bulletin, o.Bulletin.Primary)
-	switch {
-	case ok && n.Role == "primary" && n.State == "up" && n.Reason != "":
-		return failed(fmt.Errorf("status: no write is acknowledged: %s: %s", n.Name, n.Reason), "helios doctor shows all problems")
-	case !ok, n.State != "down" && n.State != "hung" && n.State != "unknown":
+	own, answers := seen[n.Name]
+	switch up := n.State == "up" || n.State == "maintenance"; {
+	case !ok:
 		return nil
-	case seen[n.Name].LeaseMS > 0: // the node has a lease, but a new leader may have no report from it yet
+	case up && n.Reason != "" && !strings.HasPrefix(n.Reason, failover.ReasonConfig): // an error in the files matters only at the next start
+		return failed(fmt.Errorf("status: no write is acknowledged: %s: %s", n.Name, pglog.OneLine(n.Reason)), "helios doctor shows all problems")
+	case up && o.Leader.Name == "" && answers && own.LeaseMS == 0: // the bulletin is that of the last leader
+		return failed(fmt.Errorf("status: no write is acknowledged: %s has no lease, because the cluster has no leader", n.Name), "helios doctor shows which companions are missing")
+	case up:
+		return nil
+	case own.LeaseMS > 0 && own.Role == "primary": // the node serves, but a new leader may have no report from it yet
 		return nil
 	}
 	text := fmt.Sprintf("status: no node takes writes: %s is %s", n.Name, n.State)
 	if n.Reason != "" {
-		text += ": " + n.Reason
+		text += ": " + pglog.OneLine(n.Reason)
 	}
 	return failed(errors.New(text), "helios watch shows the progress of a failover; if there is none, run helios failover")
 }
@@ -171,14 +177,19 @@ func headline(o *api.Overview) string {
 	return strings.Join(parts, ", ")
 }
 
-// warningLines returns the warnings of a bulletin; none if b is nil.
+// warningLines returns the warnings of a bulletin and the problems of its nodes; none if b is nil.
 func warningLines(b *topology.Bulletin) []string {
 	if b == nil {
 		return nil
 	}
 	var lines []string
 	for _, text := range b.Warnings {
-		lines = append(lines, "warning: "+text)
+		lines = append(lines, "warning: "+pglog.OneLine(text))
+	}
+	for i := range b.Nodes {
+		for _, p := range b.Nodes[i].Problems {
+			lines = append(lines, fmt.Sprintf("warning: %s: %s (%s)", b.Nodes[i].Name, p.What, p.Fix))
+		}
 	}
 	return lines
 }
@@ -326,7 +337,9 @@ func notes(m failover.Member, n topology.Reported) string {
 		{m.Priority != 0, fmt.Sprintf("priority %d", m.Priority)},
 		{m.Zone != "", "zone " + m.Zone},
 		{n.Role == "replica" && n.State == "up" && !n.Streaming, "not streaming"},
-		{n.Reason != "", n.Reason},
+		{n.ApplyDelay != "", "delayed by " + n.ApplyDelay},
+		{n.Ahead, "has data that the primary lacks"},
+		{n.Reason != "", pglog.OneLine(n.Reason)},
 	} {
 		if tag.is {
 			all = append(all, tag.text)

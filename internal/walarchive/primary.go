@@ -233,6 +233,8 @@ func (k *Keeper) tidy(r *round, files []file) (err error) {
 		t := timelineOfName(name)
 		switch {
 		case t == 0 || t >= r.node.Timeline || due[name] || f.Done:
+		case f.Ready && name == t.HistoryFile() && name != r.server.failed.name:
+			// The number was skipped. A restore needs the file to find the timelines after it.
 		case f.Ready && (isWAL(name) || name == r.server.failed.name): // recovery needs no .partial or .backup file
 			_, withheld := k.cfg.Server.Withhold(name)
 			err = errors.Join(err, withheld, k.cfg.Server.WakeArchiver(r.server.archiver))

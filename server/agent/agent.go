@@ -49,7 +49,7 @@ type Agent struct {
 	loggedPlan failover.RejoinPlan // the last plan that was logged; guarded by serverLock
 
 	recovered wal.LSN // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
-	clones cloneStatus
+	clones    cloneStatus
 
 	certificateLoads int // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
 
@@ -85,6 +85,7 @@ type Agent struct {
 	settingsLoaded     time.Time      // value of facts.Loaded when our settings were last compared with the server's own
 	gateCheck          gateCheck      // whether the commit gate can connect to the server
 	standing           standing
+	condition          condition // disks, logins and other observations for operators
 	requests           requests
 	rejoining          rejoining
 	archiving          chan struct{}           // closed when finishArchiving has ended; nil if it has never run
@@ -112,7 +113,7 @@ func New(cfg Config) (*Agent, error) {
 		serverLock: make(chan struct{}, 1), wake: make(chan struct{}, 1), probeNow: make(chan struct{}, 1), serverStarted: make(chan struct{}, 1), ordersChanged: make(chan struct{}, 1), runEnded: make(chan struct{}),
 		state: failover.ServerDown, changed: make(chan struct{}), downSince: cfg.Clock(), declinesLease: true,
 	}
-	a.probeConn, a.actionConn = newSharedConn(pg.ConnectSafely), newSharedConn(pg.ConnectSafely)
+	a.probeConn, a.actionConn = newSharedConn(a.openSession), newSharedConn(a.openSession)
 	a.archive = a.newArchiveKeeper()
 	if err := a.makeRelay(); err != nil {
 		return nil, err

@@ -26,6 +26,9 @@ type facts struct {
 	Replaying bool      // the server is a standby that may have WAL after LSN in its files: see factsSQL
 	Gate      string    // the value of synchronous_standby_names that is in effect
 	Loaded    time.Time // when the server last read its configuration files
+
+	Delay     string        // recovery_min_apply_delay with its unit; "" if it is 0
+	ReplayAge time.Duration // age of the last commit that a standby has replayed, or of its last restartpoint
 }
 
 func (f facts) position() wal.Position { return wal.Position{Timeline: f.Timeline, LSN: f.LSN} }
@@ -49,7 +52,9 @@ SELECT r.recovery,
        CASE WHEN r.recovery THEN pg_is_wal_replay_paused() ELSE false END,
        current_setting('synchronous_standby_names'),
        r.recovery AND pg_last_wal_receive_lsn() IS NULL,
-       pg_conf_load_time()
+       pg_conf_load_time(),
+       coalesce(nullif(current_setting('recovery_min_apply_delay'), '0'), ''),
+       CASE WHEN r.recovery THEN greatest(clock_timestamp() - coalesce(pg_last_xact_replay_timestamp(), (pg_control_checkpoint()).checkpoint_time), '1 ms') ELSE '0' END
   FROM (SELECT pg_is_in_recovery() AS recovery) r`
 
 // readFacts queries the server.
@@ -57,7 +62,8 @@ func readFacts(ctx context.Context, conn *pgx.Conn) (facts, error) {
 	var f facts
 	var timeline int64
 	var lsn, replay, system string
-	err := conn.QueryRow(ctx, factsSQL).Scan(&f.Recovery, &timeline, &lsn, &replay, &system, &f.StartedAt, &f.Receiver, &f.Host, &f.Port, &f.Paused, &f.Gate, &f.Replaying, &f.Loaded)
+	err := conn.QueryRow(ctx, factsSQL).Scan(&f.Recovery, &timeline, &lsn, &replay, &system, &f.StartedAt, &f.Receiver, &f.Host, &f.Port, &f.Paused, &f.Gate, &f.Replaying, &f.Loaded,
+		&f.Delay, &f.ReplayAge)
 	if err != nil {
 		return facts{}, err
 	}

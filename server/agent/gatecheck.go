@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -87,21 +88,25 @@ func (a *Agent) isGateConnected() bool {
 	return a.sourceName == a.localSource() && a.relay.Status().Connected
 }
 
-// gateError returns an error if the commit gate cannot connect, because the server can then not be
-// the primary. It repeats the test only if the last one has failed, so that an election does not
-// wait.
+// gateError returns an error if the commit gate cannot connect or the server refuses every session,
+// because the server can then not be the primary. It repeats the test of the gate only if the last one
+// has failed, so that an election does not wait.
 func (a *Agent) gateError(ctx context.Context) error {
 	a.mu.Lock()
 	problem, loaded := a.gateCheck.problem, a.facts.Loaded
 	a.mu.Unlock()
+	if problem != "" {
+		a.checkGateNow(ctx, loaded)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return errorOf(cmp.Or(a.gateCheck.problem, a.refusalLocked()))
+}
+
+// errorOf returns an error with the text of a problem; nil for "".
+func errorOf(problem string) error {
 	if problem == "" {
 		return nil
 	}
-	a.checkGateNow(ctx, loaded)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.gateCheck.problem == "" {
-		return nil
-	}
-	return errors.New(a.gateCheck.problem)
+	return errors.New(problem)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"syscall"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/pglog"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
@@ -37,6 +39,7 @@ func (a *Agent) noteRunning() {
 	a.mu.Lock()
 	a.state, a.reason, a.known, a.diverged, a.isolationStop = failover.ServerStarting, "", false, false, ""
 	a.salvaged, a.gateCheck, a.unseen, a.startedAt = wal.Position{}, gateCheck{}, wal.Position{}, a.clock()
+	a.condition.admission, a.condition.replay, a.condition.config.version = admission{}, "", ""
 	a.mu.Unlock()
 	notify(a.serverStarted)
 	notify(a.probeNow)
@@ -53,6 +56,7 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	a.mu.Lock()
 	a.downSince, a.downSeq, a.salvaged = now, a.requests.seq, wal.Position{}
 	a.mu.Unlock()
+	end := pglog.EndOf(a.cfg.DataDir, a.pg.Log())
 	a.salvage(ctx)
 	if a.pg.Running() {
 		return // another server was started
@@ -62,8 +66,14 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	switch {
 	case a.isolationStop != "":
 		a.reason = a.isolationStop // a probe may have changed the reason meanwhile
-	case a.state != failover.ServerHung:
+	case a.state == failover.ServerHung:
+	case end.Cause == "":
 		a.reason = "the postmaster has ended"
+	default:
+		a.reason = "the postmaster has ended: " + end.Cause
+		if !end.Ordered {
+			a.noteFailureLocked(end.Cause)
+		}
 	}
 	// A primary that was stopped because it was isolated still requests its lease: if no other node
 	// has taken over, it can continue.
@@ -103,13 +113,24 @@ func (a *Agent) salvage(ctx context.Context) {
 	}
 }
 
-// watchHealth probes the server periodically.
+// watchHealth observes the node until ctx ends.
 func (a *Agent) watchHealth(ctx context.Context) {
+	var parts sync.WaitGroup
+	for _, watch := range []func(context.Context){a.watchServer, a.watchSessions, a.watchLogins, a.watchDisks} {
+		parts.Go(func() { watch(ctx) })
+	}
+	parts.Wait()
+}
+
+// watchServer probes the server periodically.
+func (a *Agent) watchServer(ctx context.Context) {
 	s := hangDetector{patience: hungAfter * a.cfg.HealthTimeout}
 	var g startupGrace
 	next := time.NewTimer(0)
 	defer next.Stop()
-	var configRead, limitsRead time.Duration
+	var checked, limitsRead time.Duration
+	var stall stallDetector
+	var blocked int
 	for {
 		select {
 		case <-ctx.Done():
@@ -118,7 +139,9 @@ func (a *Agent) watchHealth(ctx context.Context) {
 		case <-a.probeNow:
 		}
 		hurry := false
+		a.checkStall(&stall)
 		if a.pg.Running() {
+			a.leaveStoppingServer()
 			asked := a.clock()
 			answered := a.probe(ctx)
 			if answered {
@@ -134,9 +157,11 @@ func (a *Agent) watchHealth(ctx context.Context) {
 			case a.isPaused() && (limitsRead == 0 || now-limitsRead >= configInterval):
 				limitsRead = now
 				a.raiseLimits(ctx)
-			case a.hasAnswered() && now-configRead >= configInterval:
-				configRead = now
-				a.readConfigErrors(ctx)
+			case a.isAnswering() && now-checked >= checkupInterval:
+				checked = now
+				a.checkConfig(ctx)
+				a.checkReplay(ctx, &blocked)
+				a.forgetFailure()
 			}
 		} else {
 			s.silent, g = 0, startupGrace{}
@@ -175,6 +200,13 @@ func (a *Agent) hasAnswered() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.known
+}
+
+// isAnswering reports whether the server has answered since it was started, and accepts sessions.
+func (a *Agent) isAnswering() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.known && a.refusalLocked() == ""
 }
 
 // A hangDetector decides from failed probes whether a server hangs.
@@ -234,7 +266,7 @@ func (a *Agent) probe(parent context.Context) bool {
 	if parent.Err() != nil {
 		return true
 	}
-	conn, err := a.pg.ConnectSafely(ctx)
+	conn, err := a.openSession(ctx)
 	if err == nil {
 		err = conn.Close(ctx)
 	}
@@ -247,7 +279,8 @@ func (a *Agent) probe(parent context.Context) bool {
 // showsLife reports whether the result of a probe shows that the server reacts. The server reacts if
 // it returns an error, or refuses a connection, which is normal while it starts. It does not react if
 // the probe times out, or if the backlog is full (EAGAIN on a Unix socket): the server then accepts
-// no connections.
+// no connections. A server that reacts is not stopped, but it is up only if it accepts sessions: see
+// admission.
 func showsLife(err error) bool {
 	return !pgconn.Timeout(err) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errSilent) && !errors.Is(err, syscall.EAGAIN)
 }

@@ -48,6 +48,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 		return pgctl.Promotion{}, err
 	}
 	if recovery {
+		defer a.unblockReplay(ctx)()
 		if err := a.prepareStandby(ctx, p); err != nil {
 			return pgctl.Promotion{}, err
 		}

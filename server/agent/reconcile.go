@@ -309,6 +309,7 @@ func (a *Agent) noteStartResult(err error) error {
 	if err != nil {
 		a.reason = err.Error()
 	}
+	a.noteStartFailureLocked()
 	a.notifyLeaderLocked()
 	return err
 }

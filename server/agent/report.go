@@ -60,6 +60,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	}
 	a.addStandingLocked(&r)
 	r.Reason = a.clones.addTo(r.Reason, r.Postgres, a.clock())
+	a.addConditionLocked(&r)
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)
 	}

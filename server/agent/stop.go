@@ -19,10 +19,10 @@ const prepareLimit = time.Second
 
 // Prepare gets a node ready for a switchover while the primary still takes writes. On the primary
 // it runs a checkpoint, so that the shutdown has little left to write. On a standby it checks that
-// the server answers.
+// the server answers, and that nothing speaks against it as the primary.
 func (a *Agent) Prepare(ctx context.Context) error {
 	if a.gate.primaryEpoch() != 0 {
-		if err := a.checkRestart(ctx); err != nil {
+		if err := errors.Join(a.checkRestart(ctx), a.checkReturn(ctx)); err != nil {
 			return err
 		}
 		return a.checkpoint(ctx)
@@ -33,10 +33,7 @@ func (a *Agent) Prepare(ctx context.Context) error {
 		return err
 	}
 	defer a.unlockServer()
-	return a.actionConn.do(ctx, func(conn *pgx.Conn) error {
-		_, err := readFacts(ctx, conn)
-		return err
-	})
+	return a.checkTakeover(ctx)
 }
 
 // checkRestart returns an error if errors in PostgreSQL's configuration files would prevent the

@@ -25,7 +25,7 @@ func probes() []route {
 				return err
 			}
 			if q == (lagLimit{}) {
-				q = lagLimit{lag: h.cfg.LagThreshold, isDefault: true}
+				q = lagLimit{lag: h.cfg.LagThreshold}
 			}
 			s := h.nodeState(time.Now())
 			health := s.health()
@@ -51,9 +51,8 @@ func probes() []route {
 
 // A lagLimit is the largest permitted lag of a replica. The zero value permits any lag.
 type lagLimit struct {
-	lag       time.Duration
-	behind    uint64 // in bytes
-	isDefault bool   // the limit is the default, not from the request; a replica with an unknown lag then passes
+	lag    time.Duration
+	behind uint64 // in bytes
 }
 
 // parseLagLimit parses a duration, or a number of bytes with an optional unit.
@@ -163,7 +162,7 @@ func (s nodeState) notPrimary() string {
 	case s.local.GateError != "":
 		return s.local.GateError
 	default:
-		return ""
+		return s.local.NoWrites
 	}
 }
 
@@ -178,7 +177,11 @@ func (s nodeState) notReplica(q lagLimit) string {
 		return "the node is not a member of the cluster"
 	case m.Maintenance:
 		return "the node is in maintenance"
-	case q.lag == 0 && q.behind == 0, q.isDefault && s.reported.Lag < 0:
+	case s.local.Ahead:
+		return "the node has data that the primary lacks"
+	case !s.local.Streaming:
+		return s.notStreaming()
+	case q == lagLimit{}:
 		return ""
 	case s.reported.Lag < 0:
 		return "the node's lag is unknown"
@@ -191,10 +194,19 @@ func (s nodeState) notReplica(q lagLimit) string {
 	}
 }
 
+// notStreaming returns the reason for a replica that receives no WAL.
+func (s nodeState) notStreaming() string {
+	if s.local.Reason == "" {
+		return "the node receives no WAL"
+	}
+	return "the node receives no WAL: " + s.local.Reason
+}
+
 // notReadable returns the reason why the node should get no reads at all. It returns "" if the node
 // should get reads.
 func (s nodeState) notReadable(q lagLimit) string {
 	if s.role() == "primary" {
+		s.local.NoWrites = "" // it still has the newest data
 		return s.notPrimary()
 	}
 	return s.notReplica(q)
@@ -218,7 +230,7 @@ func (s nodeState) notReady() string {
 	case role == "primary":
 		return s.notPrimary()
 	case role == "replica" && !s.local.Streaming:
-		return "the node receives no WAL"
+		return s.notStreaming()
 	default:
 		return s.notHealthy()
 	}

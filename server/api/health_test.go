@@ -72,6 +72,12 @@ func TestHealthChecksOfLoadBalancers(t *testing.T) {
 			map[string]int{"/primary": no, "/ready": no, "/health": yes},
 			map[string]string{"/primary": "pg_hba.conf refuses it"},
 		},
+		"primary whose commits wait for standbys": {
+			"n2", local(func(r *failover.Report) { r.NoWrites = "commits wait" }),
+			map[string]int{"/primary": no, "/ready": no, "/read-only": yes, "/health": yes},
+			map[string]string{"/primary": "commits wait"},
+		},
+		"replica that is ahead": {"n1", local(func(r *failover.Report) { r.Ahead = true }), map[string]int{"/replica": no, "/read-only": no}, nil},
 		"primary of an older epoch": {
 			"n2", state(func(s *failover.State) { s.Epoch, s.Primary = 3, "n1" }),
 			map[string]int{"/primary": no, "/read-only": no, "/health": yes, "/ready": no},
@@ -88,8 +94,8 @@ func TestHealthChecksOfLoadBalancers(t *testing.T) {
 			map[string]int{"/replica": no, "/read-only": no, "/ready": no},
 			map[string]string{"/replica": "PostgreSQL is diverged"},
 		},
-		"replica that receives nothing": {"n1", local(func(r *failover.Report) { r.Streaming = false }), map[string]int{"/replica": yes, "/health": yes, "/ready": no}, map[string]string{
-			"/ready": "receives no WAL",
+		"replica that receives nothing": {"n1", local(func(r *failover.Report) { r.Streaming = false }), map[string]int{"/replica": no, "/read-only": no, "/health": yes, "/ready": no}, map[string]string{
+			"/ready": "receives no WAL", "/replica": "receives no WAL",
 		}},
 		"replica in maintenance": {
 			"n1", state(func(s *failover.State) { s.Members[0].Maintenance = true }),
@@ -202,7 +208,7 @@ func TestLagThresholdAppliesUnlessTheRequestNamesALimit(t *testing.T) {
 		"read-only":                         {6 * time.Second, "/read-only", 503},
 		"larger limit in the request":       {6 * time.Second, "/replica?lag=10s", 200},
 		"smaller limit in the request":      {4 * time.Second, "/replica?lag=1s", 503},
-		"unknown lag":                       {-1, "/replica", 200},
+		"unknown lag":                       {-1, "/replica", 503},
 		"unknown lag, limit in the request": {-1, "/replica?lag=10s", 503},
 		"health ignores lag":                {6 * time.Second, "/health", 200},
 	} {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/pglog"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"
@@ -16,19 +17,18 @@ import (
 func (p *picture) findings() []Finding {
 	var all []Finding
 	for _, check := range []func(*picture) []Finding{
-		unreachable, quorum, twoPrimaries, voters, members, replication, syncStandbys,
+		unreachable, quorum, twoPrimaries, voters, warnings, members, reported, replication, syncStandbys,
 		credentials, servers, localServer, openAccess, pausedReplay, archives, archiveState, slots, clocks, disks, certificates, disabled,
 	} {
 		all = append(all, check(p)...)
 	}
+	p.spareAhead(all)
 	for i := range all {
-		all[i].What = p.redact(onOneLine.Replace(all[i].What)) // pgx returns errors of several lines
+		all[i].What = p.redact(pglog.OneLine(all[i].What)) // pgx returns errors of several lines
 	}
 	slices.SortStableFunc(all, func(a, b Finding) int { return cmp.Compare(severityRank(a.Severity), severityRank(b.Severity)) })
 	return all
 }
-
-var onOneLine = strings.NewReplacer("\n\t", " ", "\n", "; ")
 
 // redact removes secrets from the text of an error.
 func (p *picture) redact(text string) string {
@@ -241,6 +241,9 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 	if n.Reason != "" {
 		because = ": " + n.Reason
 	}
+	if n.Ahead {
+		return []Finding{ahead(n)}
+	}
 	if isForeignPrimary(o.Bulletin, n) {
 		return []Finding{{
 			Code: "astray", Severity: Problem, Node: m.Name,
@@ -249,11 +252,14 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 			Fix:  "helios reinit " + m.Name + " clones it again and keeps the present data beside the data directory; check whether you need anything from it",
 		}}
 	}
+	if explains(n) {
+		return nil
+	}
 	if lines, wrong := strings.CutPrefix(n.Reason, failover.ReasonConfig); wrong && n.State == "up" {
 		return []Finding{{
 			Code: "config_file", Severity: Problem, Node: m.Name,
 			What: "PostgreSQL's configuration files have errors: " + lines,
-			Why:  "PostgreSQL would not start again, and may ignore all changes of its settings until then",
+			Why:  whyConfigFile,
 			Fix:  "on " + m.Name + ": correct the line, and run SELECT pg_reload_conf()",
 		}}
 	}
@@ -266,8 +272,10 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 		}}
 	}
 	switch n.State {
-	case "up", "starting", "maintenance":
+	case "up", "maintenance":
 		return nil
+	case "starting":
+		return []Finding{starting(n, o.Bulletin.Primary == n.Name)}
 	case "diverged":
 		return []Finding{{
 			Code: "diverged", Severity: Problem, Node: m.Name,
@@ -284,6 +292,25 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 	}}
 }
 
+// starting describes a server that accepts no connections yet. For a replica that is normal during a
+// long recovery or a clone.
+func starting(n topology.Reported, isPrimary bool) Finding {
+	f := Finding{
+		Code: "postgres_starting", Severity: Note, Node: n.Name, What: "its PostgreSQL is starting",
+		Why: "it serves no clients and cannot be promoted until it has started",
+		Fix: "wait; if this lasts, see journalctl -u helios and PostgreSQL's own log on " + n.Name,
+	}
+	if n.Reason != "" {
+		f.What += ": " + n.Reason
+	}
+	if isPrimary {
+		f.Severity = Problem
+	}
+	return f
+}
+
+func isConfigError(reason string) bool { return strings.HasPrefix(reason, failover.ReasonConfig) }
+
 // isForeignPrimary reports whether a node was promoted by something other than the companions.
 func isForeignPrimary(b *topology.Bulletin, n topology.Reported) bool {
 	return b.Phase == string(failover.PhaseReady) && n.Name != b.Primary && n.Timeline > b.Timeline
@@ -297,11 +324,14 @@ func replication(p *picture) []Finding {
 	var found []Finding
 	for i := range p.Overview.Bulletin.Nodes {
 		n := &p.Overview.Bulletin.Nodes[i]
-		if n.Role != "replica" || n.State != "up" || n.Streaming {
+		if n.Role != "replica" || n.State != "up" || n.Streaming || n.Ahead {
 			continue
 		}
+		if slices.ContainsFunc(n.Problems, func(p topology.Problem) bool { return p.Code == "replay_waits" }) {
+			continue // reported() has the cause
+		}
 		what := "it does not receive WAL"
-		if n.Reason != "" && !strings.HasPrefix(n.Reason, failover.ReasonConfig) {
+		if n.Reason != "" && !isConfigError(n.Reason) {
 			what += ": " + n.Reason
 		}
 		found = append(found, Finding{
@@ -361,7 +391,7 @@ func disabled(p *picture) []Finding {
 		}
 	}
 	if p.Servers == nil && len(postgres) > 0 {
-		note("not_asked", "", "the PostgreSQL servers were not checked", "settings, slots and credentials are visible only there", "helios doctor --dsn helios://postgres@"+strings.Join(postgres, ",")+"/postgres")
+		note("not_asked", "", "the PostgreSQL servers were not checked", "slots, most settings and the logins of applications are visible only there", "helios doctor --dsn helios://postgres@"+strings.Join(postgres, ",")+"/postgres")
 	}
 	return found
 }

@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -83,17 +84,22 @@ func jump(c *companionAnswer) (by time.Duration, is bool) {
 func disks(p *picture) []Finding {
 	var found []Finding
 	for _, d := range p.Local.Disks {
-		if d.Total == 0 || d.Free >= minFreeBytes && d.Free >= d.Total/100*minFreePercent {
+		if d.Total == 0 || d.Free >= minFreeBytes && d.Free >= d.Total/100*minFreePercent || p.isDiskReported(d.Dir) {
 			continue
 		}
 		found = append(found, Finding{
 			Code: "disk_space", Severity: Problem,
 			What: fmt.Sprintf("%s of %s are free on the disk of %s, %s", gigabytes(int64(d.Free)), gigabytes(int64(d.Total)), d.What, d.Dir),
-			Why:  "PostgreSQL stops if it cannot write WAL, and a companion that cannot write its log no longer votes",
-			Fix:  "free space: check slots that retain WAL (helios doctor --dsn), old logs, and diverged copies beside the data directory",
+			Why:  whyDiskSpace,
+			Fix:  "free space: check slots that retain WAL (helios doctor --dsn) and old logs; or enlarge the volume",
 		})
 	}
 	return found
+}
+
+// isDiskReported reports whether a companion has found too little space in a directory of that name.
+func (p *picture) isDiskReported(dir string) bool {
+	return slices.ContainsFunc(reported(p), func(f Finding) bool { return f.Code == "disk_space" && strings.Contains(f.What, "("+dir+")") })
 }
 
 // certificates finds certificates that are invalid or expire soon.

@@ -32,6 +32,12 @@ func refusedLogin(err error) bool {
 	return is && (told.Code == api.CodeUnauthorized || told.Code == api.CodeForbidden)
 }
 
+// isFull reports whether err means too_many_connections.
+func isFull(err error) bool {
+	refused, is := errors.AsType[*pgconn.PgError](err)
+	return is && refused.Code == "53300"
+}
+
 // credentials finds logins that were refused.
 func credentials(p *picture) []Finding {
 	var found []Finding
@@ -75,6 +81,13 @@ func servers(p *picture) []Finding {
 		s := &p.Servers[i]
 		switch {
 		case s.Err != nil && (refusedLogin(s.Err) || p.isDown(s.Node)): // credentials() and members() report these
+		case isFull(s.Err):
+			found = append(found, Finding{
+				Code: "too_many_connections", Severity: Problem, Node: s.Node,
+				What: "PostgreSQL at " + s.Addr + " accepts no further connection: " + s.Err.Error(),
+				Why:  "open sessions continue, but new clients are refused; a failover would not help",
+				Fix:  "end idle sessions, lower the size of the applications' pools, or raise max_connections",
+			})
 		case s.Err != nil:
 			found = append(found, Finding{
 				Code: "unreachable_postgres", Severity: Problem, Node: s.Node,
@@ -109,15 +122,15 @@ func servers(p *picture) []Finding {
 	return found
 }
 
-// isDown reports whether the companions know that a member's PostgreSQL is down, or that it was
-// promoted without them. The check members() reports such a server.
+// isDown reports whether the companions know that a member's PostgreSQL is down or starting, or that
+// it was promoted without them. The check members() reports such a server.
 func (p *picture) isDown(node string) bool {
 	if p.Overview == nil || p.Overview.Bulletin == nil || p.isUnreachable(node) {
 		return false
 	}
 	b := p.Overview.Bulletin
 	at := slices.IndexFunc(b.Nodes, nodeNamed(node))
-	return at >= 0 && (b.Nodes[at].State == "down" || isForeignPrimary(b, b.Nodes[at]))
+	return at >= 0 && (b.Nodes[at].State == "down" || b.Nodes[at].State == "starting" || isForeignPrimary(b, b.Nodes[at]))
 }
 
 func systems(ids map[uint64][]string) string {

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
+	"github.com/heliosdb/helios/server/internal/space"
 )
 
 // A Request configures a check.
@@ -90,7 +91,7 @@ func steadyOverview(ctx context.Context, c *client.Client) (*api.Overview, error
 // isSteady reports whether the cluster is in a steady state: there is a leader with reports
 // of every member, and the replicas receive WAL.
 func isSteady(o *api.Overview) bool {
-	if o.Leader.Name == "" || o.Bulletin == nil {
+	if o.Leader.Name == "" || o.Bulletin == nil || o.Bulletin.Hold {
 		return false
 	}
 	for _, m := range o.Members {
@@ -99,7 +100,7 @@ func isSteady(o *api.Overview) bool {
 			return false
 		}
 		n := &o.Bulletin.Nodes[at]
-		if isForeignPrimary(o.Bulletin, *n) { // waiting does not help: an operator must intervene
+		if n.Ahead || isForeignPrimary(o.Bulletin, *n) { // waiting does not help: an operator must intervene
 			continue
 		}
 		if n.State == stateUnknown || n.State == "starting" || n.Role == "replica" && n.State == "up" && !n.Streaming {
@@ -355,7 +356,7 @@ func (l *machineAnswer) addDisk(what, dir string) {
 		}
 		at = filepath.Dir(at)
 	}
-	if free, total, err := freeSpace(at); err == nil {
-		l.Disks = append(l.Disks, diskAnswer{What: what, Dir: dir, Free: free, Total: total})
+	if d, err := space.Of(at); err == nil {
+		l.Disks = append(l.Disks, diskAnswer{What: what, Dir: dir, Free: d.Free, Total: d.Total})
 	}
 }

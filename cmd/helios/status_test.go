@@ -1,0 +1,37 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/topology"
+)
+
+func TestStatusNamesTheConditionOfNodes(t *testing.T) {
+	for name, tt := range map[string]struct {
+		spoil func(primary, replica *topology.Reported)
+		code  int
+		want  string
+	}{
+		"a primary that refuses sessions": {func(n, _ *topology.Reported) {
+			n.State, n.Reason = "starting", "PostgreSQL accepts no new sessions"
+		}, exitFailed, "no node takes writes: n1 is starting: PostgreSQL accepts no new sessions"},
+		"commits wait for standbys": {func(n, _ *topology.Reported) {
+			n.Reason, n.Problems = "commits wait", []topology.Problem{{Code: "commits_wait", What: "commits wait", Fix: "start a standby"}}
+		}, exitFailed, "warning: n1: commits wait (start a standby)\n"},
+		"a primary with a wrong line takes writes": {func(n, _ *topology.Reported) { n.Reason = failover.ReasonConfig + "line 7" }, exitOK, "line 7"},
+		"a delayed replica":                        {func(_, n *topology.Reported) { n.ApplyDelay = "1h" }, exitOK, "delayed by 1h"},
+		"a reason that quotes the log": {func(_, n *topology.Reported) {
+			n.Reason = "is not running\nthe server's log ends with:\n[7] LOG:  starting\n[7] FATAL:  no directory\n[7] LOG:  database system is shut down"
+		}, exitOK, "is not running; no directory\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := startFake(t)
+			tt.spoil(&f.overview.Bulletin.Nodes[0], &f.overview.Bulletin.Nodes[1])
+			if code, out, stderr := runHelios(t.Context(), "", "status"); code != tt.code || !strings.Contains(out+stderr, tt.want) {
+				t.Errorf("status: exit code %d, output\n%s%s\nwant %d and %q", code, out, stderr, tt.code, tt.want)
+			}
+		})
+	}
+}

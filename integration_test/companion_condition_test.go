@@ -1,0 +1,280 @@
+package integration_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/companions"
+	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/client"
+	"github.com/heliosdb/helios/server/doctor"
+	"github.com/heliosdb/helios/topology"
+)
+
+// runAll executes statements on one connection to a node.
+func runAll(t *testing.T, n *companions.Node, statements ...string) {
+	t.Helper()
+	conn := connectTo(t, n)
+	defer conn.Close(context.Background())
+	for _, sql := range statements {
+		if _, err := conn.Exec(pgtest.Context(t), sql); err != nil {
+			t.Fatalf("%s: %s: %v", n.Name, sql, err)
+		}
+	}
+}
+
+// awaitHealthRoute returns when a health route of the node answers with the status, and a reason that
+// contains the text.
+func awaitHealthRoute(t *testing.T, n *companions.Node, path string, status int, reason string) {
+	t.Helper()
+	url := "http://" + n.Companion + path
+	if n.TLS() != nil {
+		url = "https://" + n.Companion + path
+	}
+	asker := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: n.Dial, TLSClientConfig: n.TLS()}}
+	await(t, fmt.Sprintf("%s of %s to answer %d %q", path, n.Name, status, reason), func() bool {
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+		pgtest.OK(t, err)
+		res, err := asker.Do(req)
+		if err != nil {
+			return false
+		}
+		defer res.Body.Close()
+		var h api.Health
+		return json.NewDecoder(res.Body).Decode(&h) == nil && res.StatusCode == status && strings.Contains(h.Reason, reason)
+	})
+}
+
+// problemsOf returns the problems that helios doctor finds without --dsn and --pgdata.
+func problemsOf(t *testing.T, c *companions.Cluster) []doctor.Finding {
+	t.Helper()
+	r := doctor.Request{Options: client.Options{TLS: c.Nodes[0].TLS(), Timeout: 5 * time.Second, Dial: c.Dial}}
+	for _, n := range c.Nodes {
+		r.Addrs = append(r.Addrs, n.Companion)
+	}
+	return slices.DeleteFunc(doctor.Look(pgtest.Context(t), r), func(f doctor.Finding) bool {
+		return f.Severity != doctor.Problem || strings.Contains(f.Code, "voter")
+	})
+}
+
+func hasFinding(t *testing.T, c *companions.Cluster, code string, n *companions.Node, text string) bool {
+	t.Helper()
+	return slices.ContainsFunc(problemsOf(t, c), func(f doctor.Finding) bool {
+		return f.Code == code && f.Node == n.Name && strings.Contains(f.What, text)
+	})
+}
+
+// awaitFinding returns when the doctor finds a problem of the node whose description contains the text.
+func awaitFinding(t *testing.T, c *companions.Cluster, code string, n *companions.Node, text string) {
+	t.Helper()
+	await(t, fmt.Sprintf("the doctor to find %s on %s with %q", code, n.Name, text), func() bool { return hasFinding(t, c, code, n, text) })
+}
+
+func awaitNoProblem(t *testing.T, c *companions.Cluster) {
+	t.Helper()
+	var last []doctor.Finding
+	await(t, "the doctor to find no problem", func() bool {
+		if now := problemsOf(t, c); !slices.Equal(now, last) {
+			last = now
+			t.Logf("the doctor finds %+v", now)
+		}
+		return len(last) == 0
+	})
+}
+
+// refusesSwitchover checks that a switchover is refused for a reason that contains the text.
+func refusesSwitchover(t *testing.T, c *companions.Cluster, to, text string) {
+	t.Helper()
+	await(t, "a switchover to be refused for "+text, func() bool { // a busy machine may give another reason first
+		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), to)
+		if err == nil {
+			t.Fatalf("the switchover to %q was done, want it refused for %q", to, text)
+		}
+		t.Log("refused:", err)
+		return strings.Contains(err.Error(), text)
+	})
+}
+
+// replicaNodes returns all nodes except the primary.
+func replicaNodes(c *companions.Cluster, primary *companions.Node) []*companions.Node {
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *companions.Node) bool { return n == primary || n.Dir == "" })
+}
+
+// editHBA replaces the pg_hba.conf of a node, without a reload. It returns a function that restores the file.
+func editHBA(t *testing.T, n *companions.Node, edit func(string) string) (restore func()) {
+	t.Helper()
+	path := filepath.Join(n.Dir, "pg_hba.conf")
+	rules, err := os.ReadFile(path)
+	pgtest.OK(t, err)
+	pgtest.OK(t, pgctl.WriteFile(path, edit(string(rules))))
+	return func() { pgtest.OK(t, pgctl.WriteFile(path, string(rules))) }
+}
+
+func TestTheDoctorFindsWrongAndDifferentConfigurations(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
+	primary := primaryOf(t, c)
+	replica := replicaNodes(c, primary)[0]
+	awaitNoProblem(t, c)
+
+	restore := editHBA(t, replica, func(rules string) string { return rules + "host all all 10.0.0.0/99 md5\n" })
+	refusesSwitchover(t, c, replica.Name, "10.0.0.0/99")
+	awaitFinding(t, c, "config_file", replica, "pg_hba.conf line")
+	restore()
+
+	restore = editHBA(t, primary, func(rules string) string { return "host all mallory all reject\n" + rules })
+	awaitFinding(t, c, "hba_differs", replica, primary.Name)
+	restore()
+
+	runAll(t, replica, "ALTER SYSTEM SET shared_preload_libraries = absent, plpgsql")
+	refusesSwitchover(t, c, "", "absent does not exist")
+	runAll(t, replica, "ALTER SYSTEM RESET shared_preload_libraries")
+
+	runAll(t, primary, "ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
+	await(t, "a read-only primary to be reported or corrected", func() bool {
+		auto, err := os.ReadFile(filepath.Join(primary.Dir, "postgresql.auto.conf"))
+		pgtest.OK(t, err)
+		return !strings.Contains(string(auto), "read_only") || hasFinding(t, c, "read_only", primary, "postgresql.auto.conf")
+	})
+	runAll(t, primary, "ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
+	awaitNoProblem(t, c)
+
+	runAll(t, replica, "ALTER SYSTEM SET max_connections = 123")
+	pgtest.OK(t, replica.StopPostgres(pgtest.Context(t), pgctl.Fast))
+	awaitFinding(t, c, "limits_differ", replica, "max_connections is 123")
+}
+
+func TestTheDoctorFindsLoginsThatNoLongerWork(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
+	primary := primaryOf(t, c)
+	replica := replicaNodes(c, primary)[0]
+	conn := connectTo(t, primary)
+	defer conn.Close(context.Background())
+	run := func(sql string) {
+		t.Helper()
+		_, err := conn.Exec(pgtest.Context(t), sql)
+		pgtest.OK(t, err)
+	}
+	restore := editHBA(t, primary, func(rules string) string { return "host postgres all all reject\n" + rules })
+	run("SELECT pg_reload_conf()")
+	runAll(t, replica, "SELECT pg_reload_conf()") // the replica then tests its logins at once
+	awaitFinding(t, c, "login_refused", replica, "pg_hba.conf rejects")
+	restore()
+	if primary.TLS() != nil {
+		return // nodes log in with certificates
+	}
+	for n, admin := range map[*companions.Node]*pgx.Conn{replica: connectTo(t, replica), primary: conn} {
+		editHBA(t, n, func(rules string) string { return strings.ReplaceAll(rules, " trust", " scram-sha-256") })
+		_, err := admin.Exec(pgtest.Context(t), "SELECT pg_reload_conf()")
+		pgtest.OK(t, err)
+		t.Cleanup(func() { admin.Close(context.Background()) })
+	}
+	awaitNoProblem(t, c)
+	run("ALTER ROLE postgres PASSWORD 'changed'")
+	awaitFinding(t, c, "wrong_password", primary, "postgres")
+	awaitFinding(t, c, "wrong_password", replica, "postgres")
+	refusesSwitchover(t, c, replica.Name, "password")
+}
+
+func TestTheCauseOfAnEndOfPostgreSQLIsNamed(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
+	primary := primaryOf(t, c)
+	replica := replicaNodes(c, primary)[0]
+	dir := filepath.Join(primary.Dir+".run", "space") // beside the sockets, where the server may write
+	execOn(t, primary, fmt.Sprintf("COPY (SELECT) TO PROGRAM 'mkdir %s; cat >/dev/null'", dir))
+	execOn(t, replica, "SELECT pg_wal_replay_pause()")
+	awaitFinding(t, c, "replay_paused", replica, "")
+	execOn(t, primary, fmt.Sprintf("CREATE TABLESPACE away LOCATION '%s'", dir))
+	pgtest.OK(t, os.Rename(dir, dir+".moved"))
+	awaitFinding(t, c, "disk_missing", primary, dir)
+	conn := connectTo(t, replica)
+	defer conn.Close(context.Background())
+	conn.Exec(pgtest.Context(t), "SELECT pg_wal_replay_resume()") // the server may end before it answers
+	awaitFinding(t, c, "postgres_ended", replica, fmt.Sprintf("directory %q does not exist", dir))
+	awaitBulletin(t, c, "the reason names the directory", func(b *topology.Bulletin) bool {
+		reason := reportedIn(b, replica).Reason
+		if strings.Contains(reason, "\n") {
+			t.Fatalf("the reason has several lines: %q", reason)
+		}
+		return strings.Contains(reason, dir)
+	})
+}
+
+func reportedIn(b *topology.Bulletin, n *companions.Node) topology.Reported {
+	if at := slices.IndexFunc(b.Nodes, func(r topology.Reported) bool { return r.Name == n.Name }); at >= 0 {
+		return b.Nodes[at]
+	}
+	return topology.Reported{}
+}
+
+// Both replicas run a query that blocks their replay. One must be promoted, and commits then need the other.
+func TestAReplicaWithALongQueryIsPromoted(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
+	old := primaryOf(t, c)
+	execOn(t, old, "CREATE TABLE held AS SELECT 1 AS n")
+	for _, n := range replicaNodes(c, old) {
+		runAll(t, n, "ALTER SYSTEM SET max_standby_streaming_delay = -1", "ALTER SYSTEM SET max_standby_archive_delay = -1", "SELECT pg_reload_conf()")
+		conn := connectTo(t, n)
+		defer conn.Close(context.Background())
+		await(t, n.Name+" to have the table", func() bool {
+			_, err := conn.Exec(pgtest.Context(t), "TABLE held")
+			return err == nil
+		})
+		_, err := conn.Exec(pgtest.Context(t), "BEGIN; TABLE held")
+		pgtest.OK(t, err)
+	}
+	execOn(t, old, "ALTER TABLE held ADD added int")
+	pgtest.OK(t, old.Kill())
+	next := c.Node(awaitBulletin(t, c, "a replica is promoted", companions.NewPrimary(old.Name)).Primary)
+	execOn(t, next, "INSERT INTO held (added) VALUES (2)")
+}
+
+func TestADelayedReplicaIsShownAsSuch(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
+	old := primaryOf(t, c)
+	next, delayed := replicaNodes(c, old)[0], replicaNodes(c, old)[1]
+	runAll(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
+	refusesSwitchover(t, c, delayed.Name, "recovery_min_apply_delay")
+	execOn(t, old, "CREATE TABLE late ()")
+	await(t, "a switchover", func() bool {
+		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), "")
+		return err == nil
+	})
+	if now := primaryOf(t, c); now != next {
+		t.Fatalf("the primary is %s, want %s, which has no delay", now.Name, next.Name)
+	}
+	awaitFinding(t, c, "replay_waits", delayed, "recovery_min_apply_delay is 1h")
+	awaitHealthRoute(t, delayed, "/replica", http.StatusServiceUnavailable, "recovery_min_apply_delay")
+	awaitBulletin(t, c, "the lag is known", func(b *topology.Bulletin) bool { return reportedIn(b, delayed).Lag > time.Second })
+
+	awaitHealthRoute(t, next, "/primary", http.StatusOK, "")
+	pgtest.OK(t, old.Kill())
+	awaitHealthRoute(t, next, "/primary", http.StatusServiceUnavailable, "commits wait")
+	awaitFinding(t, c, "commits_wait", next, "too few")
+	runAll(t, delayed, "ALTER SYSTEM RESET recovery_min_apply_delay", "SELECT pg_reload_conf()")
+	awaitHealthRoute(t, next, "/primary", http.StatusOK, "")
+	awaitHealthRoute(t, delayed, "/replica", http.StatusOK, "")
+}
+
+func TestADelayedReplicaIsPromotedInAFailover(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--replication_mode=semisync"}})
+	old := primaryOf(t, c)
+	delayed := replicaNodes(c, old)[0]
+	runAll(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
+	awaitBulletin(t, c, "the delay is reported", func(b *topology.Bulletin) bool { return reportedIn(b, delayed).ApplyDelay == "1h" })
+	execOn(t, old, "CREATE TABLE late ()")
+	pgtest.OK(t, old.Kill())
+	awaitBulletin(t, c, "the replica is promoted", companions.NewPrimary(old.Name))
+	execOn(t, delayed, "TABLE late")
+}

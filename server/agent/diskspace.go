@@ -1,0 +1,79 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/internal/space"
+	"github.com/heliosdb/helios/topology"
+)
+
+// A diskCondition describes the directories of a node.
+type diskCondition struct {
+	problems []topology.Problem
+	unusable string // the problem of a directory that is missing or full; "" if there is none
+	dataFull string // the problem of the data directory, if its disk is full
+}
+
+// check adds the problem of a directory, and returns it if the directory is unusable.
+func (d *diskCondition) check(what, dir string) string {
+	problems, unusable := space.Check(what, dir)
+	d.problems = append(d.problems, problems...)
+	if !unusable {
+		return ""
+	}
+	d.unusable = cmp.Or(d.unusable, problems[0].What)
+	return problems[0].What
+}
+
+// checkLink checks the directory that a path in the data directory leads to, if it is on another disk.
+func (d *diskCondition) checkLink(what, dataDir, name string) {
+	path := filepath.Join(dataDir, name)
+	var data, other syscall.Stat_t
+	if syscall.Stat(dataDir, &data) == nil && syscall.Stat(path, &other) == nil && data.Dev == other.Dev {
+		return
+	}
+	if target, err := os.Readlink(path); err == nil && filepath.IsAbs(target) {
+		path = target
+	}
+	d.check(what, path)
+}
+
+// readDisks checks the state directory, the data directory, pg_wal and the tablespaces.
+func readDisks(dataDir, stateDir string) diskCondition {
+	var d diskCondition
+	if exists(dataDir) { // it is missing before the first clone
+		d.dataFull = d.check("the data directory", dataDir)
+	}
+	if exists(filepath.Join(dataDir, "PG_VERSION")) {
+		d.checkLink("the WAL directory", dataDir, "pg_wal")
+		links, _ := os.ReadDir(filepath.Join(dataDir, "pg_tblspc")) // PostgreSQL reports it if this is missing
+		for _, link := range links {
+			d.checkLink("tablespace "+link.Name(), dataDir, filepath.Join("pg_tblspc", link.Name()))
+		}
+	}
+	d.check("the companion's state directory", stateDir)
+	return d
+}
+
+// watchDisks checks the directories of the node periodically. It has its own goroutine, because a
+// file system may hang.
+func (a *Agent) watchDisks(ctx context.Context) {
+	for {
+		d := readDisks(a.cfg.DataDir, a.cfg.StateDir)
+		a.mu.Lock()
+		if was := a.condition.disks; d.unusable != was.unusable || !slices.Equal(d.problems, was.problems) {
+			a.condition.disks = d
+			a.notifyLeaderLocked()
+		}
+		a.mu.Unlock()
+		if wait.For(ctx, wait.Next(checkupInterval)) != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,124 @@
+package doctor
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/heliosdb/helios/topology"
+)
+
+// consequences says why each problem that a companion reports matters, by its code.
+var consequences = map[string]string{
+	"commits_wait":     "no write is acknowledged",
+	"config_file":      whyConfigFile,
+	"disk_missing":     "PostgreSQL cannot read the data there, and may not start again",
+	"disk_space":       whyDiskSpace,
+	"hba_differs":      "the nodes admit different clients, so a failover changes who can log in",
+	"limits_differ":    "a failover changes the limits for applications, and replicas with lower limits than their primary must restart",
+	"login_refused":    whyLogin,
+	"no_session":       "applications may be refused too, and the companion may be unable to promote or configure the server",
+	"postgres_ended":   "it serves no clients and cannot be promoted while the cause lasts",
+	"read_only":        "it refuses writes, also as the primary",
+	"refuses_sessions": "no client can connect; a primary is replaced if this lasts longer than promote_budget",
+	"replay_waits":     "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"wrong_password":   whyLogin,
+}
+
+const (
+	whyConfigFile = "PostgreSQL would not start again, and may ignore all changes of its settings until then"
+	whyDiskSpace  = "PostgreSQL refuses writes or stops if it cannot write, and a companion that cannot write its state takes no part in a failover"
+	whyLogin      = "open connections continue, but the node cannot be rewound or cloned, and may not come back after a change of the primary"
+)
+
+// bulletin returns the newest bulletin; an empty one if there is none.
+func (p *picture) bulletin() *topology.Bulletin {
+	if p.Overview == nil || p.Overview.Bulletin == nil {
+		return &topology.Bulletin{}
+	}
+	return p.Overview.Bulletin
+}
+
+// reported returns the problems that the companions have found on their own nodes.
+func reported(p *picture) []Finding {
+	var found []Finding
+	nodes := p.bulletin().Nodes
+	for i := range nodes {
+		n := &nodes[i]
+		for _, problem := range n.Problems {
+			found = append(found, Finding{
+				Code: problem.Code, Severity: Problem, Node: n.Name, What: problem.What,
+				Why: cmp.Or(consequences[problem.Code], "its companion reports it as a problem"), Fix: "on " + n.Name + ": " + problem.Fix,
+			})
+		}
+		if n.ApplyDelay != "" {
+			found = append(found, Finding{
+				Code: "delayed", Severity: Note, Node: n.Name, What: "its replay is delayed: recovery_min_apply_delay is " + n.ApplyDelay,
+				Why: "it takes over in no switchover, and after each change of the primary it receives no WAL until the delay has passed",
+				Fix: "if that is intended, start its companion with nocandidate and nosync",
+			})
+		}
+	}
+	return found
+}
+
+// explains reports whether the check reported() already gives the reason of a node.
+func explains(n topology.Reported) bool {
+	return n.Reason != "" && slices.ContainsFunc(n.Problems, func(p topology.Problem) bool {
+		return p.What == n.Reason || p.Code == "config_file" && isConfigError(n.Reason)
+	})
+}
+
+// warnings returns the leader's warnings, and finds a cluster without a primary.
+func warnings(p *picture) []Finding {
+	b := p.bulletin()
+	if b.Phase == "" || p.Overview.Leader.Name == "" { // without a leader they are outdated, and quorum() reports that
+		return nil
+	}
+	var found []Finding
+	for _, text := range b.Warnings {
+		found = append(found, Finding{
+			Code: "warning", Severity: Problem, What: "the leader warns: " + text,
+			Why: "the companions cannot solve this by themselves",
+			Fix: "do what the warning says; helios watch shows when it is over",
+		})
+	}
+	if b.Primary == "" && len(found) == 0 {
+		found = append(found, Finding{
+			Code: "no_primary", Severity: Problem, What: "no node takes writes: the cluster is " + b.Phase,
+			Why: "writes wait or fail", Fix: "helios watch shows the progress of the election",
+		})
+	}
+	return found
+}
+
+// ahead describes a node that may have acknowledged commits which the primary lacks.
+func ahead(n topology.Reported) Finding {
+	return Finding{
+		Code: "ahead", Severity: Problem, Node: n.Name, What: "it has data that the primary lacks",
+		Why: "the data may contain acknowledged commits, so the companion neither rewinds nor clones it",
+		Fix: keepData(n),
+	}
+}
+
+// keepData returns the remedy for a node that is ahead.
+func keepData(n topology.Reported) string {
+	return cmp.Or(n.Reason, "keep the data of "+n.Name+", and see the log of its companion")
+}
+
+// spareAhead replaces the remedies that could discard the data of a node that is ahead.
+func (p *picture) spareAhead(findings []Finding) {
+	nodes := p.bulletin().Nodes
+	for i := range findings {
+		f := &findings[i]
+		discards := strings.Contains(f.Fix, "helios reinit") || strings.Contains(f.Fix, "helios replicas remove")
+		if f.Code == "ahead" || !discards {
+			continue
+		}
+		for j := range nodes {
+			if n := &nodes[j]; n.Ahead && (f.Node == n.Name || strings.Contains(f.Fix, "reinit NODE")) {
+				f.Fix = keepData(*n)
+			}
+		}
+	}
+}
