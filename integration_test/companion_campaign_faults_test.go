@@ -158,7 +158,7 @@ func (r *campaign) foreignTimeline() {
 		return conn.Close(ctx)
 	}) == nil)
 	r.must(r.awaitWrites(r.limit(), 100))
-	r.helios("status") //nolint:errcheck // for the log
+	r.helios("status") // for the log
 	r.fault = time.Now()
 	r.inject(primary.Kill())
 	r.mayFailOver(primary)

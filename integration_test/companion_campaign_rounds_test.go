@@ -205,7 +205,7 @@ func (r *campaign) heal() time.Duration {
 		}
 		if err != nil {
 			r.t.Log(err)
-			r.helios("status") //nolint:errcheck // for the log
+			r.helios("status") // for the log
 			r.giveUp(fmt.Errorf("the cluster is not healthy after helios %s", strings.Join(command, " ")))
 		}
 	}

@@ -52,7 +52,7 @@ func (s *server) perform(ctx context.Context, what task, o Orders) (done bool, e
 	}
 	done, err = s.refuseWrites(quick, o)
 	if isStarting(err) && len(s.writers.held) > 0 && s.postgres.Status() == "ready" {
-		s.log.WarnContext(ctx, "PostgreSQL has crashed, and its recovery would show commits that are not confirmed: stopping it")
+		s.log.WarnContext(ctx, "the PostgreSQL server has crashed, and its recovery would show commits that are not confirmed: stopping it")
 		return false, s.postgres.HardStop(ctx, time.Second)
 	}
 	if err == nil || isStarting(err) {

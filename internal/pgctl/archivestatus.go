@@ -179,7 +179,7 @@ func (i *Instance) InArchive(ctx context.Context, restoreCommand, name string) (
 	cmd := i.user.command(ctx, "/bin/sh", "-c", line)
 	cmd.Dir = i.cfg.Dir
 	if _, _, err := runCommand(ctx, cmd); err != nil || !exists(path) {
-		return false, nil //nolint:nilerr // that is how the command says that the file is missing
+		return false, nil // that is how the command says that the file is missing
 	}
 	theirs, err := checksum(path)
 	if err != nil {

@@ -13,10 +13,17 @@ func TestSettingsOfEarlierReleasesAreRead(t *testing.T) {
 	stored.Each(t, func(t *testing.T, files string) {
 		ctx, i := testContext(t), newDetached(t, "n2")
 		initialise(ctx, t, i)
-		text, err := os.ReadFile(filepath.Join(files, settingsFile))
+		entries, err := os.ReadDir(files)
 		ok(t, err)
-		text = []byte(strings.ReplaceAll(string(text), "/var/lib/postgresql/n2", i.Dir()))
-		ok(t, i.user.writeFile(filepath.Join(i.Dir(), settingsFile), string(text)))
+		for _, e := range entries {
+			text, err := os.ReadFile(filepath.Join(files, e.Name()))
+			ok(t, err)
+			ok(t, i.user.writeFile(filepath.Join(i.Dir(), e.Name()), strings.ReplaceAll(string(text), "/var/lib/postgresql/n2", i.Dir())))
+		}
+		passfile := "passfile='" + i.Dir() + ".helios/pgpass' "
+		if filepath.Base(files) == "v1" { // its clusters have no password
+			passfile = ""
+		}
 
 		ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
 		again := detachedFrom(t, Config{Binaries: i.cfg.Binaries, Name: i.cfg.Name, Dir: i.cfg.Dir, Log: i.cfg.Log, Detached: true})
@@ -24,7 +31,7 @@ func TestSettingsOfEarlierReleasesAreRead(t *testing.T) {
 		ok(t, err)
 		for name, want := range map[string]string{
 			"work_mem": "5MB", "synchronous_standby_names": "helios", "wal_sender_timeout": "30s", "wal_receiver_timeout": "10s",
-			"primary_conninfo": "host=127.0.0.1,127.0.0.1 port=7102,5501 user=postgres application_name=n2 " +
+			"primary_conninfo": "host=127.0.0.1,127.0.0.1 port=7102,5501 user=postgres " + passfile + "application_name=n2 " +
 				"connect_timeout=3 keepalives_idle=5 keepalives_interval=2 keepalives_count=2",
 		} {
 			if got := settings[name]; got != want {

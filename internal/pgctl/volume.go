@@ -148,7 +148,7 @@ func freeSpace(path string) (free int64, volume string, err error) {
 		return 0, "", fmt.Errorf("statfs %s: %w", path, err)
 	}
 	const btrfs, zfs = 0x9123683e, 0x2fc12fc1
-	if kind := uint32(st.Type); kind == btrfs || kind == zfs || st.Blocks == 0 { //nolint:unconvert // the type depends on the system
+	if kind := uint32(st.Type); kind == btrfs || kind == zfs || st.Blocks == 0 { // the type depends on the system
 		return -1, deviceOf(info), nil
 	}
 	return int64(st.Bavail) * int64(st.Bsize), deviceOf(info), nil //nolint:unconvert // the type depends on the system

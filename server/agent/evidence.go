@@ -102,7 +102,7 @@ func (w *walFiles) major() int {
 func (w *walFiles) differsFrom(ctx context.Context, cfg *pgconn.Config, p wal.Position) (bool, error) {
 	mine, err := w.tail(p)
 	if err != nil {
-		return false, nil //nolint:nilerr // there is nothing to compare
+		return false, nil // there is nothing to compare
 	}
 	client, err := replication.Connect(ctx, cfg)
 	if err != nil {

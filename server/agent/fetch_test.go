@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // A slowConn reads at most 4 MB a second while slow is set.
@@ -22,7 +23,7 @@ type slowConn struct {
 func (c slowConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p[:min(len(p), 64<<10)])
 	if c.slow.Load() {
-		time.Sleep(time.Duration(n) * time.Second / (4 << 20))
+		wait.For(context.Background(), time.Duration(n)*time.Second/(4<<20)) // the speed of the link
 	}
 	return n, err
 }

@@ -103,6 +103,6 @@ func (a *Agent) checkAddress(ctx context.Context) {
 	case err == nil:
 		conn.Close() //nolint:errcheck // only the connect matters
 	case errors.Is(err, syscall.ECONNREFUSED) && a.pg.Running():
-		a.log.WarnContext(ctx, "PostgreSQL does not listen at the address that drivers are told", "address", a.cfg.Self.Postgres)
+		a.log.WarnContext(ctx, "the PostgreSQL server does not listen at the address that drivers are told", "address", a.cfg.Self.Postgres)
 	}
 }

@@ -217,7 +217,7 @@ func (c *cloneStatus) mayRepeat(now time.Duration) bool {
 func (c *cloneStatus) addTo(reason string, state failover.ServerState, now time.Duration) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	note := ""
+	var note string
 	switch {
 	case c.held:
 		note = "the clone was cancelled; helios reinit begins it again"

@@ -66,7 +66,7 @@ func (a *Agent) watchCrash(ctx context.Context) {
 				break
 			}
 			if !a.relay.Status().Connected && a.recovers(ctx) {
-				a.log.WarnContext(ctx, "PostgreSQL has crashed, and its recovery would show commits that are not confirmed: stopping it")
+				a.log.WarnContext(ctx, "the PostgreSQL server has crashed, and its recovery would show commits that are not confirmed: stopping it")
 				if err := a.pg.HardStop(ctx, time.Second); err != nil {
 					a.log.WarnContext(ctx, "a step failed and will be repeated", "step", string(stepHardStop), "error", err)
 				}
