@@ -150,9 +150,7 @@ func (c skewedConn) Read(b []byte) (int, error) {
 // The doctor finds each fault of a cluster, and reports none after the repair.
 func TestTheDoctorFindsEachFault(t *testing.T) {
 	p := newDoctorCluster(t)
-	if got := p.look(); len(got) > 0 {
-		t.Fatalf("the doctor finds %q in a healthy cluster, want nothing", got)
-	}
+	p.finds("a healthy cluster") // the nodes report their new pg_hba.conf one after the other
 	primary := primaryOf(t, p.Cluster)
 	others := slices.DeleteFunc(slices.Clone(p.Nodes), func(n *companions.Node) bool { return n == primary })
 	p.wrongPassword()

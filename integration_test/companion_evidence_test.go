@@ -124,14 +124,14 @@ func asOwnerOf(t *testing.T, cmd *osexec.Cmd, dir string) {
 	}
 }
 
-// snapshotDisk copies the data and the state of a frozen node. The result puts the copy back.
+// snapshotDisk copies the data and the state of a node while it is off. The result puts the copy back.
 func snapshotDisk(t *testing.T, n *companions.Node) (revert func()) {
 	t.Helper()
 	copies := t.TempDir()
-	pgtest.OK(t, n.Freeze())
+	pgtest.OK(t, n.Kill())
 	runProgram(t, "cp", "-a", n.Dir, filepath.Join(copies, "data"))
 	runProgram(t, "cp", "-a", n.State, filepath.Join(copies, "state"))
-	pgtest.OK(t, n.Thaw())
+	pgtest.OK(t, n.Start())
 	return func() {
 		for from, to := range map[string]string{"data": n.Dir, "state": n.State} {
 			pgtest.OK(t, os.RemoveAll(to))
@@ -141,12 +141,14 @@ func snapshotDisk(t *testing.T, n *companions.Node) (revert func()) {
 	}
 }
 
-// snapshotPrimary is snapshotDisk for the primary, which stays the primary while it is frozen.
+// snapshotPrimary is snapshotDisk for the primary, which stays the primary while it is off.
 func (c *countedCluster) snapshotPrimary() (n *companions.Node, revert func()) {
 	c.t.Helper()
 	c.pause(true)
 	n = primaryOf(c.t, c.Cluster)
 	revert = snapshotDisk(c.t, n)
+	await(c.t, n.Name+" to be the primary again", func() bool { return c.count(n) == c.rows })
+	awaitBulletin(c.t, c.Cluster, "the cluster has healed", companions.Healthy(len(c.Nodes)))
 	c.add(1000)
 	c.pause(false)
 	return n, revert

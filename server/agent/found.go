@@ -158,6 +158,11 @@ func (a *Agent) cloneFirst(ctx context.Context, m failover.Member) error {
 	if other != "" && other != m.Name {
 		return fmt.Errorf("agent: the leader reports %s as the primary, not %s", other, m.Name)
 	}
+	if a.cfg.State != nil { // the log may know the primary before the first assignment has arrived
+		if s := a.cfg.State(); s.Primary == m.Name && s.Phase == failover.PhaseReady {
+			as.Epoch = max(as.Epoch, s.Epoch)
+		}
+	}
 	if a.clones.isHeld() {
 		return pgctl.ErrCloneCancelled
 	}
