@@ -54,7 +54,7 @@ func (c *countedCluster) add(rows int) {
 	c.on(primaryOf(c.t, c.Cluster), fmt.Sprintf("INSERT INTO counted SELECT generate_series(1, %d)", rows))
 	c.rows += rows
 	for _, n := range c.Nodes {
-		if n.Running() {
+		if n.Running() && n.Postgres != "" {
 			await(c.t, fmt.Sprintf("%s to have %d rows", n.Name, c.rows), func() bool { return c.count(n) == c.rows })
 		}
 	}
