@@ -390,3 +390,55 @@ func TestAFailoverWithoutForceLosesNothing(t *testing.T) {
 	pgtest.OK(t, ahead.Start())
 	c.expectSuccessor(epoch)
 }
+
+// Two nodes were put back to a snapshot while the third was off, and have gone on without its rows.
+// The third has the only copy of them.
+func TestAStandbyThatIsAheadIsClonedOnlyByForce(t *testing.T) {
+	c := startCounted(t)
+	primary, ahead := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
+	other := thirdOf(c.Cluster, primary, ahead)
+	c.pause(true)
+	allOff := func(meanwhile func(n *companions.Node)) {
+		for _, n := range c.Nodes {
+			pgtest.OK(t, n.Kill())
+		}
+		for _, n := range []*companions.Node{primary, other} {
+			meanwhile(n)
+			pgtest.OK(t, n.Start())
+		}
+		await(t, "the primary to start", func() bool { return c.count(primary) == c.rows })
+	}
+	allOff(func(n *companions.Node) { runProgram(t, "cp", "-a", n.Dir, n.Dir+".snapshot") })
+	pgtest.OK(t, ahead.Start())
+	c.expectHealed()
+	c.rows--
+	allOff(func(n *companions.Node) {
+		pgtest.OK(t, os.RemoveAll(n.Dir))
+		pgtest.OK(t, os.Rename(n.Dir+".snapshot", n.Dir))
+	})
+	c.pause(false)
+	await(t, "a switchover", func() bool {
+		_, err := operator(t, primary, other).Switchover(pgtest.Context(t), other.Name)
+		return err == nil || strings.Contains(err.Error(), "is the primary already")
+	})
+
+	pgtest.OK(t, ahead.Start())
+	awaitBulletin(t, c.Cluster, ahead.Name+" is ahead", func(b *topology.Bulletin) bool {
+		return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == ahead.Name && n.Ahead })
+	})
+	await(t, "reinit to be refused", func() bool {
+		_, err := operator(t, c.Nodes...).Reinit(pgtest.Context(t), ahead.Name)
+		if err == nil {
+			t.Fatalf("%s is cloned without force", ahead.Name)
+		}
+		return strings.Contains(err.Error(), "acknowledged commits")
+	})
+	await(t, "a forced reinit to be taken", func() bool {
+		_, err := operator(t, c.Nodes...).ForceReinit(pgtest.Context(t), ahead.Name)
+		return err == nil
+	})
+	c.expectHealed()
+	if kept, _ := filepath.Glob(ahead.Dir + ".diverged-*"); len(kept) != 1 {
+		t.Errorf("the old data is kept in %v, want one directory", kept)
+	}
+}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 func TestStatusNamesTheConditionOfNodes(t *testing.T) {
@@ -22,6 +23,9 @@ func TestStatusNamesTheConditionOfNodes(t *testing.T) {
 		}, exitFailed, "warning: n1: commits wait (start a standby)\n"},
 		"a primary with a wrong line takes writes": {func(n, _ *topology.Reported) { n.Reason = failover.ReasonConfig + "line 7" }, exitOK, "line 7"},
 		"a delayed replica":                        {func(_, n *topology.Reported) { n.ApplyDelay = "1h" }, exitOK, "delayed by 1h"},
+		"an archive with a gap": {func(n, _ *topology.Reported) {
+			n.Archive = &wal.Archive{Mode: "on", Complete: wal.Position{Timeline: 2, LSN: 0x5000000}, Missing: []string{"000000010000000000000003"}, Waiting: 3}
+		}, exitOK, "archive: INCOMPLETE, it lacks 000000010000000000000003; later WAL is there up to 2:0/5000000, 3 files wait"},
 		"a reason that quotes the log": {func(_, n *topology.Reported) {
 			n.Reason = "is not running\nthe server's log ends with:\n[7] LOG:  starting\n[7] FATAL:  no directory\n[7] LOG:  database system is shut down"
 		}, exitOK, "is not running; no directory\n"},

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
+	"github.com/heliosdb/helios/wal"
 )
 
 // scrape returns the values in /metrics by series.
@@ -40,6 +41,9 @@ func TestMetricsShowTheCompanionsState(t *testing.T) {
 	m := api.NewMetrics()
 	c := apifake.New("n2")
 	h := api.New(api.Config{Cluster: c, Metrics: m})
+	c.Change(func(f *apifake.Facts) {
+		f.Local.Archive = &wal.Archive{Mode: "on", Complete: wal.Position{Timeline: 2, LSN: 4096}, Waiting: 3, Missing: []string{"a"}, Problem: "fails"}
+	})
 	m.GateConfirmed(3 * time.Millisecond)
 	m.Rejoined("rewind", 2*time.Second)
 	ask(h, "POST", "/v1/pause", "{}")
@@ -52,6 +56,10 @@ func TestMetricsShowTheCompanionsState(t *testing.T) {
 		`helios_timeline{node="n2"}`:                                           "2",
 		`helios_fence_total{node="n2"}`:                                        "1",
 		`helios_paused{node="n2"}`:                                             "0",
+		`helios_archive_complete_lsn{node="n2"}`:                               "4096",
+		`helios_archive_waiting_files{node="n2"}`:                              "3",
+		`helios_archive_gaps{node="n2"}`:                                       "1",
+		`helios_archive_failing{node="n2"}`:                                    "1",
 		`helios_members{node="n2"}`:                                            "3",
 		`helios_sync_members{node="n2"}`:                                       "2",
 		`helios_sync_k{node="n2"}`:                                             "1",

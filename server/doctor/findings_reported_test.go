@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 func TestWhatCompanionsReportIsFoundOnce(t *testing.T) {
@@ -37,6 +38,15 @@ func TestWhatCompanionsReportIsFoundOnce(t *testing.T) {
 			p.Servers[1].Err = &pgconn.PgError{Code: "57P03"}
 			n2.State, n2.Reason, n2.Problems = "starting", "recovery", []topology.Problem{{Code: "refuses_sessions", What: "recovery"}}
 		}, "refuses_sessions", "recovery"},
+		"a gap in the archive": {func(p *picture, _ *topology.Reported) {
+			p.Overview.Bulletin.Nodes[0].Archive = &wal.Archive{Mode: "on", Missing: []string{"000000010000000000000003"}}
+		}, "archive_gap", "000000010000000000000003"},
+		"a primary that cannot archive": {func(p *picture, _ *topology.Reported) {
+			p.Overview.Bulletin.Nodes[0].Archive = &wal.Archive{Mode: "on", Problem: "archive_command fails"}
+		}, "archive", "archive_command fails"},
+		"a replica that would not archive": {func(p *picture, n2 *topology.Reported) {
+			p.Overview.Bulletin.Nodes[0].Archive, n2.Archive = &wal.Archive{Mode: "on"}, &wal.Archive{Mode: "off"}
+		}, "archive_mode", "is off"},
 		"a full server":              {func(p *picture, _ *topology.Reported) { p.Servers[1].Err = &pgconn.PgError{Code: "53300"} }, "too_many_connections", "no further"},
 		"a replica that is starting": {func(_ *picture, n2 *topology.Reported) { n2.State = "starting" }, "postgres_starting", "starting"},
 	} {
