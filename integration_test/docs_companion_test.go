@@ -104,6 +104,10 @@ func followOneMachine(o *operatorOfDocs) {
 
 	o.find("## Try it on one machine")
 	for command := range strings.Lines(o.example("sh")) {
+		if variable, exports := strings.CutPrefix(strings.TrimSpace(command), "export "); exports {
+			o.env = append(o.env, o.here(variable))
+			continue
+		}
 		o.serve(strings.TrimSpace(command))
 	}
 	o.awaitNodes("helios status")
@@ -134,16 +138,12 @@ func followThreeMachines(o *operatorOfDocs) {
 	}
 	o.find("### 2. Write the configuration")
 	first := o.example("ini")
-	join := o.example("ini")
 	o.find("### 3. Start the companions")
 	_, command, _ := strings.Cut(o.example("ini"), "ExecStart=/usr/local/bin/")
 	command, _, _ = strings.Cut(command, "\n")
 	for _, n := range []string{"1", "2", "3"} {
-		file := first
-		if n != "1" {
-			file = strings.NewReplacer("db1", "db"+n, "n1", "n"+n).Replace(first) + join
-		}
-		o.machine("n"+n, file, command)
+		own, peers, _ := strings.Cut(first, "peers =")
+		o.machine("n"+n, strings.NewReplacer("db1", "db"+n, "n1", "n"+n).Replace(own)+"peers ="+peers, command)
 	}
 	o.awaitNodes(strings.TrimSpace(o.example("sh")))
 
