@@ -158,7 +158,8 @@ func (c *Cluster) queryStatus(ctx context.Context, conn *pool.Conn, l *lostCall)
 		` CASE WHEN pg_catalog.current_setting('synchronous_commit') = 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true)`
 	call := c.newCall(conn)
 	call.Begin, call.End, call.Identify, call.Committed = "BEGIN", pool.HelperCommit, true, true
-	call.Durability = true // the server then warns if the commit has not waited for its standbys
+	call.Durability = true     // the server then warns if the commit has not waited for its standbys
+	call.CommitsNothing = true // its message changes no data, so its commit may be cancelled
 	call.Main = pool.OneShot(query)
 	if l.ownSyncCommit {
 		call.Main = pool.OneShot(durable)

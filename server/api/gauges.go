@@ -56,8 +56,8 @@ var (
 	memberBehindFigure = gauge("helios_member_behind_bytes", "WAL that the replica has not replayed, by the newest bulletin.", "member")
 
 	archiveCompleteFigure   = gauge("helios_archive_complete_lsn", "On a primary that archives: WAL position up to which the archive is complete, except for gaps.")
-	archiveWaitingFigure    = gauge("helios_archive_waiting_files", "On a primary that archives: finished WAL files that are not archived yet.")
-	archiveGapsFigure       = gauge("helios_archive_gaps", "On a primary that archives: number of known gaps in the archive.")
+	archiveWaitingFigure    = gauge("helios_archive_waiting_files", "On a primary: finished WAL files that are not archived yet.")
+	archiveGapsFigure       = gauge("helios_archive_gaps", "On a primary: number of known gaps in the archive.")
 	archiveFailingFigure    = gauge("helios_archive_failing", "1 if this primary cannot archive WAL, or this replica cannot keep the WAL that is not archived.")
 	archiveUnverifiedFigure = gauge("helios_archive_unverified_files", "WAL files that the archive has refused and probably has. This node keeps copies.")
 
@@ -176,15 +176,17 @@ func (g gauges) relay(put put) {
 func (g gauges) archive(put put) {
 	local := g.cfg.Cluster.Local()
 	a := local.Archive
-	if !a.Enabled() {
+	if a == nil {
 		return
 	}
 	put(archiveFailingFigure, boolValue(a.Problem != ""))
 	put(archiveUnverifiedFigure, float64(len(a.Unverified)))
 	if local.Primary && local.Node == g.cfg.Cluster.State().Primary {
-		put(archiveCompleteFigure, float64(a.Complete.LSN))
 		put(archiveWaitingFigure, float64(a.Waiting))
 		put(archiveGapsFigure, float64(len(a.Missing)))
+		if a.Enabled() {
+			put(archiveCompleteFigure, float64(a.Complete.LSN))
+		}
 	}
 }
 
