@@ -74,6 +74,11 @@ func (w *walFiles) mark(p wal.Position, began wal.LSN) failover.Mark {
 func (w *walFiles) lacks(marks []failover.Mark, own wal.Timeline) string {
 	for _, m := range marks {
 		tail, err := w.tail(m.Position)
+		// With archiving, a promotion renames the last segment of the old timeline. The first one of the
+		// new timeline begins with a copy (CleanupAfterArchiveRecovery in xlog.c).
+		if errors.Is(err, walfile.ErrNoTail) && own > m.Position.Timeline {
+			tail, err = w.tail(wal.Position{Timeline: own, LSN: m.Position.LSN})
+		}
 		has := err != nil || tail.Sum() == m.Sum
 		if errors.Is(err, walfile.ErrNoTail) {
 			size := wal.SegmentSize(w.size.Load())
