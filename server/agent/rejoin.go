@@ -222,7 +222,7 @@ func (a *Agent) readHistory(ctx context.Context, m failover.Member, opt *pgctl.R
 	if err != nil {
 		return err
 	}
-	if id.InRecovery {
+	if id.InRecovery && !isUnconfirmedPrimary(ctx, client) {
 		return errors.New("it is still a standby")
 	}
 	opt.Target = id.Timeline

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/replication"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
@@ -94,6 +95,14 @@ func (a *Agent) recovers(ctx context.Context) bool {
 // unconfirmedSetting is on from the start of a primary until enough standbys have the WAL that it has
 // recovered. Drivers do not connect meanwhile. They look for the setting only on a read-only server.
 const unconfirmedSetting = "helios.unconfirmed"
+
+// isUnconfirmedPrimary reports whether another node's server has unconfirmedSetting on. PostgreSQL 13
+// does not report in_hot_standby, so such a read-only primary looks like a standby. It waits for its
+// standbys, which must therefore follow it.
+func isUnconfirmedPrimary(ctx context.Context, client *replication.Client) bool {
+	value, err := client.Show(ctx, unconfirmedSetting)
+	return err == nil && value == "on"
+}
 
 // startSettings returns the settings for a start of the server.
 func (a *Agent) startSettings() map[string]string {
