@@ -64,8 +64,10 @@ func TestCampaign(t *testing.T) {
 	for _, f := range selectFaults(t, names) {
 		results = append(results, &campaignResult{fault: f, rounds: campaignNumber(t, "HELIOS_CAMPAIGN")})
 	}
+	var patroni sync.WaitGroup
+	patroni.Go(func() { runFaults(t, results, patroniSystem, len(results)) }) // its rounds mostly wait
 	runFaults(t, results, heliosSystem, campaignNumber(t, "HELIOS_CAMPAIGN_JOBS"))
-	runFaults(t, results, patroniSystem, len(results)) // its rounds mostly wait
+	patroni.Wait()
 	fmt.Println(campaignHeader)
 	for _, r := range results {
 		fmt.Println(r)
