@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -109,7 +110,7 @@ func (p *process) freeze() (tree []proc, err error) {
 		still = true
 		for _, q := range tree {
 			if q.runs() {
-				still = false
+				still = still && q.awaitsStoppedChild(tree)
 				if err := sendSignal(q.pid, syscall.SIGSTOP); err != nil {
 					return false, err
 				}
@@ -216,3 +217,10 @@ type proc struct {
 
 func (q proc) runs() bool { return !q.dead() && q.state != 'T' && q.state != 't' }
 func (q proc) dead() bool { return q.state == 'Z' || q.state == 'X' }
+
+// awaitsStoppedChild reports whether the process cannot stop because a child has stopped before its
+// exec. The archiver starts archive_command with system(3), whose caller sleeps until then, and handles
+// no signal (vfork(2)).
+func (q proc) awaitsStoppedChild(tree []proc) bool {
+	return q.state == 'D' && slices.ContainsFunc(tree, func(c proc) bool { return c.parent == q.pid && c.state == 'T' })
+}
