@@ -54,7 +54,17 @@ func startArchiving(t *testing.T, conf string) *archivingCluster {
 	host, port, err := net.SplitHostPort(n1.Postgres)
 	pgtest.OK(t, err)
 	c.program("", "pg_basebackup", "-h", host, "-p", port, "-U", pgctl.Superuser, "-D", filepath.Join(c.dir, "backup"), "-X", "none", "-c", "fast", "-N")
+	c.awaitRetention(c.Nodes[1])
 	return c
+}
+
+// awaitRetention waits until a new replica keeps the WAL that is not archived. Until then only
+// wal_keep_size keeps it, which is 0 here.
+func (c *archivingCluster) awaitRetention(n *companions.Node) {
+	c.t.Helper()
+	await(c.t, n.Name+" to keep WAL for the archive", func() bool {
+		return valueOn(c.t, n, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'helios_archive' AND restart_lsn IS NOT NULL") == "1"
+	})
 }
 
 // program runs a program of PostgreSQL as the server's user.
@@ -250,6 +260,7 @@ func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 	pgtest.OK(t, n1.Start())
 	c.awaitHealthy()
 	c.awaitReplay(n2, n1)
+	c.awaitRetention(n1)
 	_, err = operator(t, c.Nodes...).Switchover(pgtest.Context(t), "n1")
 	pgtest.OK(t, err)
 	c.repairArchive()
@@ -307,6 +318,7 @@ func TestSwitchoversLeaveTheArchiveComplete(t *testing.T) {
 		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), to.Name)
 		pgtest.OK(t, err)
 		c.awaitHealthy()
+		c.awaitRetention(from)
 		from, to = to, from
 	}
 	if a := c.awaitComplete(from); a.Dir != "" {
