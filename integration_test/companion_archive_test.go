@@ -261,6 +261,10 @@ func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 	c.awaitHealthy()
 	c.awaitReplay(n2, n1)
 	c.awaitRetention(n1)
+	await(t, "the new clone to fetch "+last, func() bool { // the shutdown of n2 may recycle it
+		_, err := os.Stat(filepath.Join(n1.Dir, "pg_wal", last))
+		return err == nil
+	})
 	_, err = operator(t, c.Nodes...).Switchover(pgtest.Context(t), "n1")
 	pgtest.OK(t, err)
 	c.repairArchive()
