@@ -54,17 +54,7 @@ func startArchiving(t *testing.T, conf string) *archivingCluster {
 	host, port, err := net.SplitHostPort(n1.Postgres)
 	pgtest.OK(t, err)
 	c.program("", "pg_basebackup", "-h", host, "-p", port, "-U", pgctl.Superuser, "-D", filepath.Join(c.dir, "backup"), "-X", "none", "-c", "fast", "-N")
-	c.awaitRetention(c.Nodes[1])
 	return c
-}
-
-// awaitRetention waits until a new replica keeps the WAL that is not archived. Until then only
-// wal_keep_size keeps it, which is 0 here.
-func (c *archivingCluster) awaitRetention(n *companions.Node) {
-	c.t.Helper()
-	await(c.t, n.Name+" to keep WAL for the archive", func() bool {
-		return valueOn(c.t, n, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'helios_archive' AND restart_lsn IS NOT NULL") == "1"
-	})
 }
 
 // program runs a program of PostgreSQL as the server's user.
@@ -260,11 +250,6 @@ func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 	pgtest.OK(t, n1.Start())
 	c.awaitHealthy()
 	c.awaitReplay(n2, n1)
-	c.awaitRetention(n1)
-	await(t, "the new clone to fetch "+last, func() bool { // the shutdown of n2 may recycle it
-		_, err := os.Stat(filepath.Join(n1.Dir, "pg_wal", last))
-		return err == nil
-	})
 	_, err = operator(t, c.Nodes...).Switchover(pgtest.Context(t), "n1")
 	pgtest.OK(t, err)
 	c.repairArchive()
@@ -277,6 +262,11 @@ func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 		t.Errorf("the last segment of timeline 1 in the archive is %s, want %s", newest, last)
 	}
 	c.restoreAll()
+	for _, n := range []*companions.Node{n1, n2} {
+		await(t, n.Name+" to drop the slot that outlasts it", func() bool {
+			return valueOn(t, n, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name LIKE 'helios_archive%' AND NOT temporary") == "0"
+		})
+	}
 }
 
 // No node has a segment that was not archived. The primary reports the gap until an operator removes
@@ -322,7 +312,6 @@ func TestSwitchoversLeaveTheArchiveComplete(t *testing.T) {
 		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), to.Name)
 		pgtest.OK(t, err)
 		c.awaitHealthy()
-		c.awaitRetention(from)
 		from, to = to, from
 	}
 	if a := c.awaitComplete(from); a.Dir != "" {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/server/internal/space"
+	"github.com/heliosdb/helios/internal/space"
 	"github.com/heliosdb/helios/wal/relay"
 )
 

@@ -55,7 +55,6 @@ func (i *Instance) FinishArchiving(ctx context.Context) error {
 
 // archive runs archive_command for one file, as shell_archive_file in PostgreSQL does.
 func (i *Instance) archive(ctx context.Context, command, name string) error {
-	line := strings.NewReplacer("%p", "pg_wal/"+name, "%f", name, "%%", "%").Replace(command)
 	var failed error
 	for n := range archiveAttempts {
 		if n > 0 {
@@ -63,9 +62,7 @@ func (i *Instance) archive(ctx context.Context, command, name string) error {
 				return errors.Join(failed, err)
 			}
 		}
-		cmd := i.user.command(ctx, "/bin/sh", "-c", line)
-		cmd.Dir = i.cfg.Dir
-		if _, _, failed = runCommand(ctx, cmd); failed == nil || ctx.Err() != nil {
+		if failed = i.runWALCommand(ctx, command, name, name); failed == nil || ctx.Err() != nil {
 			return failed
 		}
 	}
@@ -83,4 +80,16 @@ func (i *Instance) configured(ctx context.Context, name string) (string, error) 
 	}
 	value, err := i.user.output(ctx, i.Binaries().Program("postgres"), append([]string{"-C", name}, args...)...)
 	return strings.TrimSpace(value), err
+}
+
+// runWALCommand runs archive_command or restore_command for the WAL file name. The command reads or
+// writes the file local in pg_wal. It gets a relative path without special characters, because it
+// may not quote it (RestoreArchivedFile in xlogarchive.c).
+func (i *Instance) runWALCommand(ctx context.Context, command, name, local string) error {
+	// %r is the oldest file that must be kept. With zeros a command removes none.
+	line := strings.NewReplacer("%p", "pg_wal/"+local, "%f", name, "%r", strings.Repeat("0", 24), "%%", "%").Replace(command)
+	cmd := i.user.command(ctx, "/bin/sh", "-c", line)
+	cmd.Dir = i.cfg.Dir
+	_, _, err := runCommand(ctx, cmd)
+	return err
 }

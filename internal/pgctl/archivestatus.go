@@ -166,19 +166,13 @@ func (i *Instance) makeArchiveDir() error {
 // InArchive reports whether restore_command returns the same content as a file in pg_wal has. The
 // result is false if the command fails.
 func (i *Instance) InArchive(ctx context.Context, restoreCommand, name string) (bool, error) {
-	// Commands get a relative path without special characters, and may not quote it
-	// (RestoreArchivedFile in xlogarchive.c). Base backups leave out files with this prefix.
-	const restored = "pgsql_tmp.restored"
+	const restored = insidePrefix + "restored"
 	path := filepath.Join(i.WALDir(), restored)
 	if err := ignoreGone(os.Remove(path)); err != nil {
 		return false, i.failed(err)
 	}
 	defer os.Remove(path) //nolint:errcheck // the next call removes it too
-	// %r is the oldest file that must be kept. With zeros a command removes none.
-	line := strings.NewReplacer("%p", "pg_wal/"+restored, "%f", name, "%r", strings.Repeat("0", 24), "%%", "%").Replace(restoreCommand)
-	cmd := i.user.command(ctx, "/bin/sh", "-c", line)
-	cmd.Dir = i.cfg.Dir
-	if _, _, err := runCommand(ctx, cmd); err != nil || !exists(path) {
+	if err := i.runWALCommand(ctx, restoreCommand, name, restored); err != nil || !exists(path) {
 		return false, nil // that is how the command says that the file is missing
 	}
 	theirs, err := checksum(path)

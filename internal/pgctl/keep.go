@@ -2,8 +2,8 @@ package pgctl
 
 import (
 	"fmt"
-	"path/filepath"
-	"syscall"
+
+	"github.com/heliosdb/helios/internal/space"
 )
 
 // keepSetting is the setting whose value in Configure is only a default for a detached server.
@@ -24,9 +24,8 @@ func (i *Instance) fitKeepSize(settings, elsewhere map[string]string) {
 		delete(settings, keepSetting)
 	}
 	ours, ok := settings[keepSetting]
-	var volume syscall.Statfs_t
-	if ok && syscall.Statfs(filepath.Join(i.cfg.Dir, "pg_wal"), &volume) == nil {
-		settings[keepSetting] = keepSizeFor(ours, float64(volume.Blocks)*float64(volume.Bsize))
+	if volume, err := space.Of(i.WALDir()); ok && err == nil {
+		settings[keepSetting] = keepSizeFor(ours, float64(volume.Total))
 	}
 }
 

@@ -99,14 +99,11 @@ func (i *Instance) newestTimeline(ctx context.Context, from wal.Timeline) (newes
 // xlogarchive.c does.
 func (i *Instance) findHistory(ctx context.Context, command string, t wal.Timeline) ([]byte, error) {
 	if command != "" {
-		const copied = "pg_wal/RECOVERYHISTORY" // PostgreSQL's own name for this copy
-		path := filepath.Join(i.cfg.Dir, copied)
+		const copied = "RECOVERYHISTORY" // PostgreSQL's own name for this copy
+		path := filepath.Join(i.WALDir(), copied)
 		os.Remove(path)       //nolint:errcheck // it rarely exists
 		defer os.Remove(path) //nolint:errcheck // PostgreSQL removes it too
-		line := strings.NewReplacer("%p", copied, "%f", t.HistoryFile(), "%r", strings.Repeat("0", 24), "%%", "%").Replace(command)
-		cmd := i.user.command(ctx, "/bin/sh", "-c", line)
-		cmd.Dir = i.cfg.Dir
-		if _, _, err := runCommand(ctx, cmd); err == nil {
+		if i.runWALCommand(ctx, command, t.HistoryFile(), copied) == nil {
 			return os.ReadFile(path)
 		}
 	}

@@ -50,7 +50,7 @@ type Keeper struct {
 	state  atomic.Pointer[wal.Archive] // result of the last round; nil before the first
 
 	// Only Run uses these fields.
-	conn       *pgx.Conn // owns the slot; nil if there is none
+	conn       *pgx.Conn // owns standbySlot; nil if there is none
 	offSince   time.Time // start time of a server that has archive_mode = off
 	wasStandby bool      // the server was a standby since it was last the primary
 	unreported time.Time // since when the primary has reported nothing about the archive; zero if it has
@@ -181,6 +181,9 @@ func (k *Keeper) step(ctx context.Context) (err error) {
 	}
 	r.result.Mode, k.offSince = r.server.mode, time.Time{}
 	if !r.result.Enabled() {
+		if err := release(ctx, k.conn, primarySlot); err != nil {
+			return err
+		}
 		k.offSince, k.backlog = r.node.StartedAt, nil
 		k.disconnect()
 		k.state.Store(&wal.Archive{Mode: r.server.mode})

@@ -39,9 +39,9 @@ func (k *Keeper) asPrimary(ctx context.Context, r *round) error {
 	inherited := slices.DeleteFunc(slices.Clone(files), r.isOwn)
 	var err error
 	if len(inherited) > 0 {
-		err = errors.Join(retain(ctx, k.conn, r.complete.LSN), k.inherit(ctx, r, inherited))
+		err = errors.Join(primarySlot.takeOver(ctx, k.conn, r.complete.LSN), k.inherit(ctx, r, inherited))
 	} else {
-		err = release(ctx, k.conn) // PostgreSQL itself retains the files that are ready
+		err = release(ctx, k.conn, standbySlot, primarySlot) // PostgreSQL itself retains the files that are ready
 	}
 	err = errors.Join(err, k.tidy(r, files), k.advance(r, files))
 	if k.wasStandby && !r.node.Planned && r.chain.size.Start(r.server.end) <= r.chain.newest().LSN {

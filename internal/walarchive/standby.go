@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/heliosdb/helios/internal/space"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -34,8 +35,12 @@ func (k *Keeper) asStandby(ctx context.Context, r *round) error {
 	if a := primary.Archive; a.Enabled() {
 		err = errors.Join(err, k.notes.setGaps(a.Missing))
 	}
-	if r.complete.Timeline == 0 || r.server.mode == "always" || primary.Archive != nil && !primary.Archive.Enabled() {
-		return errors.Join(err, release(ctx, k.conn))
+	switch {
+	case r.server.mode == "always" || primary.Archive != nil && !primary.Archive.Enabled(),
+		r.complete.Timeline == 0 && !k.unreported.IsZero():
+		return errors.Join(err, release(ctx, k.conn, standbySlot, primarySlot))
+	case r.complete.Timeline == 0: // a promotion may have made primarySlot
+		return errors.Join(err, release(ctx, k.conn, standbySlot))
 	}
 	return errors.Join(err, k.keepWAL(ctx, r))
 }
@@ -48,7 +53,7 @@ func (k *Keeper) keepWAL(ctx context.Context, r *round) error {
 		from = size.Start(end) - size.Start(wal.LSN(room))
 		r.result.Problem = "it cannot keep all WAL that is not archived: its disk or max_slot_wal_keep_size is too small"
 	}
-	if err := retain(ctx, k.conn, from); err != nil {
+	if err := standbySlot.takeOver(ctx, k.conn, from); err != nil {
 		return err
 	}
 	// These marks are from the time as the primary, or pg_rewind has copied them. After a promotion
@@ -68,8 +73,8 @@ func (k *Keeper) keepWAL(ctx context.Context, r *round) error {
 // disk of the primary. The standbys must then still be able to take over.
 func (k *Keeper) room(r *round) uint64 {
 	room := int64(math.MaxInt64)
-	if free, total, err := freeSpace(k.cfg.Server.WALDir()); err == nil {
-		room = free - min(total/4, r.server.maxWAL)
+	if disk, err := space.Of(k.cfg.Server.WALDir()); err == nil {
+		room = int64(disk.Free) - min(int64(disk.Total/4), r.server.maxWAL)
 		for name := range r.dir {
 			if _, _, err := r.chain.size.Parse(name); err == nil {
 				room += int64(r.chain.size)

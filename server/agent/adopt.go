@@ -158,7 +158,7 @@ func Withdraw(ctx context.Context, cfg Config, mayStay func(ctx context.Context)
 	if err := cfg.check(); err != nil {
 		return err
 	}
-	if !exists(filepath.Join(cfg.DataDir, "PG_VERSION")) {
+	if !hasData(cfg.DataDir) {
 		return fmt.Errorf("agent: there is no server in %s", cfg.DataDir)
 	}
 	pg, err := newServer(cfg)

@@ -226,7 +226,7 @@ func (a *Agent) adopt(ctx context.Context) error {
 	if err := a.pg.AwaitTools(ctx); err != nil {
 		return err
 	}
-	if !exists(filepath.Join(a.cfg.DataDir, "PG_VERSION")) {
+	if !hasData(a.cfg.DataDir) {
 		return nil
 	}
 	if _, err := a.pg.KeepOriginal(); err != nil {

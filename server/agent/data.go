@@ -64,3 +64,6 @@ func (c *cloneStatus) noteData(missing, ours bool, now time.Duration) (due bool)
 	}
 	return due
 }
+
+// hasData reports whether a directory is a data directory of PostgreSQL.
+func hasData(dir string) bool { return exists(filepath.Join(dir, "PG_VERSION")) }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/heliosdb/helios/internal/space"
 	"github.com/heliosdb/helios/internal/wait"
-	"github.com/heliosdb/helios/server/internal/space"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -50,7 +50,7 @@ func readDisks(dataDir, stateDir string) diskCondition {
 	if exists(dataDir) { // it is missing before the first clone
 		d.dataFull = d.check("the data directory", dataDir)
 	}
-	if exists(filepath.Join(dataDir, "PG_VERSION")) {
+	if hasData(dataDir) {
 		d.checkLink("the WAL directory", dataDir, "pg_wal")
 		links, _ := os.ReadDir(filepath.Join(dataDir, "pg_tblspc")) // PostgreSQL reports it if this is missing
 		for _, link := range links {

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"path/filepath"
 
 	"github.com/heliosdb/helios/internal/pgctl"
 )
@@ -20,7 +19,7 @@ type Preview struct {
 // the server would be the first primary of a new cluster.
 func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 	cfg = cfg.withDefaults()
-	p := Preview{Exists: exists(filepath.Join(cfg.DataDir, "PG_VERSION"))}
+	p := Preview{Exists: hasData(cfg.DataDir)}
 	if err := cfg.check(); err != nil || !p.Exists {
 		return p, err
 	}

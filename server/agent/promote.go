@@ -113,6 +113,9 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	if err := a.requireMarks(p.Marks); err != nil {
 		return err
 	}
+	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.archive.BeforePromotion(ctx, conn) }); err != nil {
+		a.log.WarnContext(ctx, "could not check the WAL archive", "error", err)
+	}
 	a.mu.Lock()
 	own := max(a.facts.Timeline, p.Until.Timeline)
 	a.mu.Unlock()

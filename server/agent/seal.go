@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -176,7 +175,7 @@ func (a *Agent) streamsHere() bool {
 
 // readStoppedPosition reads the position of a server that does not run.
 func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) error {
-	if !exists(filepath.Join(a.cfg.DataDir, "PG_VERSION")) {
+	if !hasData(a.cfg.DataDir) {
 		return errors.New("there is no data directory")
 	}
 	select {

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"path/filepath"
 	"time"
 )
 
@@ -14,4 +13,4 @@ func (a *Agent) LeaseRemaining() time.Duration {
 }
 
 // HasData reports whether there is a data directory.
-func (a *Agent) HasData() bool { return exists(filepath.Join(a.cfg.DataDir, "PG_VERSION")) }
+func (a *Agent) HasData() bool { return hasData(a.cfg.DataDir) }

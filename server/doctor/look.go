@@ -15,7 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
-	"github.com/heliosdb/helios/server/internal/space"
+	"github.com/heliosdb/helios/internal/space"
 )
 
 // A Request configures a check.
