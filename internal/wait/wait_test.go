@@ -1,6 +1,7 @@
 package wait_test
 
 import (
+	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -40,4 +41,13 @@ func TestNextIsMoreThanZero(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestBackoffDoublesUpToTheLongestPause(t *testing.T) {
+	b := wait.Backoff{First: 3, Longest: 25}
+	for failures, want := range map[int]time.Duration{-1: 3, 0: 3, 1: 6, 3: 24, 4: 25, 62: 25, 64: 25, math.MaxInt: 25} {
+		if got := b.After(failures); got != want {
+			t.Errorf("%+v.After(%d) = %d, want %d", b, failures, got, want)
+		}
+	}
 }
