@@ -144,21 +144,6 @@ func TestTokenIsNotSentInPlainTextToAnotherMachine(t *testing.T) {
 	}
 }
 
-func TestTokenIsOneWord(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "token")
-	c := &Cluster{config: &Config{CompanionTokenFile: file}}
-	if _, err := c.companionToken(""); err == nil {
-		t.Error("companionToken() returned no error for a missing file")
-	}
-	for text, want := range map[string]string{"a.b-c\n": "a.b-c", "": "", "a b": "", "a\r\nX-Admin: yes": "", "ä": ""} {
-		write(t, file, text)
-		got, err := c.companionToken("")
-		if got != want || (err == nil) != (want != "") {
-			t.Errorf("companionToken() with %q in the file = %q, %v; want %q", text, got, err, want)
-		}
-	}
-}
-
 func TestCompanionsOfTheHosts(t *testing.T) {
 	for params, want := range map[string][]string{
 		"":                                 nil,

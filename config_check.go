@@ -36,7 +36,7 @@ func (c *Config) check() error {
 		c.checkDurations(),
 		c.checkNumbers(),
 		c.checkConsistency(),
-		c.checkReach(),
+		c.checkTarget(),
 	)
 }
 
@@ -226,8 +226,8 @@ func (c *Config) checkConsistency() error {
 	return nil
 }
 
-// checkReach refuses consistency=strong if target_session_attrs excludes the primary.
-func (c *Config) checkReach() error {
+// checkTarget refuses consistency=strong if target_session_attrs excludes the primary.
+func (c *Config) checkTarget() error {
 	if c.replicasOnly() && c.Consistency == Strong {
 		return keyError("consistency", "strong reads from the primary, which %s=%v excludes", sessionAttrsKey, c.TargetSessionAttrs)
 	}

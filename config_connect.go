@@ -2,9 +2,12 @@ package helios
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
+	"net"
+	"net/url"
 	"reflect"
 	"slices"
 	"strconv"
@@ -157,4 +160,126 @@ func withoutDSN(err error) error {
 		return keyError("connect_timeout", "%q, from PGCONNECT_TIMEOUT or the service file, is not %s", number.Num, dsn.WholeSeconds)
 	}
 	return errors.New(strings.TrimPrefix(parse.Error(), fmt.Sprintf("cannot parse `%s`: ", parse.ConnString)))
+}
+
+// companionPort is the default port of companions. With companion=auto, the driver looks for a
+// companion on this port of each host.
+const (
+	companionPort = "7101"
+	autoCompanion = "auto"
+)
+
+// companions returns the addresses for the companion key, without duplicates.
+func (c *Config) companions() []string {
+	var all []string
+	for _, companion := range c.Companion {
+		if companion == autoCompanion {
+			companion = ":" + companionPort
+		}
+		port, beside := strings.CutPrefix(companion, ":")
+		if !beside {
+			all = append(all, companion)
+			continue
+		}
+		for _, h := range c.Hosts {
+			host := h.Host
+			if h.isSocket() {
+				host = "localhost"
+			}
+			all = append(all, net.JoinHostPort(host, port))
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// checkCompanions checks the keys for companions.
+func (c *Config) checkCompanions() error {
+	for i, companion := range c.Companion {
+		host, port, err := net.SplitHostPort(companion)
+		n, _ := parsePort(port)
+		if companion != autoCompanion && (err != nil || n == 0 || strings.Contains(host, ",")) {
+			return keyError("companion", "%q is neither host:port, nor :port for that port of each host, nor auto", companion)
+		}
+		if slices.Contains(c.Companion[:i], companion) {
+			return keyError("companion", "%s is named twice", companion)
+		}
+	}
+	if c.CompanionSSLMode != "" {
+		if err := checkSSLMode("companion_sslmode", c.CompanionSSLMode); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// companionTLS returns the TLS settings for the companion at addr, best first. A nil element means
+// plain text. The rules are the same as with sslmode for nodes.
+func (c *Config) companionTLS(addr string) ([]*tls.Config, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	number, err := parsePort(port)
+	if err != nil {
+		return nil, err
+	}
+	own := c.Clone()
+	delete(own.Params, "sslnegotiation")
+	if c.CompanionSSLRootCert != "" && c.CompanionSSLMode == "" {
+		own.Params["sslmode"] = "verify-full"
+	}
+	for key, value := range map[string]string{
+		"sslmode": c.CompanionSSLMode, "sslrootcert": c.CompanionSSLRootCert, "sslcert": c.CompanionSSLCert, "sslkey": c.CompanionSSLKey,
+	} {
+		if value != "" {
+			own.Params[key] = value
+		}
+	}
+	conf, err := own.connConfig(Host{host, number})
+	if err != nil {
+		return nil, fmt.Errorf("companion: %w", err)
+	}
+	ways := []*tls.Config{conf.TLSConfig}
+	for _, f := range conf.Fallbacks {
+		ways = append(ways, f.TLSConfig)
+	}
+	for _, way := range ways {
+		if way != nil {
+			way.NextProtos = nil
+		} else if c.CompanionTokenFile != "" && !isLoopback(host) {
+			return nil, keyError("companion_token_file", "the token would go to %s in plain text: set companion_sslmode to require or more", addr)
+		}
+	}
+	return ways, nil
+}
+
+// parsePort parses a port, which must not be 0.
+func parsePort(text string) (uint16, error) {
+	n, err := strconv.ParseUint(text, 10, 16)
+	if err != nil || n == 0 {
+		return 0, fmt.Errorf("%q is not a port", text)
+	}
+	return uint16(n), nil
+}
+
+// isLoopback reports whether host is localhost or a loopback IP address.
+func isLoopback(host string) bool {
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// parseHost parses host, host:port, [IPv6]:port or the directory of a Unix socket.
+func parseHost(address string) (Host, error) {
+	const want = "want host, host:port, [IPv6]:port or the directory of a Unix socket"
+	if address == "" || strings.ContainsAny(address, ", \t\n?#@%") || strings.LastIndexByte(address, '/') > 0 && address[0] != '/' {
+		return Host{}, fmt.Errorf("%q is not a single address: %s", address, want)
+	}
+	if strings.HasPrefix(address, "/") {
+		address = url.PathEscape(address)
+	}
+	cfg, err := ParseDSN("helios://" + address + "/")
+	if err != nil || len(cfg.Hosts) != 1 {
+		return Host{}, fmt.Errorf("%q is not an address: %s", address, want)
+	}
+	return cfg.Hosts[0], nil
 }

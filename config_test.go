@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 func TestAnEmptyDSNReturnsTheDefaults(t *testing.T) {
@@ -334,8 +336,8 @@ func FuzzConfigRoundTrip(f *testing.F) {
 			c.User, c.Password, c.Database = user, password, database
 			c.Params["search_path"], c.Params["app.x"], c.Params["sslpassword"] = param, zone, password
 			c.Zone, c.Zones, c.Weights, c.Companion = zone, []string{zone, param}, []int{n, 1}, []string{"h:1"}
-			c.Consistency = Consistency{kind: level(kind & 3)}
-			if c.Consistency.kind == levelBounded {
+			c.Consistency = Consistency{engine.Level{Kind: engine.LevelKind(kind & 3)}}
+			if c.Consistency.level.Kind == engine.LevelBounded {
 				c.Consistency = Bounded(time.Duration(d))
 			}
 			c.Balance, c.LSN, c.Retry, c.Resolve = c.Balance+2, LSNMode(kind>>2&1), RetryMode(kind>>3&1), ResolveMode(kind%3)

@@ -3,15 +3,23 @@ package helios
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"database/sql/driver"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/ledger"
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/pool"
 )
 
-// Connector opens sessions on one cluster. All *sql.DB made from it share the cluster.
+// Connector opens connections on one cluster. All *sql.DB made from it share the cluster.
 // Closing one of them closes the cluster.
 type Connector struct{ cluster *Cluster }
 
@@ -70,7 +78,7 @@ func WithOnNotice(f func(*pgconn.PgConn, *pgconn.Notice)) ClusterOption {
 	return func(s *extras) { s.notice = f }
 }
 
-// WithOnNotification calls f with every notification that a session receives after
+// WithOnNotification calls f with every notification that a connection receives after
 // LISTEN, in the goroutine that uses the connection.
 func WithOnNotification(f func(*pgconn.PgConn, *pgconn.Notification)) ClusterOption {
 	return func(s *extras) { s.notification = f }
@@ -83,7 +91,7 @@ func WithOnOpen(f func(c *Cluster) (closed func())) ClusterOption {
 }
 
 // NewConnector returns a connector for the cluster that cfg describes. Pass it to
-// [sql.OpenDB]. cfg is copied. The driver connects when the first session is opened.
+// [sql.OpenDB]. cfg is copied. The driver connects when the first connection is opened.
 func NewConnector(cfg *Config, options ...ClusterOption) (*Connector, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
@@ -92,47 +100,86 @@ func NewConnector(cfg *Config, options ...ClusterOption) (*Connector, error) {
 	for _, option := range options {
 		option(&s)
 	}
-	cluster, err := newCluster(cfg.Clone(), s)
+	settings, err := s.engineConfig(cfg.Clone())
 	if err != nil {
 		return nil, err
 	}
+	cluster := (*Cluster)(engine.New(settings))
 	for _, opened := range s.opened {
 		if closed := opened(cluster); closed != nil {
-			cluster.onClose = append(cluster.onClose, closed)
+			cluster.inner().OnClose(closed)
 		}
 	}
 	return &Connector{cluster: cluster}, nil
 }
 
-// Connect implements driver.Connector. It does not need the context: a session borrows a
+// Connect implements driver.Connector. It does not need the context: a [Conn] borrows a
 // physical connection only when it executes a statement.
 func (c *Connector) Connect(context.Context) (driver.Conn, error) {
-	conn, err := c.cluster.newConn()
+	conn, err := c.cluster.inner().NewConn()
 	if err != nil {
 		return nil, err
 	}
-	return conn, nil
+	return (*Conn)(conn), nil
 }
-
-// seedStep is the difference between the seeds of two sessions in succession. It is 2^64
-// divided by the golden ratio, which keeps all seeds far apart.
-const seedStep = 0x9E3779B97F4A7C15
 
 // Driver implements driver.Connector.
 func (c *Connector) Driver() driver.Driver { return Driver{connector: c} }
 
-// Cluster returns the cluster on which the connector's sessions run.
+// Cluster returns the cluster on which the connector's connections run.
 func (c *Connector) Cluster() *Cluster { return c.cluster }
 
 // Close implements io.Closer. The Close method of *sql.DB calls it. Before it returns, all
 // goroutines of the cluster have ended and all its network connections are closed.
 func (c *Connector) Close() error { return c.cluster.Close() }
 
-// dialConfig returns the configuration for connections to one node.
-func (s *extras) dialConfig(cfg *Config, host Host) (*pgx.ConnConfig, error) {
+// engineConfig returns the settings of cfg and s in the form that the engine needs. It keeps cfg.
+func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
+	e := &engine.Config{
+		Config: nodes.Config{
+			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect,
+			ProbeInterval: cfg.ProbeInterval, ProbeTimeout: cfg.ProbeTimeout, FailoverWait: cfg.FailoverWait,
+			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(),
+			Pool: pool.Config{
+				MaxConns: cfg.PoolMaxConns, MinConns: cfg.PoolMinConns, MaxDials: cfg.MaxDials,
+				MaxIdle: cfg.PoolMaxConnIdleTime, MaxLifetime: cfg.PoolMaxConnLifetime, Jitter: cfg.PoolMaxConnLifetimeJitter,
+			},
+			Parse: func(text string, reported bool) (nodes.Address, error) { return s.parseAddress(cfg, text, reported) },
+			Companions: nodes.Companions{
+				TLS: map[string][]*tls.Config{}, TokenFile: cfg.CompanionTokenFile, Dial: s.dial, Members: cfg.CompanionMembers == MembersOn,
+			},
+		},
+		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, SessionTimeout: cfg.SessionTimeout,
+		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
+		Target: cfg.TargetSessionAttrs.String(), PrimaryOnly: cfg.primaryOnly(), NoFallback: cfg.ReplicaFallback == FallbackError, RetryOff: cfg.Retry == RetryOff,
+		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
+	}
+	if s.tracer != nil {
+		e.Tracer = func(ctx context.Context, x engine.Execution) { s.tracer(ctx, Execution(x)) }
+	}
+	for i, host := range cfg.Hosts {
+		a, err := s.address(cfg, host)
+		if err != nil {
+			return nil, err
+		}
+		a.Zone, a.Weight = cfg.ZoneOf(i), cfg.WeightOf(i)
+		e.Addresses = append(e.Addresses, a)
+	}
+	for _, addr := range cfg.companions() {
+		ways, err := cfg.companionTLS(addr)
+		if err != nil {
+			return nil, fmt.Errorf("helios: %w", err)
+		}
+		e.Companions.TLS[addr] = ways
+	}
+	return e, nil
+}
+
+// address returns the configuration for connections to one node.
+func (s *extras) address(cfg *Config, host Host) (nodes.Address, error) {
 	config, err := cfg.ConnConfig(host)
 	if err != nil {
-		return nil, err
+		return nodes.Address{}, err
 	}
 	if s.dial != nil {
 		config.DialFunc = s.dial
@@ -140,30 +187,50 @@ func (s *extras) dialConfig(cfg *Config, host Host) (*pgx.ConnConfig, error) {
 	if s.lookup != nil {
 		config.LookupFunc = s.lookup
 	}
-	config.OnNotice = s.notice
-	config.OnNotification = s.notification
+	config.OnNotice, config.OnNotification = s.notice, s.notification
 	if s.pgxTracer != nil {
 		config.Tracer = s.pgxTracer
 	}
-	return config, nil
+	return nodes.Address{Name: host.String(), Weight: 1, Config: config}, nil
 }
 
-// A beforeConnectError is an error of the function of [WithBeforeConnect]. It says nothing about the
-// node.
-type beforeConnectError struct{ error }
-
-func (e *beforeConnectError) Error() string { return "WithBeforeConnect: " + e.error.Error() }
-
-func (e *beforeConnectError) Unwrap() error { return e.error }
-
-// nextConfig returns a copy of config for one attempt to connect, as WithBeforeConnect changes it.
-func (s *extras) nextConfig(ctx context.Context, config *pgx.ConnConfig) (*pgx.ConnConfig, error) {
-	config = config.Copy()
-	if s.beforeConnect == nil {
-		return config, nil
+// parseAddress is like address, for the text of a host. reported means that a companion has named it.
+func (s *extras) parseAddress(cfg *Config, text string, reported bool) (nodes.Address, error) {
+	host, err := parseHost(text)
+	switch {
+	case err != nil && !reported:
+		return nodes.Address{}, fmt.Errorf("helios: add replica: %w", err)
+	case err != nil:
+		return nodes.Address{}, err
+	case reported && (host.isSocket() || host.String() != text):
+		return nodes.Address{}, errors.New("its address is not in the form host:port")
 	}
-	if err := s.beforeConnect(ctx, config); err != nil {
-		return nil, &beforeConnectError{err}
+	return s.address(cfg, host)
+}
+
+// WithTracer calls f after each statement, in the goroutine of the application. ctx is the context of
+// the statement. For COMMIT and ROLLBACK, ctx is the context of BeginTx. f must not use the
+// connection. BEGIN is not reported, because it is sent together with the first statement. If
+// WithTracer is given several times, all functions are called.
+func WithTracer(f func(ctx context.Context, e Execution)) ClusterOption {
+	return func(s *extras) {
+		before := s.tracer
+		if before == nil {
+			s.tracer = f
+			return
+		}
+		s.tracer = func(ctx context.Context, e Execution) {
+			before(ctx, e)
+			f(ctx, e)
+		}
 	}
-	return config, nil
+}
+
+// WithPgxTracer calls a tracer for pgx, such as that of otelpgx. Statements are reported to it when
+// a connection is ready for them, as with a pgxpool.Pool. If the tracer also implements
+// pgx.BatchTracer, pgx.CopyFromTracer, pgx.PrepareTracer or pgx.ConnectTracer, it gets these calls
+// of pgx. The tracer must not use the connections that it gets, except for their configuration and
+// process ID.
+func WithPgxTracer(t pgx.QueryTracer) ClusterOption {
+	return func(s *extras) { s.pgxTracer = t }
 }

@@ -8,11 +8,9 @@
 //
 // # How it works
 //
-// Each connection of database/sql is a session ([Conn]), which borrows a physical
-// connection for each statement. The [Cluster] of a *sql.DB has a pool of physical
-// connections for each node. It probes the nodes and publishes their state as an immutable
-// view, which statements read without locks. The function decide in route.go chooses the
-// node for a statement.
+// A connection of database/sql ([Conn]) has no socket. It borrows a physical connection for each
+// statement. The [Cluster] of a *sql.DB probes the nodes, and has a pool of physical connections
+// for each. This package is the public face: statements are executed by internal/engine.
 //
 // # Invariants
 //

@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
-
-	"github.com/heliosdb/helios/internal/bridge"
 )
 
 // Names under which the driver is registered. The second is for ent, which accepts any name
@@ -18,8 +16,6 @@ const (
 func init() {
 	sql.Register(driverName, Driver{})
 	sql.Register(driverNameEnt, Driver{})
-	bridge.ClusterOf = rawClusterOf
-	bridge.RepeatTx = repeatTx
 }
 
 // Driver is the database/sql driver. It is registered as "helios", and as
@@ -39,7 +35,7 @@ func (Driver) OpenConnector(dsn string) (driver.Connector, error) {
 }
 
 // Open implements driver.Driver. database/sql calls OpenConnector instead. A program that
-// calls Open itself gets a session with a cluster of its own. Closing the session closes
+// calls Open itself gets a connection with a cluster of its own. Closing the connection closes
 // the cluster.
 func (d Driver) Open(dsn string) (driver.Conn, error) {
 	c, err := d.OpenConnector(dsn)
@@ -50,9 +46,8 @@ func (d Driver) Open(dsn string) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	session := conn.(*Conn) //nolint:forcetypeassert // Connect returns nothing else
-	session.ownsCluster = true
-	return session, nil
+	conn.(*Conn).inner().OwnCluster() //nolint:forcetypeassert // Connect returns nothing else
+	return conn, nil
 }
 
 // Open opens a database handle for the cluster that dsn describes. In contrast to

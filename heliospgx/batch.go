@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/bridge"
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 // SendBatch sends all statements of b in one flush and one transaction. It uses a replica if all of
@@ -51,7 +51,7 @@ var (
 )
 
 // sendBatch executes b on dc.
-func sendBatch(ctx context.Context, dc bridge.Conn, b *pgx.Batch) (*batchResults, error) {
+func sendBatch(ctx context.Context, dc *engine.Conn, b *pgx.Batch) (*batchResults, error) {
 	if pgx.FailedBatchResults(b, errBatchTx).Tx() != nil {
 		return nil, errBatchTx
 	}
@@ -66,11 +66,11 @@ func sendBatch(ctx context.Context, dc bridge.Conn, b *pgx.Batch) (*batchResults
 
 // batchResults implements pgx.BatchResults.
 type batchResults struct {
-	raw     bridge.Batch       // nil if the batch is empty
+	raw     *engine.RawBatch   // nil if the batch is empty
 	queries []*pgx.QueuedQuery // statements whose result was not requested yet
 	last    *rows              // rows of the last Query; nil if there was none
 	pool    *Pool              // gets conn back after Close; nil if another object holds the connection
-	conn    bridge.Conn
+	conn    *engine.Conn
 	err     error // the first error
 	closed  bool
 }
@@ -163,7 +163,7 @@ func (*batchResults) Tx() pgx.Tx { return nil }
 
 // batchResult is the result of one statement.
 type batchResult struct {
-	bridge.Batch
+	*engine.RawBatch
 	fields []pgconn.FieldDescription
 }
 

@@ -11,12 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/bridge"
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 // Conn is a connection from [Pool.Acquire]. One goroutine at a time may use it.
 type Conn struct {
-	dc   bridge.Conn
+	dc   *engine.Conn
 	pool *Pool      // nil after Release
 	last openResult // result of the last Query or batch; nil if there is nothing to close
 }
@@ -127,7 +127,7 @@ func (c *Conn) Conn() *pgx.Conn {
 	if c.ready() != nil {
 		return nil
 	}
-	return c.dc.Lend()
+	return c.dc.LendOrLog()
 }
 
 // lend is like Conn, but returns an error.

@@ -9,16 +9,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/bridge"
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 // Pool executes statements on the nodes of a cluster. It is safe for concurrent use.
 type Pool struct {
 	db      *sql.DB
 	status  func() helios.Status
-	cluster bridge.Cluster
+	cluster *engine.Cluster
 	owned   bool      // whether Close closes db
-	idle    sync.Pool // of bridge.Conn without state
+	idle    sync.Pool // of *engine.Conn without state
 }
 
 // Open returns a pool for the cluster that dsn describes, with the options of [helios.Open]. It
@@ -43,11 +43,7 @@ func FromDB(db *sql.DB) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := bridge.ClusterOf(db)
-	if err != nil {
-		return nil, err
-	}
-	return &Pool{db: db, status: known.Status, cluster: cluster}, nil
+	return &Pool{db: db, status: known.Status, cluster: (*engine.Cluster)(known)}, nil
 }
 
 // DB returns the *sql.DB with which the pool shares everything, for functions such as [helios.Fresh]
@@ -63,8 +59,8 @@ func (p *Pool) Close() {
 }
 
 // take returns a connection without state. It needs no network.
-func (p *Pool) take(ctx context.Context) (bridge.Conn, error) {
-	dc, _ := p.idle.Get().(bridge.Conn)
+func (p *Pool) take(ctx context.Context) (*engine.Conn, error) {
+	dc, _ := p.idle.Get().(*engine.Conn)
 	if dc == nil {
 		return p.cluster.NewConn()
 	}
@@ -76,7 +72,7 @@ func (p *Pool) take(ctx context.Context) (bridge.Conn, error) {
 
 // giveBack releases everything that dc holds after a single call. If the call has left session
 // state, this is logged, as with a *sql.DB.
-func (p *Pool) giveBack(dc bridge.Conn) {
+func (p *Pool) giveBack(dc *engine.Conn) {
 	if dc.IsValid() {
 		p.idle.Put(dc)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool" //nolint:depguard // the only purpose of this file is to make such a pool
 
-	"github.com/heliosdb/helios/internal/bridge"
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 // PrimaryPool returns a real pgxpool.Pool for libraries that need one, such as river. All of its
@@ -36,7 +36,7 @@ func (p *Pool) PrimaryPool(ctx context.Context, change func(*pgxpool.Config)) (*
 // primaryHooks has the functions that keep a pgxpool.Pool on the primary. They also call the
 // functions that the application has set.
 type primaryHooks struct {
-	cluster bridge.Cluster
+	cluster *engine.Cluster
 	own     pgxpool.Config // configuration after the application's changes
 }
 
@@ -45,7 +45,11 @@ const nodeKey = "helios_node"
 
 // beforeConnect replaces the configuration by that of the current primary.
 func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig) error {
-	next, node, err := h.cluster.PrimaryConfig(ctx)
+	node, err := h.cluster.AwaitPrimary(ctx)
+	if err != nil {
+		return err
+	}
+	next, err := node.OutsideConfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -61,7 +65,7 @@ func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig
 	next.Tracer = multitracer.New(tracers...)
 	prepare := next.AfterConnect
 	next.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-		conn.CustomData()[nodeKey] = node
+		conn.CustomData()[nodeKey] = node.Name()
 		if prepare != nil {
 			return prepare(ctx, conn)
 		}
@@ -73,8 +77,10 @@ func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig
 
 // afterConnect prepares a new connection.
 func (h *primaryHooks) afterConnect(ctx context.Context, conn *pgx.Conn) error {
-	if err := h.cluster.PrepareConn(ctx, conn); err != nil {
-		return err
+	if after := h.cluster.Config().AfterConnect; after != nil {
+		if err := after(ctx, conn); err != nil {
+			return err
+		}
 	}
 	if h.own.AfterConnect != nil {
 		return h.own.AfterConnect(ctx, conn)
@@ -89,7 +95,7 @@ func (h *primaryHooks) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, e
 	switch {
 	case err != nil:
 		return true, err
-	case primary != conn.PgConn().CustomData()[nodeKey]:
+	case primary.Name() != conn.PgConn().CustomData()[nodeKey]:
 		return false, nil
 	case h.own.PrepareConn != nil:
 		return h.own.PrepareConn(ctx, conn)
@@ -102,7 +108,7 @@ func (h *primaryHooks) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, e
 
 // A writeTracer tells the cluster which statements were executed, so that later reads of the
 // cluster see their writes. pgx calls the tracer before it returns to the application.
-type writeTracer struct{ cluster bridge.Cluster }
+type writeTracer struct{ cluster *engine.Cluster }
 
 type (
 	statementKey struct{} // key of the text in the context of a statement

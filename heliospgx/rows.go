@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/heliosdb/helios/internal/bridge"
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 // A result has the rows of one statement.
@@ -24,7 +24,7 @@ type result interface {
 type rows struct {
 	raw    result // nil if the statement has failed
 	pool   *Pool  // gets conn back after Close; nil if another object holds the connection
-	conn   bridge.Conn
+	conn   *engine.Conn
 	values [][]byte // the current row
 	tag    pgconn.CommandTag
 	err    error
@@ -32,7 +32,7 @@ type rows struct {
 }
 
 // query executes sql on dc. If that fails, the returned rows report the same error.
-func query(ctx context.Context, dc bridge.Conn, sql string, args []any) (*rows, error) {
+func query(ctx context.Context, dc *engine.Conn, sql string, args []any) (*rows, error) {
 	raw, err := dc.Query(ctx, sql, args)
 	if err != nil {
 		return failedRows(err), err

@@ -105,6 +105,7 @@ type Statement struct {
 	hash    uint64        // of SQL; set by a Cache
 	unknown *unknownNames // nil if there are none
 	edition uint32        // number of the Cache's catalog that has determined the class
+	traits  atomic.Uint32 // of type Trait; 0 before the first call of Is
 	learned atomic.Bool   // a standby has refused it
 	recent  atomic.Bool   // used since the Cache last searched for a place
 }

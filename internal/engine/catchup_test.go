@@ -1,0 +1,197 @@
+package engine_test
+
+import (
+	"database/sql"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/heliosdb/helios"
+)
+
+// writing starts a background goroutine that writes without a session, with the given pause between
+// two writes. The returned function stops the goroutine.
+func (s *stage) writing(pause time.Duration) (stop func()) {
+	ended := make(chan struct{})
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for {
+			select {
+			case <-ended:
+				return
+			case <-time.After(pause):
+				s.exec(s.Context(), s.db, insert)
+			}
+		}
+	})
+	return func() {
+		close(ended)
+		writer.Wait()
+	}
+}
+
+// replicaShare makes n reads with pauses. It returns the share that replicas have answered, and the
+// longest time of a read.
+func (s *stage) replicaShare(n int, pause time.Duration) (share float64, longest time.Duration) {
+	s.Helper()
+	answered := 0
+	for range n {
+		begun := time.Now()
+		if s.node(s.Context(), s.db) != "n1" {
+			answered++
+		}
+		longest = max(longest, time.Since(begun))
+		s.pass(pause)
+	}
+	return float64(answered) / float64(n), longest
+}
+
+// The program writes 200 times a second, and the replica is 5 ms behind.
+func TestReadsWaitForAReplicaThatIsALittleBehind(t *testing.T) {
+	t.Parallel() // one of the slowest tests
+	for params, tt := range map[string]struct {
+		atLeast, atMost float64 // limits of the share of the reads that the replica answers
+	}{
+		"catch_up=10ms": {0.95, 1},
+		"catch_up=0":    {0, 0.2},
+	} {
+		t.Run(params, func(t *testing.T) {
+			play(t, 2, params, func(s *stage) {
+				s.setLatency(200 * time.Microsecond)
+				s.Node(2).FollowAfter(5 * time.Millisecond)
+				stop := s.writing(5 * time.Millisecond)
+				defer stop()
+				s.pass(100 * time.Millisecond)
+				share, longest := s.replicaShare(300, 300*time.Microsecond)
+				t.Logf("the replica answered %.1f %% of the reads; the longest took %v", 100*share, longest)
+				if share < tt.atLeast || share > tt.atMost {
+					t.Errorf("the replica answered %.1f %% of the reads, want %.0f to %.0f %%", 100*share, 100*tt.atLeast, 100*tt.atMost)
+				}
+			})
+		})
+	}
+}
+
+func (s *stage) setLatency(d time.Duration) {
+	for _, n := range s.Nodes() {
+		n.SetLatency(d)
+	}
+}
+
+// After some reads have waited in vain, others go to the primary at once.
+func TestReadsDoNotWaitForReplicasThatStayBehind(t *testing.T) {
+	play(t, 3, "catch_up=10ms", func(s *stage) {
+		s.setLatency(200 * time.Microsecond)
+		s.Node(2).FollowAfter(200 * time.Millisecond)
+		s.Node(3).StopReplay()
+		stop := s.writing(5 * time.Millisecond)
+		defer stop()
+		begun, waited, n := time.Now(), 0, 0
+		for ; time.Since(begun) < 500*time.Millisecond; n++ {
+			sent := time.Now()
+			s.node(s.Context(), s.db)
+			if time.Since(sent) > 15*time.Millisecond {
+				t.Fatalf("a read took %v, want at most catch_up and some round trips", time.Since(sent))
+			}
+			if time.Since(sent) > 5*time.Millisecond {
+				waited++
+			}
+		}
+		if waited > n/10 || waited == 0 {
+			t.Errorf("%d of %d reads waited, want some, but at most a tenth", waited, n)
+		}
+	})
+}
+
+func TestTheContextReplacesCatchUp(t *testing.T) {
+	play(t, 2, "catch_up=10s", func(s *stage) {
+		s.Node(2).FollowAfter(time.Second)
+		s.exec(s.Context(), s.db, insert)
+		if got := s.node(helios.WithCatchUp(s.Context(), 0), s.db); got != "n1" {
+			t.Errorf("without catch_up, the read went to %s, want n1", got)
+		}
+		if got := s.node(s.Context(), s.db); got != "n2" {
+			t.Errorf("with catch_up, the read went to %s, want n2", got)
+		}
+	})
+}
+
+// writeThroughPgx writes through a pgx connection, which conn keeps.
+func (s *stage) writeThroughPgx(conn *sql.Conn) {
+	s.Helper()
+	err := conn.Raw(func(dc any) error {
+		c, err := dc.(*helios.Conn).PgxConn(s.Context())
+		if err == nil {
+			_, err = c.Exec(s.Context(), insert)
+		}
+		return err
+	})
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+// While the application uses a pgx connection, the driver does not notice its writes there.
+func TestReadsDoNotMissWritesThroughAPgxConnection(t *testing.T) {
+	for params, want := range map[string]string{
+		"catch_up=10ms":                        "n1",
+		"replica_fallback=error":               "",
+		"replica_fallback=error&catch_up=10ms": "",
+	} {
+		t.Run(params, func(t *testing.T) {
+			play(t, 2, rare+"&"+params, func(s *stage) {
+				conn := s.session()
+				s.writeThroughPgx(conn)
+				s.finish(conn)
+				s.node(s.Context(), s.db) // finds out the position of this write
+				s.Node(2).StopReplay()
+				conn = s.session()
+				defer s.finish(conn)
+				s.writeThroughPgx(conn)
+				var got string
+				err := s.db.QueryRowContext(s.Context(), where).Scan(&got)
+				if got != want || want == "" && !errors.Is(err, helios.ErrNoReplica) {
+					s.Errorf("a read after a write through pgx: node %q, error %v; want %q", got, err, want)
+				}
+			})
+		})
+	}
+}
+
+// One replica fails while reads wait for another. The driver must not try to reach it all the time.
+func TestAFailedReplicaIsRarelyAskedWhileReadsWait(t *testing.T) {
+	t.Parallel() // one of the slowest tests
+	play(t, 3, "catch_up=10s", func(s *stage) {
+		s.setLatency(200 * time.Microsecond)
+		s.Node(2).StopReplay()
+		s.Node(3).FollowAfter(2 * time.Second)
+		s.exec(s.Context(), s.db, insert)
+		time.AfterFunc(100*time.Millisecond, s.Node(2).Kill)
+		if got := s.node(s.Context(), s.db); got != "n3" {
+			s.Errorf("the read went to %s, want n3", got)
+		}
+		if n := s.failures("n2"); n > 100 {
+			s.Errorf("in 2 s the driver failed to reach n2 %d times, want at most 100", n)
+		}
+	})
+}
+
+// After a read with a long catch_up has waited in vain, reads with a shorter one still wait.
+func TestReadsWaitAlthoughAMorePatientReadHasWaitedInVain(t *testing.T) {
+	t.Parallel() // one of the slowest tests
+	play(t, 2, "catch_up=10ms", func(s *stage) {
+		s.setLatency(200 * time.Microsecond)
+		s.Node(2).StopReplay()
+		s.exec(s.Context(), s.db, insert)
+		if got := s.node(helios.WithCatchUp(s.Context(), time.Second), s.db); got != "n1" {
+			s.Errorf("the replica had stopped, but the read went to %s, want n1", got)
+		}
+		s.Node(2).FollowAfter(5 * time.Millisecond)
+		s.pass(50 * time.Millisecond)
+		s.exec(s.Context(), s.db, insert)
+		if got := s.node(s.Context(), s.db); got != "n2" {
+			s.Errorf("the replica was 5 ms behind, but the read went to %s, want n2", got)
+		}
+	})
+}

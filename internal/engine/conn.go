@@ -1,0 +1,213 @@
+package engine
+
+import (
+	"context"
+	"database/sql/driver"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/pool"
+)
+
+// A Conn is a connection of database/sql or heliospgx. helios.Conn says when it keeps a physical connection.
+// One goroutine at a time uses it. In the code, dc is a *Conn and conn is a *pool.Conn.
+type Conn struct {
+	cluster     *Cluster
+	number      uint64 // sequence number in the cluster; chooses the shard of counters
+	seed        uint64 // state of the balancer's random numbers for this Conn
+	hints       nodes.Hints
+	args        []any // buffer for the arguments of the current statement
+	execRun     run   // the run of ExecContext; each call reuses it
+	ownsCluster bool  // whether Close also closes the cluster
+
+	// Memory for later statements and transactions, so that they rarely allocate.
+	freeCursor  *cursor // a released cursor; nil if there is none
+	freeTx      *tx     // an ended transaction; nil if there is none
+	rowsAlloc   allocator[rows]
+	handleAlloc allocator[txHandle]
+
+	tx       *tx         // the open transaction of database/sql; nil if there is none
+	held     *pool.Conn  // the physical connection that the Conn keeps between statements; nil if there is none
+	heldNode *nodes.Node // the node of the held connection
+	busy     bool        // whether a statement on the held connection is running, or its rows are still being read
+	ownBlock bool        // whether the driver has wrapped the last statement on the held connection in a transaction
+	alters   bool        // whether the schema was changed in a transaction that the application opened with BEGIN
+
+	// State on the physical connection that the Conn keeps, see hold.go.
+	pinned           bool             // whether the Conn keeps the connection even without a transaction
+	hasLocks         bool             // whether there may be advisory locks
+	hasState         bool             // whether there may be state that lasts until the Conn is released
+	sessionStatement string           // name of the first statement that only affects later ones, such as SET; "" if there is none
+	lentTo           []*session.State // sessions whose reads must see what the application writes through PgxConn
+	lost             bool             // whether the connection has failed, so that its state is lost
+}
+
+// Cluster returns the cluster of dc.
+func (dc *Conn) Cluster() *Cluster { return dc.cluster }
+
+// OwnCluster makes Close also close the cluster.
+func (dc *Conn) OwnCluster() { dc.ownsCluster = true }
+
+// Prepare returns a statement that executes sql. It sends nothing.
+func (dc *Conn) Prepare(sql string) driver.Stmt { return &stmt{dc: dc, sql: sql} }
+
+// ExecContext implements driver.ExecerContext.
+func (dc *Conn) ExecContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Result, error) {
+	r := &dc.execRun
+	*r = run{dc: dc}
+	if err := dc.newQuery(ctx, &r.q, sql, dc.values(args)); err != nil {
+		return nil, err
+	}
+	affected, err := r.executeToEnd(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.resultLost:
+		return uncounted{fault.Unknown(r.place.node.Name(), errResultLost)}, nil
+	}
+	return driver.RowsAffected(affected), nil
+}
+
+// uncounted is the result of a committed statement whose number of rows is not known.
+type uncounted struct{ err error }
+
+// LastInsertId implements driver.Result. PostgreSQL has no such ID.
+func (uncounted) LastInsertId() (int64, error) { return driver.RowsAffected(0).LastInsertId() }
+
+// RowsAffected implements driver.Result.
+func (u uncounted) RowsAffected() (int64, error) { return 0, u.err }
+
+// QueryContext implements driver.QueryerContext.
+func (dc *Conn) QueryContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Rows, error) {
+	c := dc.newCursor(ctx)
+	if err := dc.newQuery(ctx, &c.run.q, sql, dc.values(args)); err != nil {
+		c.release()
+		return nil, err
+	}
+	event, err := c.run.execute(ctx)
+	if err != nil {
+		c.release()
+		return nil, err
+	}
+	c.begin(event)
+	return dc.newRows(c), nil
+}
+
+// Ping implements driver.Pinger. It reaches the primary or the node that the context names. With
+// target_session_attrs=standby it reaches a replica.
+func (dc *Conn) Ping(ctx context.Context) error {
+	_, err := dc.ExecContext(With(ctx, OnPrimary), pingText, nil)
+	return err
+}
+
+// pingText is an empty statement. The server answers it without executing anything.
+const pingText = "-- ping"
+
+// ResetSession implements driver.SessionResetter. database/sql calls it before it uses the Conn
+// again. IsValid has already released everything. Only ResetSession returns driver.ErrBadConn: if
+// another method returned it, database/sql would repeat the call.
+func (dc *Conn) ResetSession(context.Context) error {
+	dc.lost = false
+	if dc.cluster.nodes.Closed() {
+		return driver.ErrBadConn
+	}
+	return nil
+}
+
+// IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
+// so IsValid releases what the Conn holds.
+func (dc *Conn) IsValid() bool {
+	if dc.sessionStatement != "" {
+		dc.warnOfLostState()
+	}
+	dc.releaseAll()
+	return !dc.cluster.nodes.Closed()
+}
+
+// Close implements driver.Conn.
+func (dc *Conn) Close() error {
+	dc.releaseAll()
+	if dc.ownsCluster {
+		dc.cluster.Close()
+	}
+	return nil
+}
+
+// LendOrLog is like PgxConn, but logs an error and returns nil.
+func (dc *Conn) LendOrLog() *pgx.Conn {
+	conn, err := dc.PgxConn(context.Background())
+	if err != nil {
+		dc.cluster.config.Log.Warn("no connection to the primary for Conn.Conn", "error", err)
+		return nil
+	}
+	return conn
+}
+
+// PgxConn lends the physical connection to the application, until the Conn is released.
+func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
+	if dc.busy {
+		return nil, errBusy
+	}
+	if dc.held != nil {
+		if err := dc.settle(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if dc.held == nil || dc.tx != nil && !dc.tx.begun { // BEGIN is sent with the first statement, and pgx would not send it
+		r := run{dc: dc}
+		if err := dc.newQuery(With(ctx, OnPrimary), &r.q, pinText, nil); err != nil {
+			return nil, err
+		}
+		if options := OptionsOf(ctx); options != nil {
+			r.q.options = *options
+		}
+		event, err := r.execute(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for err == nil && event != pool.EventEnd {
+			event, err = r.conn.Next(ctx)
+		}
+		if err = r.finish(ctx, err); err != nil {
+			return nil, err
+		}
+		if dc.held == nil {
+			return nil, fault.ErrSessionLost
+		}
+	}
+	dc.hasState = true
+	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
+		t.wrote, t.unidentified, t.setsLocal = true, true, true
+	}
+	dc.held.DirtyStatements()
+	dc.held.DirtyOpaque()
+	dc.held.ForgetPlans() // the application may register types, which changes how columns are decoded
+	if dc.lentTo == nil {
+		dc.lentTo = dc.cluster.ledger.Lend(dc.heldNode, dc.cluster.sessionOf(OptionsOf(ctx)))
+	}
+	return dc.held.Pgx()
+}
+
+// pinText is a statement that makes the Conn keep its physical connection. It has no effect: nothing
+// listens to this channel. A standby accepts it too (standard_ProcessUtility in utility.c).
+const pinText = "UNLISTEN helios_pin"
+
+// An allocator hands out new values of a small type, and allocates several of them at once. Each value is
+// handed out only once. The zero allocator is ready for use.
+type allocator[T any] []T
+
+// allocatedAtOnce is the number of values that are allocated together.
+const allocatedAtOnce = 16
+
+// next returns a pointer to a new zero value.
+func (s *allocator[T]) next() *T {
+	if len(*s) == 0 {
+		*s = make([]T, allocatedAtOnce)
+	}
+	v := &(*s)[0]
+	*s = (*s)[1:]
+	return v
+}

@@ -1,0 +1,203 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/ledger"
+	"github.com/heliosdb/helios/internal/lostcall"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+)
+
+// finish ends a call. err is nil if the call was read to its end. finish gives the connection back
+// and returns the result for the application.
+func (r *run) finish(ctx context.Context, err error) error {
+	if r.q.raw || r.trace != nil {
+		r.tag = string(r.conn.Result().Tag)
+		r.trace.completed(r.tag)
+	}
+	switch {
+	case r.released:
+	case err != nil:
+		err = r.broke(ctx, err)
+	default:
+		err = r.outcome(r.conn.Result())
+		r.release()
+	}
+	r.trace.end(ctx, err)
+	return err
+}
+
+// outcome returns the result of a statement whose answer is complete. It records what the session
+// has written and read.
+func (r *run) outcome(call *pool.Call) error {
+	if lostcall.Failed(call) {
+		if r.q.batch != nil {
+			r.recordServerError()
+		} else {
+			r.recordPartialCommit(call)
+		}
+		return call.Err
+	}
+	r.recordExecution()
+	c, q, tx := r.dc.cluster, &r.q, r.dc.tx
+	if tx != nil && call.Identity.XID != 0 {
+		tx.identity = call.Identity
+	}
+	if call.Look {
+		c.ledger.Read(r.place.node, q.session, &call.Sight)
+	}
+	switch {
+	case !q.writes() && r.place.unlocated != 0 && call.CommitLSN != 0:
+		return c.ledger.Located(r.place.node, q.session, call, r.place.unlocated, r.asked)
+	case !q.writes(), q.stmt.Is(router.EndsWithSession):
+		return nil
+	case q.stmt.ByCatalog && tx == nil && call.Identify && call.CommitLSN != 0:
+		return r.calledFunctions(call)
+	case !call.Warned && (tx != nil || q.stmt.TxControl && r.conn.TxStatus() != 'I'):
+		return nil // the transaction is still open
+	default:
+		return c.ledger.Acknowledged(&ledger.Write{
+			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn,
+			Relaxed: q.stmt.SetsLocal || r.conn.Touched() || call.Err != nil,
+		})
+	}
+}
+
+// calledFunctions returns the result of a statement on the primary that calls functions. According
+// to the catalog, these functions only read. If the statement has no transaction ID, it has written
+// nothing. Otherwise the catalog was wrong, and the text of the statement counts as a write from
+// then on. With resolve=all, the driver itself makes the server assign a transaction ID. The ID then
+// proves nothing.
+func (r *run) calledFunctions(call *pool.Call) error {
+	c, n, session := r.dc.cluster, r.place.node, r.q.session
+	if call.Identity.XID != 0 {
+		if !call.EarlyAnswer {
+			r.q.stmt.Learn()
+		}
+		if err := c.ledger.Acknowledged(&ledger.Write{Node: n, Session: session, Call: call, Relaxed: true, Asked: r.asked}); err != nil {
+			return err
+		}
+	}
+	switch {
+	case r.place.unlocated != 0:
+		return c.ledger.Located(n, session, call, r.place.unlocated, r.asked)
+	case session != c.ledger.Shared():
+		c.ledger.Read(n, session, &pool.Sight{At: call.CommitLSN, Timeline: call.CommitTimeline})
+	}
+	return nil
+}
+
+// errResultLost means that a statement has committed, but that nothing is known of its result.
+var errResultLost = errors.New("the statement has committed, but the connection broke before its result arrived")
+
+// recordExecution updates statistics and prepared statements after a successful statement.
+func (r *run) recordExecution() {
+	if r.q.stmt.Deallocates {
+		r.conn.ForgetAll()
+	}
+	switch {
+	case !r.q.stmt.Invalidates:
+		if r.dc.alters && r.conn.TxStatus() == 'I' { // others see the change only after the COMMIT
+			r.dc.alters = false
+			r.dc.cluster.ledger.SchemaChanged(r.place.node, r.conn.Result())
+		}
+	case r.q.stmt.Class == router.Session:
+		r.conn.ForgetStatements() // a setting such as search_path affects only this connection
+	default:
+		r.dc.alters = r.dc.tx == nil && r.conn.TxStatus() != 'I'
+		r.dc.cluster.ledger.SchemaChanged(r.place.node, r.conn.Result())
+	}
+	r.place.node.Executed(r.dc.number, r.q.writes())
+}
+
+// broke ends a call that failed with err, without its complete answer. It gives the connection
+// back. It returns the result for the application, which is nil if the statement has committed.
+func (r *run) broke(ctx context.Context, err error) error {
+	dc, n := r.dc, r.place.node
+	if errors.Is(err, pool.ErrCopy) {
+		r.release()
+		return fault.Sent(n.Name(), err)
+	}
+	l := r.lostCall()
+	lost, broken := errors.AsType[*pool.LostError](err)
+	if broken {
+		n.Blame(err)
+	}
+	var sessionLost error
+	if broken && dc.held == r.conn {
+		r.released = true
+		r.watchdog.End()
+		n.End(0)
+		sessionLost = dc.loseSession(err)
+	} else {
+		r.release()
+	}
+	result := dc.cluster.lost.Outcome(ctx, &l, err)
+	if r.absentFrom == nil { // an earlier lost attempt may have set it; the call can be repeated only in that history
+		r.absentFrom = l.AbsentFrom
+	}
+	switch {
+	case result == nil:
+		r.committed, r.resultLost = true, !l.Answers.Completed
+		r.recordExecution()
+		return nil
+	case fault.IsServerError(result):
+		r.recordPartialCommit(l.Answers)
+	}
+	switch {
+	case sessionLost == nil:
+		return result
+	case dc.tx != nil && !r.q.stmt.TxControl:
+		return sessionLost
+	default:
+		return &router.RouteError{Node: n.Name(), Sent: lost.Sent, Err: fmt.Errorf("%w: %w", fault.ErrSessionLost, result)}
+	}
+}
+
+// lostCall describes the statement for package lostcall. Call it before the connection is given back.
+func (r *run) lostCall() lostcall.Call {
+	stmt, call := r.q.stmt, r.conn.Result()
+	l := lostcall.Call{
+		Node: r.place.node, Session: r.q.session, Answers: call, Effect: lostcall.CommitsAtEnd, Listens: r.touchedBefore || stmt.UsesState,
+		ID: call.Identity, PID: r.conn.PID(), OwnSyncCommit: r.conn.Touched(),
+	}
+	switch {
+	case r.q.repeatable():
+		l.Effect = lostcall.ReadsOnly
+	case r.inOpenTx():
+		l.Effect = lostcall.CommitsNothing
+	case stmt.Is(router.EndsWithSession):
+		l.Effect = lostcall.ChangesSession
+	case mayCommitEarly(stmt, call):
+		l.Effect = lostcall.CommitsOnTheWay
+	}
+	return l
+}
+
+// inOpenTx reports whether the statement is part of a transaction and does not end it.
+func (r *run) inOpenTx() bool {
+	return (r.dc.tx != nil || r.inBlock) && !r.q.stmt.TxControl
+}
+
+// recordPartialCommit records in the session what a statement may have committed before its error.
+// Procedures, DO blocks and texts with several statements can do that.
+func (r *run) recordPartialCommit(call *pool.Call) {
+	c, q := r.dc.cluster, &r.q
+	switch {
+	case !q.writes() || !mayCommitEarly(q.stmt, call) || c.config.LSN == ledger.Off:
+	case r.inOpenTx():
+	case r.prepared == nil && q.stmt.Count == 1, call.ErrAt == pool.StageBefore, call.ErrAtBind: // it was not executed
+	case call.CommitLSN == 0 || c.ledger.Committed(r.place.node, q.session, call, r.asked) != nil:
+		c.ledger.MayHaveWritten(r.place.node, q.session)
+	}
+}
+
+// mayCommitEarly reports whether a statement outside a transaction may have committed something
+// before it failed.
+func mayCommitEarly(stmt *router.Statement, call *pool.Call) bool {
+	return stmt.Is(router.MayCommitEarly) || stmt.Class > router.Write && stmt.Count > 1 && call.TextCommitted
+}

@@ -1,0 +1,76 @@
+package engine_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/stored"
+)
+
+// A storedToken is a token and the text that an earlier release wrote for it.
+type storedToken struct {
+	token helios.Token
+	text  string
+}
+
+func storedTokens(t *testing.T, files string) []storedToken {
+	t.Helper()
+	content, err := os.ReadFile(filepath.Join(files, "tokens.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var tokens []storedToken
+	for line := range strings.Lines(string(content)) {
+		var r storedToken
+		if _, err := fmt.Sscan(line, &r.token.SystemID, (*uint32)(&r.token.Timeline), (*uint64)(&r.token.LSN), &r.text); err != nil {
+			t.Fatalf("%q: %v", line, err)
+		}
+		tokens = append(tokens, r)
+	}
+	if len(tokens) != 3 {
+		t.Fatalf("%s has %d tokens, want 3", files, len(tokens))
+	}
+	return tokens
+}
+
+func TestTokenTextIsCompatibleWithEarlierReleases(t *testing.T) {
+	stored.Each(t, func(t *testing.T, files string) {
+		for _, r := range storedTokens(t, files) {
+			if got, err := helios.ParseToken(r.text); err != nil || got != r.token {
+				t.Errorf("ParseToken(%q) = %+v, %v; want %+v", r.text, got, err, r.token)
+			}
+			if got := r.token.String(); got != r.text {
+				t.Errorf("String() = %q, want %q, the text of an earlier release", got, r.text)
+			}
+		}
+	})
+}
+
+func TestATokenOfAnEarlierReleaseExcludesStaleReplicas(t *testing.T) {
+	stored.Each(t, func(t *testing.T, files string) {
+		token, err := helios.ParseToken(storedTokens(t, files)[0].text) // the position of the first commit
+		if err != nil {
+			t.Fatal(err)
+		}
+		sameSystem := func(s *stage) { s.SystemID = token.SystemID }
+		playPrepared(t, "15.18", 2, rare, sameSystem, func(s *stage) {
+			s.Node(2).StopReplay()
+			s.exec(s.Context(), s.db, insert)
+			if at := s.Node(1).Position().LSN; at != token.LSN {
+				s.Fatalf("the commit ends at %s, want the token's %s", at, token.LSN)
+			}
+			without, with := helios.NewSession(), helios.NewSession()
+			with.Advance(token)
+			if got := s.node(helios.WithSession(s.Context(), without), s.db); got != "n2" {
+				s.Errorf("a read without the token was answered by %s, want the replica", got)
+			}
+			if got := s.node(helios.WithSession(s.Context(), with), s.db); got != "n1" {
+				s.Errorf("a read with the token was answered by %s, want the primary: the replica is stale", got)
+			}
+		})
+	})
+}

@@ -1,0 +1,48 @@
+package engine_test
+
+import (
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"testing"
+)
+
+// database/sql ends a transaction once. A program that uses the Conn itself may defer a Rollback, and
+// begin the next transaction before that runs.
+func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
+	play(t, 1, rare, func(s *stage) {
+		dc, err := s.engine().NewConn()
+		if err != nil {
+			s.Fatal(err)
+		}
+		defer dc.Close()
+		write := func() driver.Tx {
+			tx, err := dc.BeginTx(s.Context(), driver.TxOptions{})
+			if err == nil {
+				_, err = dc.ExecContext(s.Context(), insert, nil)
+			}
+			if err != nil {
+				s.Fatal(err)
+			}
+			return tx
+		}
+		first := write()
+		if err := first.Commit(); err != nil {
+			s.Fatal(err)
+		}
+		second := write()
+		s.costs(0, "ending the first transaction again", func() {
+			if err := first.Rollback(); err != nil {
+				s.Errorf("Rollback() after Commit = %v, want nil", err)
+			}
+			if err := first.Commit(); !errors.Is(err, sql.ErrTxDone) {
+				s.Errorf("second Commit() = %v, want %v", err, sql.ErrTxDone)
+			}
+		})
+		s.costs(1, "the COMMIT of the second transaction", func() {
+			if err := second.Commit(); err != nil {
+				s.Errorf("Commit() of the second transaction = %v, want nil", err)
+			}
+		})
+	})
+}

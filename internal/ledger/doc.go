@@ -1,0 +1,7 @@
+// Package ledger knows what later reads must see. The engine reports each write and each read of a
+// session to the [Ledger], and asks it for the WAL position that the next read requires.
+//
+// Statements without a session of the application share one session, which covers their writes but
+// not their reads. The ledgers of one process tell each other about writes to the same database.
+// See "Positions of writes" in docs/design.md.
+package ledger

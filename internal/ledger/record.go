@@ -1,0 +1,190 @@
+package ledger
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/internal/snapshot"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Write is a single statement or a transaction that the server has reported as committed.
+type Write struct {
+	Node       *nodes.Node
+	Session    *session.State
+	Call       *pool.Call   // the answer to the commit
+	Relaxed    bool         // whether the commit may not have waited for its flush
+	Asked      Question     // for the position in Call
+	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
+}
+
+// Acknowledged records the position of a write in its session, and returns the result for the application.
+func (l *Ledger) Acknowledged(w *Write) error {
+	switch n, asked := w.Node, w.Asked; {
+	case w.Call.Warned:
+		l.MayHaveWritten(n, w.Session)
+		return fault.Unknown(n.Name(), errNotReplicated)
+	case w.Call.CommitLSN != 0:
+		if w.Relaxed {
+			// With its own synchronous_commit, the connection may report a position before the writes
+			// of other connections. The position then does not cover these writes.
+			asked.covers = 0
+		}
+		return l.Committed(n, w.Session, w.Call, asked)
+	case w.DeferredOn != 0:
+		l.addPending(w.DeferredOn, w.Relaxed)
+		l.tellWrite(n, session.Token{}, w.Relaxed)
+	case l.cfg.Mode != Off:
+		l.WroteAtUnknownLSN(n, w.Session, w.Relaxed)
+	default:
+		l.tellWrite(n, session.Token{}, true) // other handles may have another lsn
+	}
+	return nil
+}
+
+// errNotReplicated is the meaning of the warning that PostgreSQL sends if a commit stops waiting
+// for its standbys.
+var errNotReplicated = errors.New("the transaction committed locally, but may not have been replicated to the standby")
+
+// SchemaChanged notes that a statement on n may have made prepared statements invalid. The position
+// of the statement's commit is in call.
+func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
+	t := session.Token{SystemID: l.nodes.View().SystemID, Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	changed := func(o *Ledger) {
+		o.catalog.SchemaChanged()
+		o.baseline.Advance(t)
+	}
+	changed(l)
+	l.relatives(n, changed)
+}
+
+// Committed adds the position of a commit to what the session must see. It returns ErrWriteLost if the
+// commit is on a timeline that the cluster has left.
+func (l *Ledger) Committed(n *nodes.Node, s *session.State, call *pool.Call, asked Question) error {
+	return l.Located(n, s, call, 0, asked)
+}
+
+// Located is like Committed, for a read on the primary that has asked for the position, to cover older
+// writes of the session. The parameter earlier is the number of the newest of these writes.
+func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question) error {
+	view := l.nodes.View()
+	at := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	if at.Timeline != 0 && at.Timeline < view.Timeline && view.History.Holds(at, view.Timeline) != wal.Kept {
+		l.nodes.ProbeAll()
+		if earlier != 0 {
+			return nil
+		}
+		l.lost.Add(1)
+		return fault.Sent(n.Name(), fmt.Errorf("%w: it was committed on timeline %s, the cluster is on %s", fault.ErrWriteLost, call.CommitTimeline, view.Timeline))
+	}
+	timeline := call.CommitTimeline
+	if timeline == 0 {
+		timeline = view.Timeline
+	}
+	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
+	if earlier != 0 {
+		if s.AdvanceUnlocated(token) && s == &l.shared {
+			l.tellWrite(n, token, false)
+		}
+	} else if s.Advance(token); s != &l.shared {
+		l.shared.Advance(token)
+	}
+	switch {
+	case earlier == 0:
+		l.tellWrite(n, token, false)
+		l.coverPending(asked, timeline)
+	case timeline != view.Timeline: // a former primary does not have the writes on the new one
+		l.nodes.ProbeAll()
+	default:
+		l.notePendingTimeline(view) // before located(): the position does not cover writes on the previous timeline
+		s.Located(earlier)
+		if s == &l.shared {
+			l.postponeSettling(asked)
+		}
+	}
+	l.nodes.PrimarySnapshot().Update(call.CommitTimeline, call.Snapshot)
+	l.nodes.SamplePrimary(asked.askedAt, call.CommitLSN)
+	return nil
+}
+
+// Read makes later reads of the session see what a read on n has seen. It records an upper
+// bound of the WAL that this read can have seen. If the timeline of this position is unknown, the
+// next read of the session runs on the primary and gets a position there.
+func (l *Ledger) Read(n *nodes.Node, s *session.State, sight *pool.Sight) {
+	if recordRead(l.nodes.View(), n.Name(), s, sight) {
+		l.nodes.PrimarySnapshot().Request()
+	}
+}
+
+// recordRead does the work of Read. It reports whether it has recorded the snapshot of a replica.
+func recordRead(view *topology.View, node string, s *session.State, sight *pool.Sight) (onReplica bool) {
+	at := wal.Position{Timeline: sight.Timeline, LSN: sight.At}
+	if v := nodes.In(view, node); sight.Recovering && v != nil && v.Role == topology.RoleReplica {
+		at.Timeline = v.Timeline
+		if !v.OnTimeline(view.Timeline) && view.History.Holds(at, view.Timeline) != wal.Kept {
+			at.Timeline = 0 // the replica may follow the newer timeline, or has WAL that the newer timeline lacks
+		}
+	}
+	if at.Timeline == 0 || at.LSN == 0 {
+		s.ReadAtUnknownLSN()
+		return false
+	}
+	s.Saw(session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN})
+	if sight.Recovering {
+		s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
+	}
+	return sight.Recovering
+}
+
+// WroteAtUnknownLSN records a successful write on n whose position is not known. Reads without a
+// session of their own learn of it only if the write had none either.
+func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, unflushed bool) {
+	s.WroteAtUnknownLSN(unflushed)
+	if s == &l.shared {
+		l.tellWrite(n, session.Token{}, unflushed)
+	}
+}
+
+// MayHaveWritten records a write on n with an unknown outcome. Before the application repeats the
+// write, it may look for it without the session, or through another handle.
+func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
+	s.MayHaveWritten(true)
+	if s != &l.shared {
+		l.shared.ReadAtUnknownLSN()
+	}
+	l.relatives(n, func(o *Ledger) { o.shared.ReadAtUnknownLSN() })
+}
+
+// WroteOutside records a write of a session on a connection to the primary that the driver does not own.
+func (l *Ledger) WroteOutside(s *session.State) {
+	if n := l.nodes.Routes().Primary; n != nil {
+		l.tellWrite(n, session.Token{}, true)
+	}
+	if l.cfg.Mode == Off {
+		return
+	}
+	for _, s := range l.withShared(s) {
+		s.WroteAtUnknownLSN(true)
+	}
+}
+
+// Lend records that the application may write through pgx on a connection to n. It returns the sessions
+// whose reads must see these writes. The caller must call TakeBack of each.
+func (l *Ledger) Lend(n *nodes.Node, s *session.State) []*session.State {
+	all := l.withShared(s)
+	l.relatives(n, func(o *Ledger) { all = append(all, &o.shared) })
+	for _, s := range all {
+		s.Lend()
+	}
+	return all
+}
+
+func (l *Ledger) withShared(s *session.State) []*session.State {
+	return slices.Compact([]*session.State{&l.shared, s})
+}

@@ -1,0 +1,111 @@
+package ledger
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/topology"
+)
+
+// started holds the clusters of this process that have executed a statement and are not closed. A
+// program may open several *sql.DB for the same servers, for example one for an ORM and one for a
+// migration tool. It expects to read through one what it has written through another. So each
+// cluster tells its relatives about its writes.
+var started handles
+
+// handles is a set of clusters. It is safe for concurrent use.
+type handles struct {
+	several  atomic.Bool // whether there is more than one cluster; written under mu
+	mu       sync.Mutex  // also held while a cluster publishes its first complete view
+	clusters []*Ledger   // guarded by mu
+}
+
+func (h *handles) add(l *Ledger) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clusters = append(h.clusters, l)
+	h.several.Store(len(h.clusters) > 1)
+}
+
+func (h *handles) remove(l *Ledger) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clusters = slices.DeleteFunc(h.clusters, func(o *Ledger) bool { return o == l })
+	h.several.Store(len(h.clusters) > 1)
+}
+
+// relatives calls f for the other clusters that have the same database on the node n. The system
+// identifier alone would not be enough: a copy of the servers, for example for tests, has the same
+// one, but its positions mean something else. relatives leaves out clusters whose reads cannot use the
+// primary. f must not block.
+func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
+	if !started.several.Load() {
+		return
+	}
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	view := l.nodes.View()
+	for _, o := range started.clusters {
+		r := o.nodes.Routes()
+		known := r.View.Settled || r.View.SystemID != 0 // before its first view, a cluster has no system identifier
+		if o != l && l.mayShareDatabase(o) && o.cfg.PrimaryReads && known && r.View.SystemID == view.SystemID && r.Node(n.Name()) != nil {
+			f(o)
+		}
+	}
+}
+
+// mayShareDatabase reports whether the statements of l and o may use the same database.
+func (l *Ledger) mayShareDatabase(o *Ledger) bool {
+	return l.cfg.Database == o.cfg.Database || l.cfg.Database == "" || o.cfg.Database == ""
+}
+
+// Started implements nodes.Observer.
+func (l *Ledger) Started() { started.add(l) }
+
+// FirstView implements nodes.Observer. Before the first view is
+// published, relatives may not tell l about their writes. If there may be a relative, the first read without
+// a session asks the primary for a position that covers these writes.
+func (l *Ledger) FirstView(view *topology.View, publish func()) {
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	if len(started.clusters) > 1 && l.cfg.PrimaryReads && slices.ContainsFunc(started.clusters, func(o *Ledger) bool {
+		return o != l && l.mayShareDatabase(o) && o.nodes.View().SystemID == view.SystemID
+	}) {
+		l.shared.ReadAtUnknownLSN()
+	}
+	l.raiseBaseline(view)
+	publish()
+}
+
+// tellWrite makes reads through the relatives see a successful write on n. t is its position; the
+// zero Token if that is not known. Then the next read asks the primary. With lsn=eager, l soon tells the
+// position too, so that reads need no primary. If a failover loses the write, only l reports that.
+func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool) {
+	l.relatives(n, func(o *Ledger) {
+		if t.LSN == 0 {
+			o.shared.MustSee(unflushed, l.cfg.Mode != Eager)
+			return
+		}
+		o.shared.Saw(t)
+	})
+}
+
+// raiseBaseline makes reads see everything that was committed before the first statement of the
+// *sql.DB, for example the tables that a migration has created before the program was started. view
+// is the first one with a primary after all nodes have answered or failed.
+func (l *Ledger) raiseBaseline(view *topology.View) {
+	if view.Primary < 0 || !l.cfg.PrimaryReads {
+		return
+	}
+	at := view.Nodes[view.Primary].CurrentLSN
+	for i := range view.Nodes {
+		// Usually all replicas have this position already, and reads need no check.
+		if v := &view.Nodes[i]; i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
+			l.baseline.Advance(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: at})
+			return
+		}
+	}
+}

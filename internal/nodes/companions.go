@@ -1,0 +1,162 @@
+package nodes
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/topology/watch"
+)
+
+// companions listens to the companions of a set. Only the listener's goroutine uses its maps.
+type companions struct {
+	set      *Set
+	cfg      Companions
+	listener *watch.Listener
+
+	reported    map[string]reportedState // last reported state of each node, by name
+	warnedAbout map[string]bool          // names of nodes for which a warning was logged
+	members     members
+}
+
+func newCompanions(s *Set) *companions {
+	c := &companions{set: s, cfg: s.cfg.Companions, reported: map[string]reportedState{}, warnedAbout: map[string]bool{}, members: members{}}
+	c.listener = &watch.Listener{
+		Companions: slices.Sorted(maps.Keys(c.cfg.TLS)),
+		Connect:    c.connect,
+		Token:      c.token,
+		Heard:      c.announced,
+		Away:       func() { s.board.Unheard() },
+		Log:        s.cfg.Log,
+	}
+	return c
+}
+
+// Companions returns the state of the connection to companions. ok is false if the DSN names none.
+func (s *Set) Companions() (status watch.ListenerStatus, ok bool) {
+	if s.companions == nil {
+		return status, false
+	}
+	return s.companions.listener.Status(), true
+}
+
+// token returns the token from its file. It reads the file each time.
+func (c *companions) token(string) (string, error) {
+	file := c.cfg.TokenFile
+	if file == "" {
+		return "", nil
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return "", fmt.Errorf("companion_token_file: %w", err)
+	}
+	token := strings.TrimSpace(string(text))
+	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return "", fmt.Errorf("companion_token_file: %s must have one word of printable ASCII characters", file)
+	}
+	return token, nil
+}
+
+// connect makes a connection for the listener. It tries the TLS settings in order, and
+// divides the time until the deadline of ctx among them.
+func (c *companions) connect(ctx context.Context, addr string) (net.Conn, error) {
+	ways := c.cfg.TLS[addr]
+	var failures []error
+	for i, way := range ways {
+		limited, cancel := ctx, context.CancelFunc(func() {})
+		if until, ok := ctx.Deadline(); ok {
+			part := time.Until(until) / time.Duration(len(ways)-i)
+			limited, cancel = context.WithTimeoutCause(ctx, part, fmt.Errorf("no answer within %v", part.Round(time.Millisecond)))
+		}
+		conn, err := c.dial(limited, addr, way)
+		cancel()
+		if err == nil {
+			return conn, nil
+		}
+		failures = append(failures, err)
+	}
+	return nil, errors.Join(failures...)
+}
+
+// dial makes a connection with one TLS setting.
+func (c *companions) dial(ctx context.Context, addr string, way *tls.Config) (net.Conn, error) {
+	dial := (&net.Dialer{}).DialContext
+	if c.cfg.Dial != nil {
+		dial = c.cfg.Dial
+	}
+	conn, err := dial(ctx, "tcp", addr)
+	if err != nil || way == nil {
+		return conn, err
+	}
+	secure := tls.Client(conn, way)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close() //nolint:errcheck // the handshake has failed
+		return nil, fmt.Errorf("TLS: %w", err)
+	}
+	return secure, nil
+}
+
+// announced handles a bulletin, which is a companion's report about the cluster. The board merges
+// the report into its view. The reported positions of replicas help to choose nodes for reads.
+func (c *companions) announced(b *topology.Bulletin, at time.Time) {
+	view := c.set.board.Announce(b, at)
+	routes := c.set.routes.Load()
+	nodeOf := topology.Match(view, b)
+	for i, j := range nodeOf {
+		if j < 0 {
+			continue
+		}
+		v, r := &view.Nodes[j], &b.Nodes[i]
+		n := routes.byName[v.Name]
+		if n != nil && IsUpReplica(v) {
+			n.fitness.told(r, at, v, routes)
+		}
+	}
+	c.probeIfChanged(view, b, nodeOf)
+	c.followMembers(view, b, nodeOf, at)
+}
+
+// A reportedState is the last state that companions have reported for a node.
+type reportedState struct {
+	state     string
+	startedAt time.Time
+}
+
+// probeIfChanged compares a bulletin with the view. Companions may have just reported that a node
+// is not up, or was restarted. If the view does not show that yet, probeIfChanged starts a probe of
+// the node. It also logs a warning about nodes that the driver must not use.
+func (c *companions) probeIfChanged(view *topology.View, b *topology.Bulletin, nodeOf []int) {
+	for i, j := range nodeOf {
+		r := &b.Nodes[i]
+		heard := reportedState{r.State, r.StartedAt.UTC()}
+		if before, known := c.reported[r.Name]; known && before == heard {
+			continue
+		}
+		c.reported[r.Name] = heard
+		switch {
+		case j >= 0:
+			if v := &view.Nodes[j]; !v.StartedAt.Equal(r.StartedAt) || v.State == topology.StateUp && r.State != "up" {
+				c.set.prober.Kick(v.Name)
+			}
+		case r.Role != "witness" && !c.cfg.Members:
+			c.warnAboutUnused(r, "companion_members is off")
+		}
+	}
+}
+
+// warnAboutUnused logs one warning about a node that the driver does not use.
+func (c *companions) warnAboutUnused(r *topology.Reported, why string) {
+	if c.warnedAbout[r.Name] {
+		return
+	}
+	c.warnedAbout[r.Name] = true
+	c.set.cfg.Log.Warn("node not used: companions report it, but the DSN does not name it", "node", r.Name, "address", r.Addr, "role", r.Role, "unused", why)
+}

@@ -1,0 +1,257 @@
+package nodes
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
+)
+
+// A fitness decides which reads avoid a node. Its methods weigh each piece of evidence once,
+// when it arrives. The choice of a node only reads the result, without a lock. To have a
+// replica avoided earlier or for longer, change a rule in this file.
+//
+//	Evidence                                 Reads that avoid the replica    Until                     Rule
+//	---------------------------------------  ------------------------------  ------------------------  ----------
+//	It is down or refused in the view        all                             it is up in the view      IsUpReplica
+//	It may be on another timeline            those that need a WAL position  its timeline is proven    addReplica
+//	Its lag is above max_lag                 all                             its lag is lower          setLag
+//	3 connections failed within 10 s (*)     all                             it answers a probe;       failed
+//	                                                                         a trial after 5 s
+//	It accepts no further connection (*)     all                             250 ms later              full
+//	It was down or refused, and is up again  nine of ten, then fewer         30 s later                viewed
+//	It has not proven a WAL position         those that need the position,   it proves the position    connected,
+//	since the last connection was made       unless they ask for a proof                               probed, told
+//	It failed to prove a WAL position        those that ask for a proof      1 ms later, after more    proved
+//	                                                                         failures up to 50 ms
+//
+// A proof is the replica's answer, just before a read, that it has replayed the position that
+// the read needs. Rules with (*) are ignored while they concern more than half of the replicas,
+// because the cause is then not a single node. If the caller has named a node, all rules except
+// a refusal are ignored. No rule keeps a statement away from the primary, because no other node
+// could execute it.
+//
+// The view is made by package topology. topology/refuse.go has the reasons why a server that
+// answers is refused, such as another system identifier. These reasons apply to a primary
+// too.
+type fitness struct {
+	load    *router.Backend // the results that the balancer reads
+	breaker *pool.Breaker   // counts failed connections
+	trial   *time.Timer     // lets reads try the node again while the breaker is half-open
+	clock   *ruleClock
+
+	mu          sync.Mutex
+	connectedAt time.Time // guarded by mu; when the last connection was made
+	startedAt   time.Time // guarded by mu; start time of the server, from the first probe after connectedAt; zero before that probe
+
+	missed    atomic.Int32 // failed proofs since the last successful one
+	restUntil atomic.Int64 // Unix time in ns until which reads do not ask this replica for a proof
+	provedAt  atomic.Int64 // Unix time in ns of the last successful proof
+}
+
+const (
+	// A node is avoided after this number of failed connections within breakerWindow,
+	// without an answered probe or statement in between. After breakerCooldown, reads try it
+	// again: one success closes the breaker, and one failure opens it again.
+	breakerFailures = 3
+	breakerWindow   = 10 * time.Second
+	breakerCooldown = 5 * time.Second
+
+	// A node that accepts no further connection is avoided for holdOff: each attempt costs
+	// the server a process and delays the read.
+	holdOff = 250 * time.Millisecond
+
+	// A replica that failed to prove a position is asked for no other proof for
+	// shortestRest, then twice as long after each failure, up to longestRest. Each failure
+	// costs a read one round trip.
+	shortestRest = time.Millisecond
+	longestRest  = 50 * time.Millisecond
+
+	// A replica keeps up if it has proved a position within the last provenFor, and lagged
+	// by no more than smallLag when it was last measured.
+	provenFor = 100 * time.Millisecond
+	smallLag  = 20 * time.Millisecond
+)
+
+// newFitness returns the fitness of a node of which nothing is known. It puts the results
+// into load.
+func newFitness(load *router.Backend, clock *ruleClock) *fitness {
+	rule := pool.BreakerConfig{Failures: breakerFailures, Window: breakerWindow, Cooldown: breakerCooldown, OnChange: load.SetBlocked}
+	trial := time.AfterFunc(breakerCooldown, func() { load.SetBlocked(false) })
+	trial.Stop()
+	return &fitness{load: load, breaker: pool.NewBreaker(load.Name, rule), trial: trial, clock: clock}
+}
+
+// viewed weighs a new view of the node. The parameter before is the node in the previous view, or
+// nil if that view did not contain the node.
+func (f *fitness) viewed(before, after *topology.Node, now time.Time) {
+	f.setLag(after.Lag)
+	if before == nil {
+		return
+	}
+	if before.Timeline != after.Timeline {
+		f.mu.Lock()
+		f.load.ResetReplay(0) // positions on the old timeline prove nothing
+		f.mu.Unlock()
+	}
+	if after.State == topology.StateUp && (before.State == topology.StateDown || before.State == topology.StateRefused) {
+		f.load.Rejoined(now.UnixNano())
+		f.clock.needUntil(now.Add(router.SlowStart))
+	}
+}
+
+// setLag notes the replica's lag, which the balancer compares with max_lag. A replica with an
+// unknown lag (-1) still gets reads.
+func (f *fitness) setLag(lag time.Duration) { f.load.SetLag(lag) }
+
+// failed weighs a connection that could not be made or that broke.
+func (f *fitness) failed(err error) {
+	f.breaker.Failure(err)
+	f.awaitTrial()
+}
+
+// awaitTrial makes reads avoid the node for breakerCooldown if the breaker is open.
+func (f *fitness) awaitTrial() {
+	if !f.breaker.Open() {
+		return
+	}
+	f.load.SetBlocked(true)
+	f.trial.Reset(breakerCooldown + time.Millisecond)
+	if !f.breaker.Open() { // it was closed meanwhile
+		f.load.SetBlocked(false)
+	}
+}
+
+// full notes that the node accepts no further connection.
+func (f *fitness) full(now time.Time) {
+	until := now.Add(holdOff)
+	f.load.HoldOff(until.UnixNano())
+	f.clock.needUntil(until)
+}
+
+// connected notes that a connection was made. A standby may show an older state than before if it
+// was restarted, or if one of its processes has crashed. In both cases all connections end. So each
+// new connection voids the positions that were proved before.
+func (f *fitness) connected(now time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.connectedAt, f.startedAt = now, time.Time{}
+	f.load.ResetReplay(0)
+}
+
+// connectedSince reports whether a connection was made at or after t.
+func (f *fitness) connectedSince(t time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return !f.connectedAt.Before(t)
+}
+
+// probed weighs the result of a probe. v is the node in the newest view, and r has the
+// current routes.
+func (f *fitness) probed(o *topology.Observation, v *topology.Node, r *Routes) {
+	f.breaker.Probe(o.Err)
+	f.awaitTrial()
+	f.setLag(v.Lag)
+	if o.Err != nil || !o.Replayed {
+		return // a standby that was just started may not show all that it has replayed
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !o.At.Add(-o.RTT).After(f.connectedAt) {
+		return // the server may have been restarted between the probe and the connection
+	}
+	f.startedAt = o.StartedAt
+	if IsUpReplica(v) && v.OnTimeline(r.View.Timeline) {
+		f.load.SawReplay(o.ReplayLSN)
+	}
+}
+
+// companionDelay is the maximum age of a companion's information about a node when the driver
+// gets it. A companion asks its server a few times a second, and each stream on the way to the
+// driver ends when it is silent for longer than 3 s.
+const companionDelay = 8 * time.Second
+
+// told weighs what a companion reports of the replica. v is the node in the newest view, and
+// r has the current routes. The reported position counts only if it is certainly newer than
+// the last connection to the server. In addition, a probe must have seen the same start time
+// of the server since that connection.
+func (f *fitness) told(report *topology.Reported, at time.Time, v *topology.Node, r *Routes) {
+	f.setLag(v.Lag)
+	if !v.OnTimeline(r.View.Timeline) || report.Timeline != v.Timeline {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.startedAt.IsZero() && f.startedAt.Equal(report.StartedAt) && at.Add(-report.Age).After(f.connectedAt.Add(companionDelay)) {
+		f.load.SawReplay(report.ReplayLSN)
+	}
+}
+
+// proved notes whether the replica has proved, just before a read, that it has replayed the
+// position that the read needs.
+func (f *fitness) proved(ok bool, now time.Time) {
+	if ok {
+		f.provedAt.Store(now.UnixNano())
+		if f.missed.Load() != 0 {
+			f.missed.Store(0)
+			f.restUntil.Store(0)
+		}
+		return
+	}
+	rest := wait.Backoff{First: shortestRest, Longest: longestRest}.After(int(f.missed.Add(1)) - 1)
+	f.restUntil.Store(now.Add(rest).UnixNano())
+}
+
+// rests reports whether reads must not ask the replica for a proof at present. The parameter now
+// points to the Unix time in ns, or to 0 if the caller has not read the clock. If it points to 0,
+// rests reads the clock if necessary, and stores the time there for the next call.
+func (f *fitness) rests(now *int64) bool {
+	until := f.restUntil.Load()
+	if until != 0 && *now == 0 {
+		*now = time.Now().UnixNano()
+	}
+	return until > *now
+}
+
+// keepsUp reports whether the replica is likely to prove the position that a read needs.
+func (f *fitness) keepsUp(now time.Time) bool {
+	lag, known := f.load.Lag()
+	return f.missed.Load() == 0 && (!known || lag <= smallLag) && now.UnixNano()-f.provedAt.Load() < int64(provenFor)
+}
+
+// A ruleClock gives the balancer the time while a rule that ends by itself is in force. At
+// other times it returns 0, and reads need not look at the clock.
+type ruleClock struct {
+	until atomic.Int64 // Unix time in ns when the last rule ends; 0 if none is in force
+}
+
+// needUntil notes that a rule is in force until t.
+func (c *ruleClock) needUntil(t time.Time) {
+	until := t.UnixNano()
+	for old := c.until.Load(); old < until; old = c.until.Load() {
+		if c.until.CompareAndSwap(old, until) {
+			return
+		}
+	}
+}
+
+// now returns the Unix time in ns; 0 if no rule needs it.
+func (c *ruleClock) now() int64 {
+	if until := c.until.Load(); until != 0 {
+		return c.read(until)
+	}
+	return 0
+}
+
+// read reads the clock, and notes if the last rule has ended. That rule lasts until the given time.
+func (c *ruleClock) read(until int64) int64 {
+	now := time.Now().UnixNano()
+	if now > until {
+		c.until.CompareAndSwap(until, 0)
+	}
+	return now
+}

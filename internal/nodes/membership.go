@@ -1,0 +1,112 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
+)
+
+// Add adds a node. If companions have already reported it, the node now stays even without their reports.
+func (s *Set) Add(address string) error {
+	a, err := s.cfg.Parse(address, false)
+	if err != nil {
+		return err
+	}
+	return s.add(a, false)
+}
+
+// add adds a node. onlyReported means that only companions have named the node.
+func (s *Set) add(a Address, onlyReported bool) error {
+	s.mu.Lock()
+	var err error
+	switch n := s.nodes[a.Name]; {
+	case s.closed.Load():
+		err = fault.ErrClosed
+	case n != nil && n.onlyReported && !onlyReported:
+		n.onlyReported = false
+	case n != nil:
+		err = fmt.Errorf("helios: add replica: node %s already belongs to the cluster", a.Name)
+	case len(s.nodes) >= router.MaxBackends:
+		err = fmt.Errorf("helios: add replica: the cluster already has %d nodes, the maximum", router.MaxBackends)
+	default:
+		declared := s.declareLocked(a)
+		s.nodes[a.Name].onlyReported = onlyReported
+		s.mu.Unlock()
+		return s.board.Add(declared)
+	}
+	s.mu.Unlock()
+	return err
+}
+
+// declareLocked makes the node for an address, and returns its entry for the board.
+func (s *Set) declareLocked(a Address) topology.Node {
+	s.nodes[a.Name] = newNode(s, a, s.declared)
+	s.declared++
+	return topology.Node{Name: a.Name, Zone: a.Zone, Weight: a.Weight}
+}
+
+// Remove takes a replica out, and waits until its statements have ended or ctx ends.
+func (s *Set) Remove(ctx context.Context, name string) error {
+	routes := s.routes.Load()
+	n := routes.byName[name]
+	switch {
+	case n == nil:
+		return fmt.Errorf("helios: remove replica: node %s is not part of the cluster", name)
+	case routes.Primary == n, routes.View.Told.Hold && routes.ReadablePrimary == n:
+		return fmt.Errorf("helios: remove replica: node %s is the primary", name)
+	}
+	if err := s.takeOut(n); err != nil {
+		return fmt.Errorf("helios: remove replica: %w", err)
+	}
+	err := n.drain(ctx)
+	n.close()
+	return err
+}
+
+// takeOut removes n from the cluster, so that it gets no new statements. If n is down, its
+// running statements end at once, because nothing else would end them.
+func (s *Set) takeOut(n *Node) error {
+	if err := s.board.Remove(n.name); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	delete(s.nodes, n.name)
+	s.rebuildLocked(s.board.Peek())
+	s.mu.Unlock()
+	if n.down.Load() {
+		n.pool.Fence(fault.Unsent(n.name, errors.New("node is down and was removed from the cluster")))
+	}
+	return nil
+}
+
+// drain waits until no statement is running on n.
+func (n *Node) drain(ctx context.Context) error {
+	err := wait.Until(ctx, drainPoll, func() (bool, error) { return n.pool.Stats().Busy == 0, nil })
+	if err != nil {
+		return fmt.Errorf("helios: node %s was removed before its statements ended: %w", n.name, err)
+	}
+	return nil
+}
+
+// drainPoll is the time between two checks for running statements on a removed node.
+const drainPoll = 5 * time.Millisecond
+
+// onlyReportedNodes returns the nodes that belong to the cluster only because companions report them, by
+// name.
+func (s *Set) onlyReportedNodes() map[string]*Node {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	added := map[string]*Node{}
+	for name, n := range s.nodes {
+		if n.onlyReported {
+			added[name] = n
+		}
+	}
+	return added
+}

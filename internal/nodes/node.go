@@ -1,0 +1,121 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Node is one PostgreSQL server and the address at which the driver reaches it. It exists from the
+// DSN or [Set.Add] until its removal. It is safe for concurrent use.
+type Node struct {
+	address
+	server
+	set          *Set
+	onlyReported bool // guarded by the set's mu; whether only companions have named the node
+	counts       nodeCounts
+}
+
+// A server is what the driver knows about the PostgreSQL server of a node.
+type server struct {
+	load    *router.Backend
+	fitness *fitness    // decides which reads avoid the node
+	down    atomic.Bool // true while the node does not answer probes
+}
+
+// newNode returns a node without connections. ordinal is the number of nodes that s had before.
+func newNode(s *Set, a Address, ordinal int) *Node {
+	n := &Node{set: s}
+	n.load = &router.Backend{Name: a.Name, Zone: a.Zone, Weight: a.Weight}
+	n.fitness = newFitness(n.load, &s.clock)
+	n.openAddress(a, ordinal)
+	return n
+}
+
+// close closes all connections to the node.
+func (n *Node) close() {
+	n.fitness.trial.Stop()
+	n.pool.Close() //nolint:errcheck // it always returns nil
+}
+
+// Name returns host:port, or the path of the Unix socket.
+func (n *Node) Name() string { return n.name }
+
+// Begin counts a statement as running on the node, for the balancer.
+func (n *Node) Begin() { n.load.Begin() }
+
+// End is the counterpart of Begin and Acquire. took is 0 if the statement was not measured.
+func (n *Node) End(took time.Duration) { n.load.End(took) }
+
+// Running returns the number of statements that run on the node, or wait for a connection to it.
+func (n *Node) Running() int { return n.load.Inflight() }
+
+// Replayed returns the position that the node is known to have replayed. A new connection voids it.
+func (n *Node) Replayed() wal.LSN { return n.load.Replay() }
+
+// SawReplay records a position that the node has replayed.
+func (n *Node) SawReplay(lsn wal.LSN) { n.load.SawReplay(lsn) }
+
+// Proved records whether the replica had the position that a read needed.
+func (n *Node) Proved(ok bool) { n.fitness.proved(ok, time.Now()) }
+
+// KeepsUp reports whether the replica is likely to prove the position that a read needs.
+func (n *Node) KeepsUp() bool { return n.fitness.keepsUp(time.Now()) }
+
+// Probe starts a probe of the node.
+func (n *Node) Probe() { n.set.prober.Kick(n.name) }
+
+// Doubt records that the node does not behave like the primary, and starts probes of all nodes.
+func (n *Node) Doubt(why error) {
+	n.set.board.Doubt(n.name, why)
+	n.set.ProbeAll()
+}
+
+// Blame records an error of the node in its fitness, and starts a probe. Errors that do not mean
+// a failure of the node are ignored: SQL errors, the caller's own timeout, a reached connection
+// limit, and errors of Config.BeforeConnect.
+func (n *Node) Blame(err error) {
+	if _, own := errors.AsType[*beforeConnectError](err); own || !pool.Counts(err) {
+		return
+	}
+	n.counts.failures.Add(1)
+	n.fitness.failed(err)
+	n.Probe()
+}
+
+// Executed records a successful statement. Callers that run at the same time should pass different
+// values as shard.
+func (n *Node) Executed(shard uint64, write bool) {
+	n.fitness.breaker.Success()
+	if counts := &n.counts.statements[shard%shards]; write {
+		counts.writes.Add(1)
+	} else {
+		counts.reads.Add(1)
+	}
+}
+
+// NewCall returns an empty call on conn. It sets only SegmentSize, which WAL positions require.
+func (n *Node) NewCall(conn *pool.Conn) *pool.Call {
+	call := conn.NewCall()
+	call.SegmentSize = n.set.View().Settings.SegmentSize
+	return call
+}
+
+// Exchange sends the call of conn and reads all answers. An error of the server is returned unwrapped.
+func Exchange(ctx context.Context, conn *pool.Conn) error {
+	if err := conn.Send(ctx); err != nil {
+		return err
+	}
+	if err := conn.Drain(ctx); err != nil {
+		return err
+	}
+	if refused := conn.Result().Err; refused != nil {
+		return refused
+	}
+	return nil
+}

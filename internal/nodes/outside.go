@@ -1,0 +1,101 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/pool"
+)
+
+// This file makes connections to the primary that do not belong to the pool.
+
+// OutsideConfig returns the configuration for one connection that pgx makes and owns. The connection
+// is closed when another node becomes the primary, and when the set is closed.
+func (n *Node) OutsideConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+	config, err := n.nextConfig(ctx)
+	if err != nil {
+		return nil, fault.Unsent(n.name, err)
+	}
+	dial := config.DialFunc
+	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		socket, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return n.closeWithPrimary(socket)
+	}
+	refuseUnconfirmed(&config.Config)
+	n.cancels.Install(&config.Config)
+	return config, nil
+}
+
+// DialListener makes a connection for LISTEN.
+func (n *Node) DialListener(ctx context.Context) (*pgconn.PgConn, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, n.dialLimit(), fmt.Errorf("no connection within %v", n.dialLimit()))
+	defer cancel()
+	config, err := n.nextConfig(ctx)
+	if err == nil {
+		config.RuntimeParams["statement_timeout"] = "0" // LISTEN takes long if many notifications are stored
+		refuseUnconfirmed(&config.Config)
+		var pg *pgconn.PgConn
+		if pg, err = pgconn.ConnectConfig(ctx, &config.Config); err == nil {
+			return pg, nil
+		}
+	}
+	if ctx.Err() != nil {
+		err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
+	}
+	return nil, &pool.DialError{Node: n.name, Err: err}
+}
+
+// AwaitSuccessor waits for a reason to leave n, and returns it: another node is the primary, or n was
+// removed from the cluster. While there is no primary, n may still become the primary again.
+func (n *Node) AwaitSuccessor(ctx context.Context) error {
+	for {
+		r := n.set.Routes()
+		switch {
+		case r.Primary != nil && r.Primary != n:
+			return fmt.Errorf("node %s is the primary now", r.Primary.name)
+		case r.byName[n.name] != n:
+			return errors.New("the node was removed from the cluster")
+		}
+		select {
+		case <-r.Replaced:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// closeWithPrimary returns socket, a connection to n, and closes it when another node is the
+// primary.
+func (n *Node) closeWithPrimary(socket net.Conn) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(n.set.ended)
+	if !n.set.Go(func() {
+		n.AwaitSuccessor(ctx) //nolint:errcheck // the reason does not matter
+		socket.Close()        //nolint:errcheck // the application may have closed it
+	}) {
+		cancel()
+		socket.Close() //nolint:errcheck // it was not used
+		return nil, fault.ErrClosed
+	}
+	return &watchedSocket{socket, cancel}, nil
+}
+
+// A watchedSocket ends its goroutine when it is closed.
+type watchedSocket struct {
+	net.Conn
+	unwatch context.CancelFunc
+}
+
+// Close implements net.Conn.
+func (s *watchedSocket) Close() error {
+	defer s.unwatch()
+	return s.Conn.Close()
+}

@@ -1,0 +1,148 @@
+package nodes
+
+import (
+	"net"
+	"strings"
+	"time"
+
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
+)
+
+// Routes holds the data that every statement reads: one view, and the nodes in it. It is immutable.
+type Routes struct {
+	View            *topology.View
+	Primary         *Node         // nil if no node accepts writes
+	Replaced        chan struct{} // closed when there are newer routes
+	Guess           bool          // true if no node answers probes; Primary is then the last known primary
+	ReadablePrimary *Node         // set instead of Primary while the primary may answer only reads, for example during a hold
+	Replicas        []*Node       // replicas for reads
+	Current         []*Node       // replicas that are known to be on the cluster's timeline
+
+	loads    []*router.Backend // of Replicas, in the same order
+	currents []*router.Backend // of Current, in the same order
+	heaviest int               // highest weight among loads
+	byName   map[string]*Node
+}
+
+// Node returns the node with a name, which may lack the port; nil if there is none.
+func (r *Routes) Node(name string) *Node { return r.byName[name] }
+
+// In returns the node with that name in view; nil if there is none.
+func In(view *topology.View, name string) *topology.Node {
+	if i := view.Index(name); i >= 0 {
+		return &view.Nodes[i]
+	}
+	return nil
+}
+
+// rebuildLocked makes and publishes the routes for view.
+func (s *Set) rebuildLocked(view *topology.View) {
+	r := &Routes{View: view, Replaced: make(chan struct{}), byName: make(map[string]*Node, len(s.nodes))}
+	for i := range view.Nodes {
+		v := &view.Nodes[i]
+		n := s.nodes[v.Name]
+		if n == nil {
+			continue
+		}
+		r.byName[v.Name] = n
+		if host, _, err := net.SplitHostPort(v.Name); err == nil && r.byName[host] == nil {
+			r.byName[host] = n
+		}
+		switch {
+		case i == view.Primary && view.Told.Hold:
+			r.ReadablePrimary = n
+		case i == view.Primary:
+			r.Primary = n
+		case i == view.LastPrimary && v.Role == topology.RolePrimary && v.State == topology.StateUp:
+			r.ReadablePrimary = n
+		}
+		if IsUpReplica(v) {
+			r.addReplica(n, v)
+		}
+	}
+	if view.Settled && r.Primary == nil && !view.Split && !view.Told.Hold && allDown(view) {
+		s.guessLocked(r)
+	}
+	r.heaviest = router.MaxWeight(r.loads)
+	if before := s.routes.Swap(r); before != nil {
+		close(before.Replaced)
+	}
+}
+
+// allDown reports whether no node answers.
+func allDown(view *topology.View) bool {
+	for i := range view.Nodes {
+		if view.Nodes[i].State != topology.StateDown {
+			return false
+		}
+	}
+	return true
+}
+
+// guessLocked uses the last known roles of the nodes if none of them answers probes. If all nodes
+// seem to be down, it is likely that only the probes fail.
+func (s *Set) guessLocked(r *Routes) {
+	for i := range r.View.Nodes {
+		v := &r.View.Nodes[i]
+		n := s.nodes[v.Name]
+		switch {
+		case n == nil:
+		case i == r.View.LastPrimary:
+			r.Primary, r.Guess = n, true
+		case v.Role == topology.RoleReplica:
+			r.addReplica(n, v)
+		}
+	}
+}
+
+// IsUpReplica reports whether v is a replica in the state up.
+func IsUpReplica(v *topology.Node) bool {
+	return v.Role == topology.RoleReplica && v.State == topology.StateUp
+}
+
+// addReplica lists n, which v describes, among the replicas for reads. Reads that need a WAL
+// position use it only if it is known to be on the cluster's timeline: positions on different
+// timelines cannot be compared.
+func (r *Routes) addReplica(n *Node, v *topology.Node) {
+	r.Replicas, r.loads = append(r.Replicas, n), append(r.loads, n.load)
+	if v.OnTimeline(r.View.Timeline) {
+		r.Current, r.currents = append(r.Current, n), append(r.currents, n.load)
+	}
+}
+
+// Healthy returns how many replicas count for min_replicas: those that are up and, if
+// there is a max_lag, known to lag by no more than that.
+func (r *Routes) Healthy(maxLag time.Duration) int {
+	switch {
+	case r.Guess: // no node answers probes
+		return 0
+	case maxLag == 0:
+		return len(r.Replicas)
+	}
+	n := 0
+	for _, load := range r.loads {
+		if lag, known := load.Lag(); known && lag <= maxLag {
+			n++
+		}
+	}
+	return n
+}
+
+// Describe returns the states of all nodes in one line, for an error.
+func (r *Routes) Describe() string {
+	texts := make([]string, len(r.View.Nodes))
+	for i := range r.View.Nodes {
+		v := &r.View.Nodes[i]
+		texts[i] = v.Name + " is " + v.State.String()
+		switch n := r.byName[v.Name]; {
+		case v.Reason != "":
+			texts[i] += " (" + v.Reason + ")"
+		case v.State == topology.StateUp:
+			texts[i] += " (" + v.Role.String() + ")"
+		case n != nil && n.refusal.Load() != nil: // the server has refused the prober's last attempt to connect
+			texts[i] += " (" + n.refusal.Load().Error() + ")"
+		}
+	}
+	return strings.Join(texts, "; ")
+}

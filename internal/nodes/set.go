@@ -1,0 +1,169 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/snapshot"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/topology/watch"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Set has the nodes of one cluster. It is safe for concurrent use.
+type Set struct {
+	cfg        Config
+	observer   Observer
+	board      *topology.Board
+	prober     *watch.Prober
+	companions *companions            // nil if the DSN names none
+	routes     atomic.Pointer[Routes] // never nil
+	clock      ruleClock              // gives the balancer the time
+	snapshot   snapshot.Primary
+	made       time.Time
+
+	waits, primaryChanges atomic.Uint64
+
+	mu          sync.Mutex
+	nodes       map[string]*Node // guarded by mu; by name
+	declared    int              // guarded by mu; number of nodes added so far
+	applied     uint64           // guarded by mu; version of the view that the current routes are based on
+	lastPrimary *Node            // guarded by mu; the last primary; nil if there was none
+	lastEpoch   uint64           // guarded by mu; the epoch of lastPrimary
+	knownBy     time.Time        // until this time, statements wait for nodes that were not probed yet; zero before Start
+	closed      atomic.Bool      // written under mu
+	stop        context.CancelCauseFunc
+	ended       context.Context //nolint:containedctx // ended by Close
+	running     sync.WaitGroup  // all goroutines of the cluster
+}
+
+// New returns a set that has no connections yet.
+func New(cfg Config) *Set {
+	s := &Set{cfg: cfg, nodes: map[string]*Node{}, made: time.Now()}
+	s.ended, s.stop = context.WithCancelCause(context.Background())
+	var declared []topology.Node
+	for _, a := range cfg.Addresses {
+		declared = append(declared, s.declareLocked(a))
+	}
+	s.board = topology.NewBoard(declared...)
+	s.prober = &watch.Prober{
+		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Connect: s.connectProbe, Heard: s.heard, Log: cfg.Log,
+	}
+	if cfg.ReplicasOnly {
+		s.prober.Crisis = cfg.ProbeInterval // the DSN may name only replicas, so a missing primary is no reason to probe faster
+	}
+	if len(cfg.Companions.TLS) > 0 {
+		s.companions = newCompanions(s)
+	}
+	s.board.OnChange(s.apply)
+	s.rebuildLocked(s.board.Peek())
+	return s
+}
+
+// Observe sets the observer. It must be called once, before any other method.
+func (s *Set) Observe(o Observer) { s.observer = o }
+
+// Start starts the prober and the listener. Later calls do nothing.
+func (s *Set) Start() error {
+	if s.closed.Load() {
+		return fault.ErrClosed
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed.Load() {
+		return fault.ErrClosed
+	}
+	if !s.knownBy.IsZero() {
+		return nil
+	}
+	s.knownBy = time.Now().Add(2 * s.cfg.ProbeTimeout)
+	s.observer.Started()
+	s.running.Go(func() {
+		if err := s.prober.Run(s.ended); err != nil && !errors.Is(err, fault.ErrClosed) {
+			s.cfg.Log.Error("probes have stopped: the driver no longer notices changes of the cluster", "error", err)
+		}
+	})
+	if s.companions != nil {
+		s.running.Go(func() {
+			s.companions.listener.Run(s.ended) //nolint:errcheck // it returns only when the cluster is closed
+		})
+	}
+	return nil
+}
+
+// Close closes all connections and waits for all goroutines. It reports whether this is its first call.
+func (s *Set) Close() (first bool) {
+	s.mu.Lock()
+	first = !s.closed.Swap(true)
+	s.mu.Unlock()
+	s.stop(fault.ErrClosed)
+	for _, n := range s.All() {
+		n.pool.Fence(fault.ErrClosed) // this also ends running statements
+		n.close()
+	}
+	s.running.Wait()
+	return first
+}
+
+// Closed reports whether Close was called.
+func (s *Set) Closed() bool { return s.closed.Load() }
+
+// Context returns a context that Close ends.
+func (s *Set) Context() context.Context { return s.ended }
+
+// ProbeContext is like Context, but also ends after probe_timeout.
+func (s *Set) ProbeContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.ended, s.cfg.ProbeTimeout)
+}
+
+// Go calls f in a goroutine that Close waits for. f must return when [Set.Context] is done. Go
+// returns false if the set is closed.
+func (s *Set) Go(f func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed.Load() {
+		return false
+	}
+	s.running.Go(f)
+	return true
+}
+
+// Elapsed returns the time since New in ns. It is never 0. It is faster than time.Now.
+func (s *Set) Elapsed() int64 { return int64(time.Since(s.made)) + 1 }
+
+// Routes returns the state that statements use at this moment.
+func (s *Set) Routes() *Routes { return s.routes.Load() }
+
+// View returns the view of Routes.
+func (s *Set) View() *topology.View { return s.routes.Load().View }
+
+// Latest returns a view with the newest positions and times. They cause no new routes.
+func (s *Set) Latest() *topology.View { return s.board.Peek() }
+
+// All returns the nodes, in no particular order.
+func (s *Set) All() []*Node {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.nodes))
+}
+
+// ProbeAll starts a probe of each node.
+func (s *Set) ProbeAll() { s.prober.Kick("") }
+
+// PrimaryAt returns a position that is after everything that the primary had committed at time t.
+func (s *Set) PrimaryAt(t time.Time) (lsn wal.LSN, known bool) { return s.board.PrimaryAt(t) }
+
+// SamplePrimary records a position that the primary had at time t or later.
+func (s *Set) SamplePrimary(t time.Time, lsn wal.LSN) { s.board.SamplePrimary(t, lsn) }
+
+// PrimarySnapshot returns the newest known snapshot of the primary.
+func (s *Set) PrimarySnapshot() *snapshot.Primary { return &s.snapshot }
+
+// Counts returns how many statements have waited for a node, and how often a new primary was found.
+func (s *Set) Counts() (waits, primaryChanges uint64) { return s.waits.Load(), s.primaryChanges.Load() }

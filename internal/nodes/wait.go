@@ -1,0 +1,68 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/wait"
+)
+
+// Patience is how long one statement has waited for a suitable node. The zero value has not waited.
+type Patience struct {
+	Deadline time.Time // end of the wait; if zero, the first wait sets it by failover_wait
+	Stalls   int       // number of failures on other nodes than replicas; the pauses grow with it
+	Last     error     // error of the last attempt; nil if there was none
+
+	since time.Time // when the statement first found no node; zero if it has always found one
+}
+
+// retryPauses are the pauses before the next attempt. Polling is needed because some changes cause no
+// new view, for example when a replica catches up or a node accepts connections again.
+var retryPauses = wait.Backoff{First: 5 * time.Millisecond, Longest: 160 * time.Millisecond}
+
+// Wait pauses before the next attempt, at most until changed is closed. When failover_wait has passed,
+// it returns the error in the parameter why.
+func (s *Set) Wait(ctx context.Context, t *Patience, changed <-chan struct{}, why error) error {
+	now := time.Now()
+	s.Routes().need()
+	if t.Deadline.IsZero() {
+		t.Deadline = now.Add(s.cfg.FailoverWait)
+		s.waits.Add(1)
+		s.ProbeAll() // a probe may find a suitable node now
+	}
+	if !now.Before(t.Deadline) {
+		if t.Last != nil && !errors.Is(why, t.Last) {
+			return fmt.Errorf("%w (last attempt: %w)", why, t.Last)
+		}
+		return why
+	}
+	return s.Pause(ctx, min(retryPauses.After(t.Stalls), t.Deadline.Sub(now)), changed, why)
+}
+
+// Pause waits for d, or until changed is closed, which may be nil. It returns an error if the set is
+// closed, and one that wraps why if ctx ends.
+func (s *Set) Pause(ctx context.Context, d time.Duration, changed <-chan struct{}, why error) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-changed:
+	case <-timer.C:
+	case <-ctx.Done():
+		return fault.Interrupted(ctx, why)
+	case <-s.ended.Done():
+		return fault.Unsent("", fault.ErrClosed)
+	}
+	return nil
+}
+
+// IsKnown reports whether statements may use r. After the start they wait for the first answer of every
+// node, because any node may be the newer primary. The limit depends on probe_timeout, not on failover_wait.
+func (s *Set) IsKnown(r *Routes) bool { return r.View.Settled || !time.Now().Before(s.knownBy) }
+
+// AwaitKnown waits for newer routes than r, at most until IsKnown returns true.
+func (s *Set) AwaitKnown(ctx context.Context, r *Routes) error {
+	return s.Pause(ctx, time.Until(s.knownBy), r.Replaced, fault.Unsent("", fmt.Errorf("%w: not every node has answered yet", fault.ErrNoPrimary)))
+}

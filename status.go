@@ -1,0 +1,197 @@
+package helios
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
+)
+
+// NodeStatus describes one node at one moment.
+type NodeStatus struct {
+	Name       string        `json:"name"`
+	Role       string        `json:"role"`             // primary, replica or unknown
+	State      string        `json:"state"`            // up, down, refused or unknown
+	Reason     string        `json:"reason,omitempty"` // why it is not up, or is not used for all statements
+	Healthy    bool          `json:"healthy"`          // whether statements may be sent to it
+	Zone       string        `json:"zone,omitempty"`
+	Timeline   wal.Timeline  `json:"timeline"`
+	CurrentLSN wal.LSN       `json:"current_lsn"`    // on the primary: end of the WAL that it has written
+	ReplayLSN  wal.LSN       `json:"replay_lsn"`     // highest position that its queries are known to see
+	Lag        time.Duration `json:"lag_ns"`         // age of the newest data that its queries see; -1 if not known
+	Behind     uint64        `json:"behind_bytes"`   // bytes behind the primary
+	RTT        time.Duration `json:"rtt_ns"`         // round-trip time of the last probe
+	Version    int           `json:"server_version"` // server_version_num
+	SeenAt     time.Time     `json:"seen_at"`        // when it last answered
+
+	Conns         pool.Stats `json:"conns"`
+	BytesSent     int64      `json:"bytes_sent"`
+	BytesReceived int64      `json:"bytes_received"`
+	Reads         uint64     `json:"reads"`    // reads that it answered
+	Writes        uint64     `json:"writes"`   // other statements that it executed
+	Failures      uint64     `json:"failures"` // connections that were refused or failed
+}
+
+// Status describes a cluster at one moment.
+type Status struct {
+	Database string       `json:"database"`
+	SystemID uint64       `json:"system_id"`
+	Timeline wal.Timeline `json:"timeline"`
+	Primary  string       `json:"primary"`     // "" if there is none
+	Split    bool         `json:"split_brain"` // whether there are two primaries on one timeline
+	Nodes    []NodeStatus `json:"nodes"`
+
+	Companion *CompanionStatus `json:"companion,omitempty"` // nil if the DSN names none
+}
+
+// Stats has the counters of the driver since the cluster was opened.
+type Stats struct {
+	Reads          map[string]uint64 `json:"reads"`           // by node
+	Writes         map[string]uint64 `json:"writes"`          // by node
+	Retries        uint64            `json:"retries"`         // statements that were sent again
+	Behind         uint64            `json:"behind"`          // reads that a replica could not answer because it had not replayed enough WAL
+	Learned        uint64            `json:"learned"`         // statements that a replica refused because they write; the primary executed them
+	Conflicts      uint64            `json:"conflicts"`       // reads that were cancelled by a conflict with recovery
+	Waits          uint64            `json:"waits"`           // statements that waited for a node
+	WritesLost     uint64            `json:"writes_lost"`     // how often a session got ErrWriteLost
+	Resolved       uint64            `json:"resolved"`        // commits whose answer was lost and whose outcome the driver found out
+	PrimaryChanges uint64            `json:"primary_changes"` // how often a new primary was found, including the first one
+	Sessions       int               `json:"sessions"`        // named sessions that are remembered
+	Statements     int               `json:"statements"`      // statement texts whose class is cached
+}
+
+// Status describes all nodes. It sends nothing to them. The state and role of a node are
+// those that the driver uses to route statements at this moment. Positions and times are
+// the newest that the driver has received.
+func (c *Cluster) Status() Status {
+	r := c.inner().Nodes().Routes()
+	view, newest := r.View, c.inner().Nodes().Latest()
+	st := Status{Database: c.inner().Database(), SystemID: view.SystemID, Timeline: view.Timeline, Split: view.Split, Companion: c.companionStatus(view.Told)}
+	if r.Primary != nil {
+		st.Primary = r.Primary.Name()
+	}
+	for i := range view.Nodes {
+		v := &view.Nodes[i]
+		heard := cmp.Or(nodes.In(newest, v.Name), v)
+		s := NodeStatus{
+			Name: v.Name, Role: v.Role.String(), State: v.State.String(), Reason: v.Reason, Healthy: v.State == topology.StateUp,
+			Zone: v.Zone, Timeline: v.Timeline, CurrentLSN: heard.CurrentLSN, ReplayLSN: heard.ReplayLSN,
+			Lag: heard.Lag, Behind: heard.Behind, RTT: heard.RTT, Version: v.Version, SeenAt: heard.SeenAt,
+		}
+		if v.State == topology.StateDown && heard.State == v.State {
+			s.Reason = heard.Reason
+		}
+		if v.State == topology.StateUp && v.Role == topology.RoleReplica && !v.OnTimeline(view.Timeline) {
+			s.Reason = fmt.Sprintf("not known to be on timeline %s: session and bounded reads avoid it (grant pg_monitor to the user so that the driver learns the timeline sooner)", view.Timeline)
+		}
+		if v.State == topology.StateDown {
+			s.Lag = -1
+		}
+		if n := r.Node(v.Name); n != nil {
+			counts := n.Counts()
+			s.Conns, s.BytesSent, s.BytesReceived = n.Conns(), counts.BytesSent, counts.BytesReceived
+			s.Reads, s.Writes, s.Failures = counts.Reads, counts.Writes, counts.Failures
+			s.ReplayLSN = max(s.ReplayLSN, n.Replayed())
+		}
+		st.Nodes = append(st.Nodes, s)
+	}
+	return st
+}
+
+// Stats returns the current counters.
+func (c *Cluster) Stats() Stats {
+	n := c.inner().Counts()
+	st := Stats{
+		Reads: map[string]uint64{}, Writes: map[string]uint64{},
+		Retries: n.Retries, Behind: n.Behind, Learned: n.Learned, Conflicts: n.Conflicts, Resolved: n.Resolved, Statements: n.Statements,
+	}
+	st.Waits, st.PrimaryChanges = c.inner().Nodes().Counts()
+	st.Sessions, st.WritesLost = c.inner().Ledger().Counts()
+	for _, node := range c.inner().Nodes().All() {
+		counts := node.Counts()
+		st.Reads[node.Name()], st.Writes[node.Name()] = counts.Reads, counts.Writes
+	}
+	return st
+}
+
+// Lag returns the age of the newest data that queries on a node see. It is 0 for the
+// primary. ok is false if the lag is not known.
+func (c *Cluster) Lag(name string) (lag time.Duration, ok bool) {
+	r := c.inner().Nodes().Routes()
+	n := r.Node(name)
+	if n == nil {
+		return 0, false
+	}
+	v := nodes.In(c.inner().Nodes().Latest(), n.Name())
+	switch {
+	case v == nil || v.State != topology.StateUp:
+		return 0, false
+	case v.Role == topology.RolePrimary:
+		return 0, true
+	default:
+		return v.Lag, v.Lag >= 0
+	}
+}
+
+// CompanionStatus describes the connection to the companions and their last report.
+type CompanionStatus struct {
+	Address   string    `json:"address,omitempty"` // address of the connected companion; "" if there is none
+	Name      string    `json:"name,omitempty"`    // name of the companion that sent the newest bulletin
+	Epoch     uint64    `json:"epoch"`             // the highest reported epoch
+	Heard     bool      `json:"heard"`             // whether bulletins are arriving
+	Hold      bool      `json:"hold"`              // whether companions have put writes on hold
+	HeardAt   time.Time `json:"heard_at"`          // when the newest bulletin arrived; zero if there is none
+	Bulletins uint64    `json:"bulletins"`         // number of received bulletins
+	Reason    string    `json:"reason,omitempty"`  // why there is no connection
+}
+
+// companionStatus returns the status of the listener, or nil if the cluster has no listener.
+func (c *Cluster) companionStatus(told topology.Announcement) *CompanionStatus {
+	st, ok := c.inner().Nodes().Companions()
+	if !ok {
+		return nil
+	}
+	s := &CompanionStatus{
+		Address: st.Companion, Name: st.Name, HeardAt: st.HeardAt, Bulletins: st.Bulletins,
+		Epoch: told.Epoch, Heard: told.Heard, Hold: told.Hold,
+	}
+	if st.Err != nil {
+		s.Reason = st.Err.Error()
+	}
+	return s
+}
+
+// String returns the status as a short text.
+func (s *CompanionStatus) String() string {
+	switch {
+	case s.HeardAt.IsZero() && s.Reason == "":
+		return "not heard yet"
+	case !s.Heard:
+		return "away: " + s.Reason
+	}
+	text := fmt.Sprintf("%s says epoch %d", s.Name, s.Epoch)
+	if s.Hold {
+		text += ", writes wait"
+	}
+	return text + fmt.Sprintf(", heard %v ago", time.Since(s.HeardAt).Round(time.Millisecond))
+}
+
+// An Execution describes how the driver has executed a statement. [WithTracer] reports it.
+type Execution struct {
+	SQL      string        // as the application has passed it; COMMIT and ROLLBACK for the end of a transaction; the texts of a batch, without most repetitions
+	Args     int           // number of arguments; 0 for a batch
+	Begun    time.Time     // when the application called the driver
+	Took     time.Duration // until the statement had ended, and the application had read or closed its rows
+	Waited   time.Duration // part of Took before the last attempt was sent, for example while there was no primary
+	Node     string        // name of the node that executed the statement; "" if it was not sent
+	Host     string        // host name, IP address or socket directory of that node; "" if it was not sent
+	Port     uint16        // port of that node
+	Database string        // name of the database
+	Reason   string        // why this node was chosen
+	Attempts int           // how often the statement was sent
+	Err      error         // the result; nil for success
+}
