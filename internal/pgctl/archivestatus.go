@@ -64,11 +64,6 @@ func (i *Instance) HasUnarchived() bool {
 	return false
 }
 
-// IsDone reports whether a file in pg_wal is marked as done.
-func (i *Instance) IsDone(name string) bool {
-	return !exists(i.statusFile(name, ".ready")) && exists(i.statusFile(name, ".done"))
-}
-
 // MarkReady gives a file in pg_wal to the archiver, even if it is marked as done.
 func (i *Instance) MarkReady(name string) error {
 	err := os.Rename(i.statusFile(name, ".done"), i.statusFile(name, ".ready"))

@@ -82,15 +82,31 @@ func (k *Keeper) State() *wal.Archive {
 // Demote records how far a stopped server has archived as the primary. Call it before the server
 // becomes a standby: a rewind and a standby mark files as done that are not archived.
 func (k *Keeper) Demote() error {
+	files, _ := k.cfg.Server.WALFiles() // without pg_wal there is no evidence
 	return k.ledger.change(func(r *record) {
 		if r.Demoted || r.Archived.Timeline == 0 {
 			return
 		}
-		for k.cfg.Server.IsDone(r.SegmentSize.Name(r.Archived.Timeline, r.Archived.LSN)) {
-			r.Archived.LSN = r.SegmentSize.End(r.Archived.LSN)
-		}
+		r.Archived = archivedUpTo(r.Archived, r.SegmentSize, files)
 		r.Demoted = true
 	})
+}
+
+// archivedUpTo returns how far a primary has archived its timeline, if it had archived it up to from.
+// A primary removes only archived segments, and its shutdown checkpoint may have removed the newest ones.
+func archivedUpTo(from wal.Position, size wal.SegmentSize, files map[string]pgctl.WALFile) wal.Position {
+	var newest wal.LSN
+	for name := range files {
+		if t, start, err := size.Parse(name); err == nil && t == from.Timeline {
+			newest = max(newest, start)
+		}
+	}
+	for {
+		if f := files[size.Name(from.Timeline, from.LSN)]; !f.Done && (f.Exists || from.LSN >= newest) {
+			return from
+		}
+		from.LSN = size.End(from.LSN)
+	}
 }
 
 // Times between two rounds. Files that a primary archives in the last interval before it fails are
