@@ -43,40 +43,91 @@ var patroniPrograms = sync.OnceValues(func() (string, error) {
 	return strings.TrimSpace(string(dir)), nil
 })
 
-// onPatroni returns the function that runs a fault in a new cluster of Patroni. A round causes the
-// fault and ends it.
-func onPatroni(round func(*patroniCampaign, context.Context)) func(*testing.T, *campaignResult) {
+// A patroniRound causes a fault and ends it.
+type patroniRound func(*patroniCampaign, context.Context)
+
+// onPatroni returns the function that runs a fault in a new cluster of Patroni. If a round leaves
+// the cluster unusable, the remaining rounds run in another one.
+func onPatroni(round patroniRound) func(*testing.T, *campaignResult) {
 	return func(t *testing.T, result *campaignResult) {
-		r := startPatroniCampaign(t, result)
-		for i := range result.rounds {
-			ctx := within(t, 2*time.Minute)
-			r.must(r.awaitRoles(ctx))
-			// A failover begins when the primary's key expires, so its time depends on when the key was
-			// renewed. The wait above ends right after a renewal. Spread the faults over the time between two.
-			r.must(wait.For(ctx, patroni.LoopWait*time.Duration(2*i+1)/time.Duration(2*result.rounds)))
-			r.must(onPatroniNode(ctx, r.primary, func(conn *pgx.Conn) error {
-				_, err := conn.Exec(ctx, "SELECT pg_switch_wal()")
-				return err
-			}))
-			r.must(r.awaitWrites(ctx, 20))
-			fault := time.Now()
-			round(r, ctx)
-			primary, err := r.awaitHealthy(ctx)
-			r.must(err)
-			back := time.Since(r.repaired)
-			r.must(r.awaitWrites(ctx, 20))
-			r.judge(func() (ids []int64) {
-				r.must(onPatroniNode(ctx, primary, func(conn *pgx.Conn) (err error) {
-					rows, _ := conn.Query(ctx, "SELECT id FROM ledger") // CollectRows returns the error
-					ids, err = pgx.CollectRows(rows, pgx.RowTo[int64])
-					return err
-				}))
-				return ids
+		for ok := true; ok && len(result.gaps) < result.rounds; {
+			ok = t.Run("cluster", func(t *testing.T) {
+				r := startPatroniCampaign(t, result)
+				for usable := true; usable && len(result.gaps) < result.rounds; {
+					usable = r.measure(within(t, 2*time.Minute), round)
+				}
 			})
-			r.record(fault, back)
 		}
-		r.stopWriters()
 	}
+}
+
+// measure runs one round and records it. It reports whether the cluster can take another round.
+func (r *patroniCampaign) measure(ctx context.Context, round patroniRound) (usable bool) {
+	fault := r.begin(ctx)
+	round(r, ctx)
+	healing, cancel := context.WithDeadlineCause(ctx, r.repaired.Add(healLimit), fmt.Errorf("not within %v", healLimit))
+	defer cancel()
+	primary, err := r.awaitHealthy(healing)
+	back := time.Since(r.repaired)
+	if current, _ := r.onlyPrimary(ctx); current == r.primary {
+		r.recordUndoneFailover(ctx, fault, back, err)
+		return false
+	}
+	if err != nil { // Patroni may only be slow
+		primary, err = r.awaitHealthy(ctx)
+		r.must(err)
+		back = time.Since(r.repaired)
+	}
+	r.must(r.awaitWrites(ctx, 20))
+	r.judge(func() []int64 { return r.rows(ctx, primary) })
+	r.record(fault, back)
+	return true
+}
+
+// begin prepares the cluster for a fault, and returns when it is time to cause it.
+func (r *patroniCampaign) begin(ctx context.Context) time.Time {
+	r.must(r.awaitRoles(ctx))
+	// A failover begins when the primary's key expires, so its time depends on when the key was
+	// renewed. The wait above ends right after a renewal. Spread the faults over the time between two.
+	r.must(wait.For(ctx, patroni.LoopWait*time.Duration(2*len(r.result.gaps)+1)/time.Duration(2*r.result.rounds)))
+	r.must(onPatroniNode(ctx, r.primary, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "SELECT pg_switch_wal()")
+		return err
+	}))
+	r.must(r.awaitWrites(ctx, 20))
+	return time.Now()
+}
+
+// recordUndoneFailover records a round after which the old primary is the only primary again. The
+// parameter unhealthy says why the cluster was not healthy within healLimit, and is nil if it was.
+//
+// Patroni 3.0.2 reads the leader key from a cache that another thread updates. After a thaw it may
+// still find its own name there, and then overwrites the key in etcd without a comparison. The
+// successor demotes itself, and its commits are lost. The driver refuses a primary on an older
+// timeline, so the round does not wait for writes, and its gap is that of the failover.
+func (r *patroniCampaign) recordUndoneFailover(ctx context.Context, fault time.Time, back time.Duration, unhealthy error) {
+	if unhealthy == nil {
+		r.result.backs = append(r.result.backs, back)
+	} else {
+		r.result.commands++
+		r.t.Log(unhealthy)
+	}
+	verdict, stale := r.count(func() []int64 { return r.rows(ctx, r.primary) })
+	gap := r.ledger.Gap(fault)
+	r.result.gaps = append(r.result.gaps, gap)
+	r.t.Logf("FIGURES round %d: write gap %v, %v", len(r.result.gaps), gap, verdict)
+	r.t.Logf("CAMPAIGN %s, round %d: the old primary %s leads again; rows lost: %d, stale reads: %d, healthy: %t",
+		r.result.fault.name, len(r.result.gaps), r.primary.Name, len(verdict.Lost), stale, unhealthy == nil)
+}
+
+// rows returns the ids on a node.
+func (r *patroniCampaign) rows(ctx context.Context, n *patroni.Node) (ids []int64) {
+	r.must(onPatroniNode(ctx, n, func(conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(ctx, "SELECT id FROM ledger") // CollectRows returns the error
+		ids, err = pgx.CollectRows(rows, pgx.RowTo[int64])
+		return err
+	}))
+	return ids
 }
 
 // startPatroniCampaign starts a cluster that archives its WAL, and the client.
@@ -146,26 +197,41 @@ func (r *patroniCampaign) switchover(ctx context.Context) {
 // awaitHealthy returns the primary when both other nodes stream from it. It asks PostgreSQL, since
 // Patroni's own report may be as old as patroni.LoopWait.
 func (r *patroniCampaign) awaitHealthy(ctx context.Context) (primary *patroni.Node, err error) {
-	err = poll(ctx, 200*time.Millisecond, func() error {
-		var errs []error
-		for _, n := range r.cluster.Nodes {
-			err := onPatroniNode(ctx, n, func(conn *pgx.Conn) error {
-				var standbys int
-				err := conn.QueryRow(ctx, `SELECT count(*) FROM pg_stat_replication
-					WHERE state = 'streaming' AND application_name ~ '^n\d$' AND NOT pg_is_in_recovery()`).Scan(&standbys)
-				if err == nil && standbys != 2 {
-					err = fmt.Errorf("%d standbys stream from %s", standbys, n.Name)
-				}
-				return err
-			})
-			if errs = append(errs, err); err == nil {
-				primary = n
-				return nil
-			}
+	err = poll(ctx, 200*time.Millisecond, func() (err error) {
+		if primary, err = r.onlyPrimary(ctx); err != nil {
+			return err
 		}
-		return errors.Join(errs...)
+		return onPatroniNode(ctx, primary, func(conn *pgx.Conn) error {
+			var standbys int
+			err := conn.QueryRow(ctx, `SELECT count(*) FROM pg_stat_replication
+				WHERE state = 'streaming' AND application_name ~ '^n\d$'`).Scan(&standbys)
+			if err == nil && standbys != 2 {
+				err = fmt.Errorf("%d standbys stream from %s", standbys, primary.Name)
+			}
+			return err
+		})
 	})
 	return primary, err
+}
+
+// onlyPrimary returns the node that answers and is not in recovery. It is an error if there is
+// none, or more than one, as right after a thaw.
+func (r *patroniCampaign) onlyPrimary(ctx context.Context) (*patroni.Node, error) {
+	var primaries []*patroni.Node
+	var errs error
+	for _, n := range r.cluster.Nodes {
+		var primary bool
+		errs = errors.Join(errs, onPatroniNode(ctx, n, func(conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, "SELECT NOT pg_is_in_recovery()").Scan(&primary)
+		}))
+		if primary {
+			primaries = append(primaries, n)
+		}
+	}
+	if len(primaries) != 1 {
+		return nil, errors.Join(fmt.Errorf("%d nodes are primaries", len(primaries)), errs)
+	}
+	return primaries[0], nil
 }
 
 // awaitRoles waits until the cluster is healthy and has a synchronous standby, without which

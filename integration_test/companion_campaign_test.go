@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
@@ -133,7 +134,7 @@ type campaignResult struct {
 	rounds int // as planned
 
 	gaps     durations // for each completed round, the longest time without an acknowledged write
-	backs    durations // for each completed round, the time from the repair until all nodes were healthy
+	backs    durations // for each round that ended healthy, the time from the repair until all nodes were healthy
 	commands int       // rounds that needed a command of an operator
 	lost     int       // acknowledged rows that the primary lacks
 	stale    int       // reads that did not see the write of their session
@@ -205,19 +206,28 @@ func (k campaignClient) awaitWrites(ctx context.Context, n int) error {
 // test if a row was lost or a read was stale.
 func (k campaignClient) judge(ids func() []int64) {
 	k.t.Helper()
+	verdict, stale := k.count(ids)
+	k.must(verdict.Err(0))
+	if stale > 0 {
+		k.must(fmt.Errorf("%d times %w", stale, errStaleRead))
+	}
+}
+
+// count adds the client's lost rows and stale reads to the result. A client that has any must not
+// be used for another round, which would count them again.
+func (k campaignClient) count(ids func() []int64) (verdict histcheck.Verdict, stale int) {
 	asked := time.Now()
-	verdict := k.ledger.Judge(ids())
+	verdict = k.ledger.Judge(ids())
 	verdict.Lost = slices.DeleteFunc(verdict.Lost, func(id int64) bool {
 		acknowledged, _ := k.ledger.Answer(id)
 		return acknowledged.After(asked)
 	})
 	k.mu.Lock()
-	k.result.lost, k.result.stale = len(verdict.Lost), k.errs[errStaleRead.Error()]
+	stale = k.errs[errStaleRead.Error()]
 	k.mu.Unlock()
-	k.must(verdict.Err(0))
-	if k.result.stale > 0 {
-		k.must(fmt.Errorf("%d times %w", k.result.stale, errStaleRead))
-	}
+	k.result.lost += len(verdict.Lost)
+	k.result.stale += stale
+	return verdict, stale
 }
 
 // must ends the test if there is an error, with a line that make campaign shows.
