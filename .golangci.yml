@@ -138,9 +138,9 @@ linters:
             - pkg: github.com/heliosdb/helios/internal/testkit/pgcanned
               desc: only benchmarks use the server in memory
             - pkg: github.com/jackc/pgx/v5/pgxpool
-              desc: helios has its own pools, see docs/adr/0003
+              desc: helios has its own pools, see docs/design.md
             - pkg: github.com/jackc/pgx/v5/stdlib
-              desc: helios implements the protocol loop itself, see docs/adr/0003
+              desc: helios implements the protocol loop itself, see docs/design.md
         containers-live-in-one-place:
           list-mode: lax
           files: ["**/*.go", "!**/integration_test/internal/container/**"]

@@ -87,7 +87,7 @@ func Edges() []Edge {
 			From:   driver,
 			Direct: true,
 			Never:  []string{"github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib"},
-			Why:    "the driver has its own pools and its own loop over the protocol (docs/adr/0003)",
+			Why:    "the driver has its own pools and its own loop over the protocol (docs/design.md)",
 		},
 		{
 			From: []string{"./..."}, Except: []string{"./integration_test/internal/container"},
@@ -104,7 +104,7 @@ func Edges() []Edge {
 			From: []string{"./..."}, Except: []string{"./failover/consensus"},
 			Direct: true,
 			Never:  []string{"github.com/hashicorp/...", "go.etcd.io/..."},
-			Why:    "only failover/consensus may use the consensus library (docs/adr/0013)",
+			Why:    "only failover/consensus may use the consensus library (docs/design.md)",
 		},
 		{
 			From:  []string{"./heliosotel", "./heliosprom"},
