@@ -211,12 +211,12 @@ func (c *choice) survey() {
 		near = far
 	}
 	c.eligible, c.surveyed = near, true
-	c.spare()
+	c.skipSlowStarts()
 }
 
-// spare makes some backends ineligible at random, if they are in their slow start. If no eligible one
+// skipSlowStarts makes some backends ineligible at random, if they are in their slow start. If no eligible one
 // would be left, it changes nothing. Then it adds up the weights of the remaining backends.
-func (c *choice) spare() {
+func (c *choice) skipSlowStarts() {
 	lucky := c.eligible
 	left := 0
 	for i, b := range c.backends {
