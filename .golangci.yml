@@ -133,9 +133,9 @@ linters:
               desc: the driver follows failovers, but does not decide them
             - pkg: github.com/heliosdb/helios/wal/relay
               desc: the driver reads WAL positions, but transfers no WAL
-            - pkg: github.com/heliosdb/helios/internal/testkit/pgtest
+            - pkg: github.com/heliosdb/helios/internal/lab/pgtest
               desc: only tests and the demo start clusters
-            - pkg: github.com/heliosdb/helios/internal/testkit/pgcanned
+            - pkg: github.com/heliosdb/helios/internal/lab/pgcanned
               desc: only benchmarks use the server in memory
             - pkg: github.com/jackc/pgx/v5/pgxpool
               desc: helios has its own pools, see docs/adr/0003

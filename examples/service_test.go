@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
 )
 
 // The last two options connect to a cluster in memory. A program does not need them, and gives its

@@ -21,7 +21,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
 )
 
 // A lab is an instrumented *sql.DB on a cluster in memory, with what it has reported.

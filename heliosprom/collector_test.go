@@ -16,7 +16,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosprom"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
 	"github.com/heliosdb/helios/internal/testkit/released"
 	"github.com/heliosdb/helios/internal/wait"
 )

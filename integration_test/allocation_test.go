@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // database/sql itself allocates ten objects for a query of one row and three for an Exec (Go 1.26).

@@ -15,9 +15,9 @@ import (
 
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/replication"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/wal/relay"
 )
 

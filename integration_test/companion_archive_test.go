@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
+	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/topology"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/netns"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/netns"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // linuxFaults returns the faults that need /proc or network namespaces.

@@ -17,8 +17,8 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/integration_test/internal/patroni"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/server/client"
 )
 

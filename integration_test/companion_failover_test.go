@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
+	"github.com/heliosdb/helios/internal/lab/companions"
 )
 
 // A nodeFault is a fault of the primary's node.

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/netns"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/netns"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The primary is cut off from the other nodes, but clients still reach it. After another node has

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
+	"github.com/heliosdb/helios/internal/lab/companions"
 )
 
 // companionKill names the environment variable that makes a companion kill itself.

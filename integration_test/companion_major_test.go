@@ -8,9 +8,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // twoVersions returns the programs of the oldest and the newest PostgreSQL among that of the tests and

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A companion that root starts changes to the user of PostgreSQL. It also changes the owner of

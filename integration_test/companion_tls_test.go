@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // certificates creates a certificate authority and a client certificate. It returns the authority's

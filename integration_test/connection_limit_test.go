@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // pool_max_conns is larger than the role's connection limit. Sessions are as fast as with a

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/pool"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // tooLate is a replication lag that no test can wait for.

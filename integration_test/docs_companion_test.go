@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // operatorOfDocs sets up clusters as docs/companion.md describes. Commands, files and connection

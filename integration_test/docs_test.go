@@ -21,7 +21,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // documentedDSN is the connection string of the programs and commands in the documentation. Its

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A switchover with fencing: the old primary takes no more writes, and a replica is promoted when

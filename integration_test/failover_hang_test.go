@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The primary hangs: its sockets stay open, but it does not answer. Another node is promoted, and

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // hiddenPairs is the number of pairs of reads for each kind of read. Without the driver's check,

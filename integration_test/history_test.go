@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // needHistory skips the test if the checkout lacks the commit, as a shallow clone may.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // modulePath is the module that applications require.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // load runs clients on one handle, and records their results. Writers insert rows with unique ids

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A write is acknowledged, no replica receives it, and the primary crashes. Its session receives

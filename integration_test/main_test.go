@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/guard"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // major is the major version of the servers, such as 15. Tests use it where an older server behaves

@@ -10,8 +10,8 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // Below otelsql, the spans of heliosotel are children of otelsql's spans for the same statement.

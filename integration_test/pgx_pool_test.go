@@ -17,7 +17,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliospgx"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // openPgx opens the cluster with the interface of pgx, and closes the pool at the end of the test.

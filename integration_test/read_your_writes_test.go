@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The test makes pairs of a write and a read of the same row, with 64 clients at once. One replica

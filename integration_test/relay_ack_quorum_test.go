@@ -3,7 +3,7 @@ package integration_test
 import (
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/wal/relay"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A thousand subscribers that have all WAL take little more memory than their sockets.

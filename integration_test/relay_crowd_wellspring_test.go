@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/replication"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/wal"
 )
 

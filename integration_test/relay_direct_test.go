@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A standby has the relay and the primary in its primary_conninfo. When the relay fails, libpq

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // While a relay was cut off, its source has removed the WAL that the relay needs next. The relay

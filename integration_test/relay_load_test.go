@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // tool returns a command of the PostgreSQL installation that the servers run from.

@@ -12,7 +12,7 @@ import (
 	osexec "os/exec"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/wal/relay"
 )
 

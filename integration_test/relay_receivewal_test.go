@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // pg_receivewal works with a relay as with a walsender. It writes the primary's WAL byte for byte,

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The network repeatedly cuts connections to the primary at any byte of requests and replies. Each

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // DISCARD ALL does not remove all state of a session. The next session must not have any of this

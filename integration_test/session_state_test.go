@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // conn returns a session of db. It is closed at the end of the test, or earlier by the caller.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // PostgreSQL sends a warning if the wait of a commit for its standbys was cancelled. With

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // shortSoak is the duration of the soak test if HELIOS_SOAK does not set another one, such as 10m.

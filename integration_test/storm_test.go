@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // Contexts end at random moments, also before anything was sent and while a commit is running. The

@@ -25,8 +25,8 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
 	"github.com/heliosdb/helios/heliosprom"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A Prometheus watches a cluster under load during a failover. Every query of the dashboard must

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The driver sends writes in its own transaction block. Their arguments are stored as with pgx's

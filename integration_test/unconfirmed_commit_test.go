@@ -10,7 +10,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliospgx"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The context of a write ends while its commit waits for a standby. A cancel request would make the commit

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/wal"
 )
 

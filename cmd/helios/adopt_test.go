@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 func TestServerCheckShowsChangesAndMakesNone(t *testing.T) {

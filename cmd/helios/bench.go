@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/sidebyside"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/sidebyside"
 )
 
 // benchCommand compares the driver with pgx, measures its throughput with many replicas, and

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/rivals"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/rivals"
 )
 
 // benchTarget is the cluster for a benchmark, with its table.

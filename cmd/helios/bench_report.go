@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/sidebyside"
+	"github.com/heliosdb/helios/internal/lab/sidebyside"
 )
 
 // benchReport is the result of a benchmark.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
-	"github.com/heliosdb/helios/internal/testkit/rivals"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/rivals"
 	"github.com/heliosdb/helios/router"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/sidebyside"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/sidebyside"
 )
 
 // runBench runs the command with --json and returns its report.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/walbench"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/walbench"
 )
 
 // mostSubscribers is the maximum for --subscribers. Each subscriber uses a walsender of a

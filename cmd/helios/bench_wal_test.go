@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/walbench"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/walbench"
 )
 
 func TestBenchWAL(t *testing.T) {

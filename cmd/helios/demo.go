@@ -17,10 +17,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/netns"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/netns"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -16,9 +16,9 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/netns"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 )

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/testkit/companions"
-	"github.com/heliosdb/helios/internal/testkit/netns"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/netns"
 )
 
 // A nemesis is a fault that the demo causes at the primary.

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/netns"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/netns"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // needPostgres skips a test if PostgreSQL is not installed, except with CI=true.

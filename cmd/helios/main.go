@@ -27,7 +27,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/internal/guard"
-	"github.com/heliosdb/helios/internal/testkit/walbench"
+	"github.com/heliosdb/helios/internal/lab/walbench"
 	"github.com/heliosdb/helios/server/zstd"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 func TestPingShowsEveryNode(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/replication"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // programs returns PostgreSQL's programs.

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/replication"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 func TestClientReceivesWhatSessionSends(t *testing.T) {

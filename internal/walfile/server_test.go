@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/walfile"
 	"github.com/heliosdb/helios/wal"
 )

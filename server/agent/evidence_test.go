@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/wal"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // refuseGate removes the lines for replication through the socket from pg_hba.conf, as in a file

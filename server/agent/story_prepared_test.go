@@ -3,8 +3,8 @@ package agent
 import (
 	"testing"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // Only the first primary allows prepared transactions by its own configuration. Its standby gets the limit

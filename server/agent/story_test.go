@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // The primary crashes and its standby takes over. The old primary becomes a standby without

@@ -3,7 +3,7 @@ package agent
 import (
 	"testing"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A commit waits when the primary is to be shut down. The other sessions end while it still waits.

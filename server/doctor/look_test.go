@@ -13,7 +13,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/certs"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/server/internal/apifake"

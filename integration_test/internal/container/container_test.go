@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // requireDocker skips the test unless HELIOS_TEST_POSTGRES=docker is set, because the test takes

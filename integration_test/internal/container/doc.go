@@ -1,4 +1,4 @@
-// Package container runs the servers of internal/testkit/pgtest clusters in containers, one for
+// Package container runs the servers of internal/lab/pgtest clusters in containers, one for
 // each server, through testcontainers-go. To register the package with pgtest, a test imports it:
 //
 //	import _ "github.com/heliosdb/helios/integration_test/internal/container"

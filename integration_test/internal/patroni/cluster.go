@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 )
 
 // LoopWait is Patroni's default time between two checks of a node. With each check, the primary

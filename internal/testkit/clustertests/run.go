@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // maxRepeats is the number of tests that may be repeated. If more tests fail, chance is not the

@@ -79,9 +79,16 @@ func Edges() []Edge {
 		},
 		{
 			From:   []string{"./..."},
-			Except: []string{"./internal/testkit/...", "./cmd/...", "./integration_test/...", "./server/internal/apifake"},
-			Never:  []string{"./internal/testkit/..."},
-			Why:    "internal/testkit is for tests, benchmarks and the demo: the driver and the companion must not depend on it",
+			Except: []string{"./internal/testkit/...", "./integration_test/...", "./server/internal/apifake"},
+			Direct: true, // hashicorp/raft imports testing
+			Never:  []string{"./internal/testkit/...", "./integration_test/...", "./server/internal/apifake", "testing/..."},
+			Why:    "only tests may use these packages: what the demo and the benchmarks need belongs in internal/lab",
+		},
+		{
+			From:   []string{"./..."},
+			Except: []string{"./internal/lab/...", "./internal/testkit/...", "./cmd/...", "./integration_test/..."},
+			Never:  []string{"./internal/lab/..."},
+			Why:    "internal/lab is for tests, benchmarks and the demo: the driver and the companion must not depend on it",
 		},
 		{
 			From:   driver,

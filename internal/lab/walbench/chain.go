@@ -7,7 +7,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
 )
 
 const readSQL = "SELECT id, name FROM users WHERE id = $1"

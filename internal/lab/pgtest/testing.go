@@ -5,18 +5,30 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 )
+
+// TB is the part of testing.TB that this package uses. The helios command links this package, so
+// it does not import testing.
+type TB interface {
+	Cleanup(func())
+	Context() context.Context
+	Errorf(format string, args ...any)
+	Failed() bool
+	Fatal(args ...any)
+	Helper()
+	Logf(format string, args ...any)
+	Skip(args ...any)
+}
 
 // patience is the time limit of every wait in a test. It is long enough for a busy machine.
 const patience = 5 * time.Minute
 
 // New starts a cluster for a test and closes it at the end of the test. If the test fails, it logs
 // the end of every server's log. Without PostgreSQL the test is skipped, but with CI=true it fails.
-func New(t testing.TB, o Options) *Cluster {
+func New(t TB, o Options) *Cluster {
 	t.Helper()
 	c, err := Start(Context(t), o)
 	if errors.Is(err, ErrUnavailable) && os.Getenv("CI") != "true" {
@@ -37,7 +49,7 @@ func New(t testing.TB, o Options) *Cluster {
 }
 
 // logTails logs the end of every server's log.
-func (c *Cluster) logTails(t testing.TB) {
+func (c *Cluster) logTails(t TB) {
 	t.Helper()
 	for _, n := range c.Nodes {
 		text, err := n.server.Log()
@@ -49,7 +61,7 @@ func (c *Cluster) logTails(t testing.TB) {
 }
 
 // OK fails the test and ends it if err is not nil.
-func OK(t testing.TB, err error) {
+func OK(t TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +69,7 @@ func OK(t testing.TB, err error) {
 }
 
 // Context returns the test's context with a time limit of 5 minutes.
-func Context(t testing.TB) context.Context {
+func Context(t TB) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, fmt.Errorf("not done within %v", patience))
 	t.Cleanup(cancel)
@@ -66,7 +78,7 @@ func Context(t testing.TB) context.Context {
 
 // Conn opens a superuser's connection to the node without a proxy, and closes it at the end of the
 // test.
-func (n *Node) Conn(t testing.TB) *pgx.Conn {
+func (n *Node) Conn(t TB) *pgx.Conn {
 	t.Helper()
 	conn, err := n.Connect(Context(t))
 	OK(t, err)

@@ -6,7 +6,7 @@
 // process, no goroutine and no waiting in between. The package works with every driver that accepts
 // a dial function: helios, pgx alone, pgx with database/sql, and pgxpool.
 //
-// It supports the statements of the benchmarks (internal/testkit/rivals) and those that drivers
+// It supports the statements of the benchmarks (internal/lab/rivals) and those that drivers
 // send themselves. The expressions of a SELECT are looked up in a table, see values.go. An unknown
 // expression causes an error that names it. The returned row is always [ID] and [Name], whatever
 // the parameters are. For tests that need state, time or failures, use internal/testkit/pgfake.

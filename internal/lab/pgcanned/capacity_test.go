@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
 )
 
 func TestQueriesWaitWhileTheNodeIsBusy(t *testing.T) {

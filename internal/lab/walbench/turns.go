@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/sidebyside"
+	"github.com/heliosdb/helios/internal/lab/sidebyside"
 )
 
 // A measure has the measured values by unit.

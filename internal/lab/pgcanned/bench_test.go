@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
-	"github.com/heliosdb/helios/internal/testkit/rivals"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/rivals"
 )
 
 // The names of the benchmarks are for benchstat: -col /driver, -col /lsn and -col /check show the

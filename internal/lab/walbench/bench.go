@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
 	"github.com/heliosdb/helios/wal"
 )
 

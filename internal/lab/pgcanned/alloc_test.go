@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
-	"github.com/heliosdb/helios/internal/testkit/rivals"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/rivals"
 )
 
 // The empty driver shows what database/sql and the values of the result allocate. Unlike durations,

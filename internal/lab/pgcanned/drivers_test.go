@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/testkit/pgcanned"
-	"github.com/heliosdb/helios/internal/testkit/rivals"
+	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/lab/rivals"
 )
 
 // options returns options for drivers of the cluster. Helios probes the nodes only once at the
