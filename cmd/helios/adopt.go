@@ -10,25 +10,26 @@ import (
 	"log/slog"
 	"os"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 )
 
 // writePreview prints what a companion would do with the server that it finds. It returns an error if
 // the companion would refuse the server.
-func writePreview(ctx context.Context, s streams, cfg config.Config, log *slog.Logger) error {
+func writePreview(ctx context.Context, s cli.Streams, cfg config.Config, log *slog.Logger) error {
 	if cfg.Witness {
-		return usageError("server: --check: a witness has no PostgreSQL", "helios help server")
+		return cli.UsageError("server: --check: a witness has no PostgreSQL", "helios help server")
 	}
 	p, err := server.Check(ctx, cfg, log)
 	if err != nil {
-		return failed(fmt.Errorf("server: --check: %w", err), "")
+		return cli.Failed(fmt.Errorf("server: --check: %w", err), "")
 	}
 	if !p.Exists {
-		_, err := fmt.Fprintf(s.out, "%s has no data: a new server would be created there, or cloned with --join\n", cfg.PGData)
+		_, err := fmt.Fprintf(s.Out, "%s has no data: a new server would be created there, or cloned with --join\n", cfg.PGData)
 		return err
 	}
-	if err := writeChanges(s.out, p.Changes); err != nil {
+	if err := writeChanges(s.Out, p.Changes); err != nil {
 		return err
 	}
 	fatal := 0
@@ -38,13 +39,13 @@ func writePreview(ctx context.Context, s streams, cfg config.Config, log *slog.L
 			kind = "problem"
 			fatal++
 		}
-		fmt.Fprintf(s.out, "%s  %s\n", kind, o.What)
+		fmt.Fprintf(s.Out, "%s  %s\n", kind, o.What)
 		if o.Remedy != "" {
-			fmt.Fprintf(s.out, "    do:  %s\n", o.Remedy)
+			fmt.Fprintf(s.Out, "    do:  %s\n", o.Remedy)
 		}
 	}
 	if fatal > 0 {
-		return failed(fmt.Errorf("server: --check: the companion would refuse this server because of %s", count(fatal, "problem")), "")
+		return cli.Failed(fmt.Errorf("server: --check: the companion would refuse this server because of %s", cli.Count(fatal, "problem")), "")
 	}
 	return nil
 }
@@ -55,34 +56,34 @@ func writeChanges(w io.Writer, changes []server.SettingChange) error {
 		_, err := fmt.Fprintln(w, "no setting would change")
 		return err
 	}
-	t := newTable("SETTING", "NOW", "THEN", "NOTE")
+	t := cli.NewTable("SETTING", "NOW", "THEN", "NOTE")
 	for _, c := range changes {
 		note := ""
 		if c.Restart {
 			note = "at the next start of PostgreSQL"
 		}
-		t.add(cell{text: c.Name}, cell{text: cmp.Or(shorten(c.Now, 40), dash)}, cell{text: cmp.Or(c.Then, dash)}, cell{text: note})
+		t.Add(cli.Cell{Text: c.Name}, cli.Cell{Text: cmp.Or(cli.Shorten(c.Now, 40), dash)}, cli.Cell{Text: cmp.Or(c.Then, dash)}, cli.Cell{Text: note})
 	}
-	return t.write(w)
+	return t.Write(w)
 }
 
 // leaveCommand returns a server to the configuration that it had without companions.
-func leaveCommand() command {
-	return command{
-		name:    "leave",
-		summary: "return PostgreSQL to its configuration from before helios",
-		about: `Stop the companion first. Then run this command on the same machine, as the same user and with the
+func leaveCommand() cli.Command {
+	return cli.Command{
+		Name:    "leave",
+		Summary: "return PostgreSQL to its configuration from before helios",
+		About: `Stop the companion first. Then run this command on the same machine, as the same user and with the
 flags or the --config of helios server. PostgreSQL keeps running, and commits no longer wait for the
 companion. Settings of postgresql.conf and ALTER SYSTEM are as before the server was adopted. Those
 that need a restart take effect at the next one.
 
 A primary can leave only if no other companion runs that could replace it. If the cluster goes on
 without this node, run helios replicas remove there.`,
-		flags: func(fs *flag.FlagSet) action {
+		Flags: func(fs *flag.FlagSet) cli.Action {
 			loader := config.Register(fs)
-			return func(ctx context.Context, s streams, args []string) error {
+			return func(ctx context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
-					return usageError(fmt.Sprintf("leave: unexpected argument %q", args[0]), "helios help leave")
+					return cli.UsageError(fmt.Sprintf("leave: unexpected argument %q", args[0]), "helios help leave")
 				}
 				return leave(ctx, s, loader)
 			}
@@ -90,19 +91,19 @@ without this node, run helios replicas remove there.`,
 	}
 }
 
-func leave(ctx context.Context, s streams, loader *config.Loader) error {
+func leave(ctx context.Context, s cli.Streams, loader *config.Loader) error {
 	effective, err := loader.Load(os.Environ())
 	if err != nil {
-		return &failure{code: exitUsage, err: fmt.Errorf("leave: %w", err), hint: "use the flags or the --config of helios server"}
+		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("leave: %w", err), Hint: "use the flags or the --config of helios server"}
 	}
 	cfg := effective.Config
 	err = server.Withdraw(ctx, cfg, slog.New(slog.DiscardHandler))
 	switch {
 	case errors.Is(err, server.ErrRunning):
-		return failed(fmt.Errorf("leave: the companion of %s is running: %w", cfg.Name, err), "stop it first")
+		return cli.Failed(fmt.Errorf("leave: the companion of %s is running: %w", cfg.Name, err), "stop it first")
 	case err != nil:
-		return failed(fmt.Errorf("leave: %w", err), "")
+		return cli.Failed(fmt.Errorf("leave: %w", err), "")
 	}
-	_, err = fmt.Fprintf(s.out, "PostgreSQL in %s has its previous configuration; do not start the companion of %s again unless helios is to manage it\n", cfg.PGData, cfg.Name)
+	_, err = fmt.Fprintf(s.Out, "PostgreSQL in %s has its previous configuration; do not start the companion of %s again unless helios is to manage it\n", cfg.PGData, cfg.Name)
 	return err
 }

@@ -8,18 +8,19 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/bench"
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/sidebyside"
+	"github.com/heliosdb/helios/internal/lab/walbench"
 )
 
 // runBench runs the command with --json and returns its report.
-func runBench(t *testing.T, args ...string) (benchReport, string) {
+func runBench(t *testing.T, args ...string) (bench.Report, string) {
 	t.Helper()
 	code, out, stderr := runHelios(pgtest.Context(t), "", append([]string{"bench", "driver", "--json", "--duration", "100ms"}, args...)...)
-	var r benchReport
-	if err := json.Unmarshal([]byte(out), &r); err != nil || code != exitOK {
+	var r bench.Report
+	if err := json.Unmarshal([]byte(out), &r); err != nil || code != cli.ExitOK {
 		t.Fatalf("bench %q = %d, %q: %v in %s", args, code, stderr, err, out)
 	}
 	return r, stderr
@@ -27,7 +28,7 @@ func runBench(t *testing.T, args ...string) (benchReport, string) {
 
 // drivers returns the drivers in the results of a workload, and checks that all expected
 // figures are there.
-func (r *benchReport) drivers(t *testing.T, workload string, clients int) []string {
+func drivers(t *testing.T, r bench.Report, workload string, clients int) []string {
 	t.Helper()
 	var names []string
 	for _, l := range r.Results {
@@ -50,7 +51,7 @@ func TestBenchMeasuresInMemory(t *testing.T) {
 			"read": all, "list": all, "write": all, "transaction": all, "mixed": all,
 			"token": {"lsn=off", "lsn=eager"}, "strong": {"eventual", "strong"}, "check": {"eventual", "session"},
 		} {
-			if got := r.drivers(t, workload, clients); !slices.Equal(got, want) {
+			if got := drivers(t, r, workload, clients); !slices.Equal(got, want) {
 				t.Errorf("%s with %d clients: drivers %q, want %q", workload, clients, got, want)
 			}
 		}
@@ -66,14 +67,14 @@ func TestBenchMeasuresOnACluster(t *testing.T) {
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1, Database: "shop"})
 	r, stderr := runBench(t, cluster.DSN("password=geheim"), "--concurrency", "2", "--goroutines", "50", "--conns", "4")
 	for workload, clients := range map[string]int{"read": 2, "list": 2, "write": 2, "transaction": 2, "mixed": 2, "crowd": 50} {
-		if got := r.drivers(t, workload, clients); !slices.Equal(got, []string{"stdlib", "helios", "pgxpool"}) {
+		if got := drivers(t, r, workload, clients); !slices.Equal(got, []string{"stdlib", "helios", "pgxpool"}) {
 			t.Errorf("%s: drivers %q", workload, got)
 		}
 	}
-	if got := r.drivers(t, "strong", 2); !slices.Equal(got, []string{"eventual", "strong", "strong+catch_up"}) {
+	if got := drivers(t, r, "strong", 2); !slices.Equal(got, []string{"eventual", "strong", "strong+catch_up"}) {
 		t.Errorf("strong: drivers %q", got)
 	}
-	if got := r.drivers(t, "check", 1); !slices.Equal(got, []string{"eventual", "session"}) {
+	if got := drivers(t, r, "check", 1); !slices.Equal(got, []string{"eventual", "session"}) {
 		t.Errorf("check: drivers %q", got)
 	}
 	for _, l := range r.Results {
@@ -90,19 +91,19 @@ func TestBenchMeasuresOnACluster(t *testing.T) {
 // noSchema checks that the schema was dropped.
 func noSchema(t *testing.T, cluster *pgtest.Cluster) {
 	t.Helper()
-	left, err := pgtest.Value[bool](pgtest.Context(t), cluster.Primary(), "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", schema)
+	left, err := pgtest.Value[bool](pgtest.Context(t), cluster.Primary(), "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", bench.Schema)
 	if pgtest.OK(t, err); left {
-		t.Errorf("the schema %s still exists", schema)
+		t.Errorf("the schema %s still exists", bench.Schema)
 	}
 }
 
 func TestBenchSkipsCheckWithoutAReplica(t *testing.T) {
 	cluster := pgtest.New(t, pgtest.Options{})
 	r, stderr := runBench(t, cluster.DSN(), "--workload", "check,token", "--concurrency", "1")
-	if got := r.drivers(t, "check", 1); got != nil || !strings.Contains(stderr, "check needs a replica") {
+	if got := drivers(t, r, "check", 1); got != nil || !strings.Contains(stderr, "check needs a replica") {
 		t.Errorf("check: drivers %q, stderr %q", got, stderr)
 	}
-	if got := r.drivers(t, "token", 1); !slices.Equal(got, []string{"lsn=off", "lsn=eager"}) {
+	if got := drivers(t, r, "token", 1); !slices.Equal(got, []string{"lsn=off", "lsn=eager"}) {
 		t.Errorf("token: drivers %q", got)
 	}
 }
@@ -139,10 +140,10 @@ func TestInterruptedBenchCleansUp(t *testing.T) {
 			}
 			var out bytes.Buffer
 			args := []string{"bench", "driver", cluster.DSN(), "--duration", "1h", "--workload", tt.workload, "--concurrency", "2", "--goroutines", "1000"}
-			code := run(ctx, args, streams{in: strings.NewReader(""), out: &out, err: errs})
+			code := cli.Run(ctx, commands(), args, cli.Streams{In: strings.NewReader(""), Out: &out, Err: errs})
 			const want = "helios: bench: interrupted; the schema was removed\n"
-			if got := errs.all.String(); code != exitInterrupted || !strings.HasSuffix(got, want) || out.Len() > 0 {
-				t.Errorf("run = %d, %q, %q, want %d, %q", code, got, out.String(), exitInterrupted, want)
+			if got := errs.all.String(); code != cli.ExitInterrupted || !strings.HasSuffix(got, want) || out.Len() > 0 {
+				t.Errorf("run = %d, %q, %q, want %d, %q", code, got, out.String(), cli.ExitInterrupted, want)
 			}
 			noSchema(t, cluster)
 		})
@@ -152,12 +153,12 @@ func TestInterruptedBenchCleansUp(t *testing.T) {
 func TestBenchDoesNotUseAnExistingSchema(t *testing.T) {
 	cluster := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
-	pgtest.OK(t, cluster.Primary().Exec(ctx, "CREATE SCHEMA "+schema))
+	pgtest.OK(t, cluster.Primary().Exec(ctx, "CREATE SCHEMA "+bench.Schema))
 	code, out, stderr := runHelios(ctx, "", "bench", "driver", cluster.DSN())
-	if code != exitFailed || out != "" || !strings.Contains(stderr, "already exists") || !strings.Contains(stderr, "hint: ") {
-		t.Errorf("bench = %d, %q, %q, want %d and a hint", code, out, stderr, exitFailed)
+	if code != cli.ExitFailed || out != "" || !strings.Contains(stderr, "already exists") || !strings.Contains(stderr, "hint: ") {
+		t.Errorf("bench = %d, %q, %q, want %d and a hint", code, out, stderr, cli.ExitFailed)
 	}
-	there, err := pgtest.Value[bool](ctx, cluster.Primary(), "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", schema)
+	there, err := pgtest.Value[bool](ctx, cluster.Primary(), "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", bench.Schema)
 	if pgtest.OK(t, err); !there {
 		t.Error("the schema was dropped")
 	}
@@ -168,49 +169,64 @@ func TestBenchReportsMissingPrivileges(t *testing.T) {
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, cluster.Primary().Exec(ctx, "CREATE ROLE guest LOGIN"))
 	code, _, stderr := runHelios(ctx, "", "bench", "driver", strings.Replace(cluster.DSN(), "postgres@", "guest@", 1))
-	if code != exitFailed || !strings.Contains(stderr, "permission denied for database shop") {
-		t.Errorf("bench = %d, %q, want %d and what is denied", code, stderr, exitFailed)
+	if code != cli.ExitFailed || !strings.Contains(stderr, "permission denied for database shop") {
+		t.Errorf("bench = %d, %q, want %d and what is denied", code, stderr, cli.ExitFailed)
 	}
 }
 
 func TestBenchOnAClusterOfItsOwn(t *testing.T) {
 	needPostgres(t)
 	r, _ := runBench(t, "--local", "--workload", "read", "--concurrency", "1")
-	if got := r.drivers(t, "read", 1); len(got) != 3 || !strings.Contains(r.Server, "1 replica") {
+	if got := drivers(t, r, "read", 1); len(got) != 3 || !strings.Contains(r.Server, "1 replica") {
 		t.Errorf("drivers %q on %s, want three on a primary with a replica", got, r.Server)
 	}
 }
 
-func TestFormatsOfABenchReport(t *testing.T) {
-	r := benchReport{Server: "PostgreSQL 15.18, 2 replicas", Go: "go1.26", System: "linux/amd64", CPUs: 2, Conns: 20}
-	slice := sidebyside.Slice{Ops: 10, Wall: time.Millisecond, CPU: 300 * time.Microsecond, Objects: 110, P50: 80 * time.Microsecond, P99: 12 * time.Millisecond}
-	results := []sidebyside.Result{
-		{Name: "stdlib", Slices: []sidebyside.Slice{slice}, Ratios: sidebyside.Ratios{CPU: 1, P50: 1, P99: 1, Throughput: 1, Objects: 1}},
-		{Name: "helios", Slices: []sidebyside.Slice{slice}, Ratios: sidebyside.Ratios{CPU: 0.4, P50: 0.9, P99: 0.5, Throughput: 1.5, Objects: 0.55}},
+func TestBenchWAL(t *testing.T) {
+	needPostgres(t)
+	const workloads = "fanout,idle"
+	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "wal", "--short", "--json",
+		"--workload", workloads, "--duration", "10ms", "--subscribers", "2")
+	var r walbench.Report
+	if err := json.Unmarshal([]byte(out), &r); err != nil || code != cli.ExitOK {
+		t.Fatalf("bench wal = %d, %q: %v in %s", code, stderr, err, out)
 	}
-	r.add(workload{name: "read"}, 8, results)
-	r.add(workload{name: "check", apart: true}, 1, results)
-	var table strings.Builder
-	pgtest.OK(t, r.write(&table, false))
-	for form, tt := range map[string]struct {
-		got  string
-		want []string
-	}{
-		"table": {table.String(), []string{
-			"PostgreSQL 15.18, 2 replicas; go1.26, linux/amd64, 2 CPUs; 20 connections",
-			"read      8        stdlib  30.00µs        80.00µs        12ms        10000        11.0\n",
-			"read      8        helios  30.00µs ×0.40  80.00µs ×0.90  12ms ×0.50  10000 ×1.50  11.0 ×0.55\n",
-			"check     1        helios  -              80.00µs ×0.90  12ms ×0.50  -            -\n",
-		}},
-		"benchstat": {r.benchstat(), []string{
-			"\nserver: PostgreSQL 15.18, 2 replicas\nBenchmarkRead/clients=8/driver=stdlib\t10\t80000 p50-ns\t12000000 p99-ns\t100000.0 ns/op\t30000.0 cpu-ns/op\t11.0 allocs/op\t0 B/op\n",
-			"\nBenchmarkCheck/clients=1/driver=helios\t10\t80000 p50-ns\t12000000 p99-ns\n",
-		}},
-	} {
-		for _, want := range tt.want {
-			if !strings.Contains(tt.got, want) {
-				t.Errorf("no %q in the %s:\n%s", want, form, tt.got)
+	measured := map[string]bool{}
+	for _, res := range r.Results {
+		measured[res.Workload] = true
+		for _, f := range res.Figures {
+			if f.Value < 0 || f.Value == 0 && f.Unit != "% of a core" {
+				t.Errorf("%s, %s: %s is %v, want more than 0", res.Workload, res.Path, f.Unit, f.Value)
 			}
 		}
+	}
+	for workload := range strings.SplitSeq(workloads, ",") {
+		if !measured[workload] {
+			t.Errorf("no results of %s in %s", workload, out)
+		}
+	}
+	if !strings.HasPrefix(r.Server, "PostgreSQL ") {
+		t.Errorf("the server is %q, want a version of PostgreSQL", r.Server)
+	}
+}
+
+func TestBenchWALRefusesInvalidFlags(t *testing.T) {
+	for name, tt := range map[string]struct {
+		args []string
+		want string
+	}{
+		"a DSN":               {[]string{"helios://db1"}, "takes no DSN"},
+		"in memory":           {[]string{"--canned"}, "--canned is not available"},
+		"for benchstat":       {[]string{"--benchstat", "laps.txt"}, "--benchstat is for bench driver"},
+		"an unknown workload": {[]string{"--workload", "fanout,flight"}, `"flight": want some of fanout, live`},
+		"no time":             {[]string{"--duration", "0s"}, "--duration must be more than 0"},
+		"too many":            {[]string{"--subscribers", "5,900"}, "--subscribers must be from 1 to 200"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			code, out, stderr := runHelios(t.Context(), "", append([]string{"bench", "wal"}, tt.args...)...)
+			if code != cli.ExitUsage || out != "" || !strings.Contains(stderr, tt.want) {
+				t.Errorf("bench wal %q = %d, %q, %q, want %d and %q", tt.args, code, out, stderr, cli.ExitUsage, tt.want)
+			}
+		})
 	}
 }

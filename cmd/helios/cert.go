@@ -11,16 +11,17 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/certs"
 )
 
 // certCommand groups the commands for certificates.
-func certCommand() command {
-	return command{
-		name:    "cert",
-		args:    "COMMAND",
-		summary: "create, renew and show the certificates of a cluster",
-		about: `A certificate authority signs the certificates of nodes and operators:
+func certCommand() cli.Command {
+	return cli.Command{
+		Name:    "cert",
+		Args:    "COMMAND",
+		Summary: "create, renew and show the certificates of a cluster",
+		About: `A certificate authority signs the certificates of nodes and operators:
 
   helios cert init --dir ca
   helios cert node --dir ca --name n1 --host db1,10.0.0.1
@@ -28,7 +29,7 @@ func certCommand() command {
 
 Each command creates a directory, such as ca/n1. Copy it to the machine, and give it there with
 --tls. Everyone with ca.key can create certificates: do not keep it on the servers.`,
-		parts: []command{certInitCommand(), certNodeCommand(), certClientCommand(), certRenewCommand(), certShowCommand()},
+		Parts: []cli.Command{certInitCommand(), certNodeCommand(), certClientCommand(), certRenewCommand(), certShowCommand()},
 	}
 }
 
@@ -41,12 +42,12 @@ type certRun struct {
 }
 
 // certMaker returns a command that creates a certificate.
-func certMaker(base command, bind func(*flag.FlagSet, *certRun) action) command {
-	base.flags = func(fs *flag.FlagSet) action {
-		m := &certRun{name: base.name}
+func certMaker(base cli.Command, bind func(*flag.FlagSet, *certRun) cli.Action) cli.Command {
+	base.Flags = func(fs *flag.FlagSet) cli.Action {
+		m := &certRun{name: base.Name}
 		fs.StringVar(&m.request.Dir, "dir", "ca", "`DIR` of the certificate authority")
 		do := bind(fs, m)
-		return func(ctx context.Context, s streams, args []string) error {
+		return func(ctx context.Context, s cli.Streams, args []string) error {
 			m.request.Now = time.Now()
 			return m.explain(do(ctx, s, args))
 		}
@@ -71,45 +72,45 @@ func (m *certRun) makerFlags(fs *flag.FlagSet, days int) {
 func (m *certRun) check(args []string) error {
 	switch {
 	case len(args) > 0:
-		return usageError(fmt.Sprintf("%s: unexpected argument %q", m.name, args[0]), "helios help "+m.name)
+		return cli.UsageError(fmt.Sprintf("%s: unexpected argument %q", m.name, args[0]), "helios help "+m.name)
 	case m.request.Days < 1:
-		return usageError(m.name+": --days must be 1 or more", "helios help "+m.name)
+		return cli.UsageError(m.name+": --days must be 1 or more", "helios help "+m.name)
 	}
 	return nil
 }
 
 // explain adds a hint to an error.
 func (m *certRun) explain(err error) error {
-	if _, done := errors.AsType[*failure](err); done || err == nil {
+	if _, done := errors.AsType[*cli.Failure](err); done || err == nil {
 		return err
 	}
 	hint := ""
 	switch {
 	case errors.Is(err, os.ErrExist):
 		err, hint = fmt.Errorf("%s: %s", m.name, strings.ReplaceAll(err.Error(), "file already exists", "already exists")), "use --force to overwrite it, or helios cert renew to renew it"
-		return failed(err, hint)
+		return cli.Failed(err, hint)
 	case errors.Is(err, os.ErrNotExist):
 		hint = "create a certificate authority with helios cert init"
 	}
-	return failed(fmt.Errorf("%s: %w", m.name, err), hint)
+	return cli.Failed(fmt.Errorf("%s: %w", m.name, err), hint)
 }
 
 // certInitCommand creates a certificate authority.
-func certInitCommand() command {
-	return certMaker(command{
-		name:    "cert init",
-		summary: "create the certificate authority of a cluster",
-		about:   "This is the first step. Everyone with ca.key can create the certificate of a node.",
-	}, func(fs *flag.FlagSet, m *certRun) action {
+func certInitCommand() cli.Command {
+	return certMaker(cli.Command{
+		Name:    "cert init",
+		Summary: "create the certificate authority of a cluster",
+		About:   "This is the first step. Everyone with ca.key can create the certificate of a node.",
+	}, func(fs *flag.FlagSet, m *certRun) cli.Action {
 		m.makerFlags(fs, certs.AuthorityDays)
-		return func(_ context.Context, s streams, args []string) error {
+		return func(_ context.Context, s cli.Streams, args []string) error {
 			if err := m.check(args); err != nil {
 				return err
 			}
 			if err := certs.Init(m.request); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(s.out, "created %s and %s; do not keep the key on the servers\n",
+			_, err := fmt.Fprintf(s.Out, "created %s and %s; do not keep the key on the servers\n",
 				filepath.Join(m.request.Dir, certs.AuthorityFile), filepath.Join(m.request.Dir, certs.AuthorityKeyFile))
 			return err
 		}
@@ -117,19 +118,19 @@ func certInitCommand() command {
 }
 
 // certNodeCommand creates a node's certificate.
-func certNodeCommand() command {
-	return certMaker(command{
-		name:    "cert node",
-		args:    "--name NAME --host HOSTS",
-		summary: "create the certificate of a node",
-		about: `HOSTS are all names and addresses at which other nodes, drivers and operators reach the
+func certNodeCommand() cli.Command {
+	return certMaker(cli.Command{
+		Name:    "cert node",
+		Args:    "--name NAME --host HOSTS",
+		Summary: "create the certificate of a node",
+		About: `HOSTS are all names and addresses at which other nodes, drivers and operators reach the
 node. The common name is helios, so that PostgreSQL can use the certificate too: for the server,
 and for the role helios.`,
-	}, func(fs *flag.FlagSet, m *certRun) action {
+	}, func(fs *flag.FlagSet, m *certRun) cli.Action {
 		m.leafFlags(fs)
 		fs.StringVar(&m.hosts, "host", "", "`HOSTS`, separated by commas")
 		fs.BoolVar(&m.local, "local", false, "add localhost, 127.0.0.1 and ::1")
-		return func(_ context.Context, s streams, args []string) error {
+		return func(_ context.Context, s cli.Streams, args []string) error {
 			if err := m.check(args); err != nil {
 				return err
 			}
@@ -142,7 +143,7 @@ and for the role helios.`,
 				m.request.Hosts = append(m.request.Hosts, "localhost", "127.0.0.1", "::1")
 			}
 			dir, err := certs.Node(m.request)
-			return m.made(s.out, dir, err, "created ca.crt, node.crt and node.key; copy them to the node for helios server --tls")
+			return m.made(s.Out, dir, err, "created ca.crt, node.crt and node.key; copy them to the node for helios server --tls")
 		}
 	})
 }
@@ -157,38 +158,38 @@ func (m *certRun) made(w io.Writer, dir string, err error, text string) error {
 }
 
 // certClientCommand creates an operator's certificate.
-func certClientCommand() command {
-	return certMaker(command{
-		name:    "cert client",
-		args:    "--name NAME",
-		summary: "create the certificate of an operator or a program",
-		about:   "The certificate permits orders to companions. It does not identify a node, and in PostgreSQL only the role NAME.",
-	}, func(fs *flag.FlagSet, m *certRun) action {
+func certClientCommand() cli.Command {
+	return certMaker(cli.Command{
+		Name:    "cert client",
+		Args:    "--name NAME",
+		Summary: "create the certificate of an operator or a program",
+		About:   "The certificate permits orders to companions. It does not identify a node, and in PostgreSQL only the role NAME.",
+	}, func(fs *flag.FlagSet, m *certRun) cli.Action {
 		m.leafFlags(fs)
-		return func(_ context.Context, s streams, args []string) error {
+		return func(_ context.Context, s cli.Streams, args []string) error {
 			if err := m.check(args); err != nil {
 				return err
 			}
 			dir, err := certs.Client(m.request)
-			return m.made(s.out, dir, err, "created ca.crt, client.crt and client.key; give the directory with --tls or in HELIOS_TLS")
+			return m.made(s.Out, dir, err, "created ca.crt, client.crt and client.key; give the directory with --tls or in HELIOS_TLS")
 		}
 	})
 }
 
 // certRenewCommand renews certificates.
-func certRenewCommand() command {
-	return certMaker(command{
-		name:    "cert renew",
-		args:    "[DIR...]",
-		summary: "renew certificates with the same names",
-		about: `DIR is the directory of a node or client, which also gets a new key. Without DIR the
+func certRenewCommand() cli.Command {
+	return certMaker(cli.Command{
+		Name:    "cert renew",
+		Args:    "[DIR...]",
+		Summary: "renew certificates with the same names",
+		About: `DIR is the directory of a node or client, which also gets a new key. Without DIR the
 certificate authority is renewed. It keeps its key, so the certificates that it has signed
 stay valid. Companions and their PostgreSQL load new files within a second, without a restart.`,
-	}, func(fs *flag.FlagSet, m *certRun) action {
+	}, func(fs *flag.FlagSet, m *certRun) cli.Action {
 		fs.IntVar(&m.request.Days, "days", 0, "valid for `N` days; by default as long as before")
-		return func(_ context.Context, s streams, args []string) error {
+		return func(_ context.Context, s cli.Streams, args []string) error {
 			if m.request.Days < 0 {
-				return usageError(m.name+": --days must not be negative", "helios help "+m.name)
+				return cli.UsageError(m.name+": --days must not be negative", "helios help "+m.name)
 			}
 			if len(args) == 0 {
 				args = []string{m.request.Dir}
@@ -197,7 +198,7 @@ stay valid. Companions and their PostgreSQL load new files within a second, with
 				if err := certs.Renew(m.request, dir); err != nil {
 					return err
 				}
-				if _, err := fmt.Fprintf(s.out, "%s: renewed\n", dir); err != nil {
+				if _, err := fmt.Fprintf(s.Out, "%s: renewed\n", dir); err != nil {
 					return err
 				}
 			}
@@ -207,19 +208,19 @@ stay valid. Companions and their PostgreSQL load new files within a second, with
 }
 
 // certShowCommand shows certificates.
-func certShowCommand() command {
-	return command{
-		name:    "cert show",
-		args:    "DIR...",
-		summary: "show certificates and their expiry",
-		about:   "The exit code is 1 if a certificate cannot be used.",
-		flags: func(fs *flag.FlagSet) action {
+func certShowCommand() cli.Command {
+	return cli.Command{
+		Name:    "cert show",
+		Args:    "DIR...",
+		Summary: "show certificates and their expiry",
+		About:   "The exit code is 1 if a certificate cannot be used.",
+		Flags: func(fs *flag.FlagSet) cli.Action {
 			asJSON := fs.Bool("json", false, "print a JSON array")
-			return func(_ context.Context, s streams, args []string) error {
+			return func(_ context.Context, s cli.Streams, args []string) error {
 				if len(args) == 0 {
-					return usageError("cert show: want directories", "helios help cert show")
+					return cli.UsageError("cert show: want directories", "helios help cert show")
 				}
-				return showCerts(s.out, args, *asJSON, time.Now())
+				return showCerts(s.Out, args, *asJSON, time.Now())
 			}
 		},
 	}
@@ -231,14 +232,14 @@ func showCerts(w io.Writer, dirs []string, asJSON bool, now time.Time) error {
 	for _, dir := range dirs {
 		infos, err := certs.Show(dir, now)
 		if err != nil {
-			return failed(fmt.Errorf("cert show: %w", err), "")
+			return cli.Failed(fmt.Errorf("cert show: %w", err), "")
 		}
 		all = append(all, infos...)
 	}
 	err := writeCerts(w, all, asJSON, now)
 	for i := range all {
 		if err == nil && all[i].Problem != "" {
-			err = failed(fmt.Errorf("cert show: %s: %s", all[i].File, all[i].Problem), "renew it with helios cert renew")
+			err = cli.Failed(fmt.Errorf("cert show: %s: %s", all[i].File, all[i].Problem), "renew it with helios cert renew")
 		}
 	}
 	return err
@@ -247,14 +248,14 @@ func showCerts(w io.Writer, dirs []string, asJSON bool, now time.Time) error {
 // writeCerts writes a line for each certificate.
 func writeCerts(w io.Writer, all []certs.Info, asJSON bool, now time.Time) error {
 	if asJSON {
-		return writeJSON(w, all)
+		return cli.WriteJSON(w, all)
 	}
-	t := newTable("FILE", "KIND", "NAME", "HOSTS", "UNTIL", "LEFT", "PROBLEM")
+	t := cli.NewTable("FILE", "KIND", "NAME", "HOSTS", "UNTIL", "LEFT", "PROBLEM")
 	for i := range all {
 		info := &all[i]
 		left := info.NotAfter.Sub(now)
-		t.add(cell{text: info.File}, cell{text: info.Kind}, cell{text: info.Name}, cell{text: strings.Join(info.Hosts, ",")},
-			cell{text: info.NotAfter.UTC().Format("2006-01-02")}, cell{text: fmt.Sprintf("%dd", int(left.Hours()/24))}, cell{info.Problem, badShade})
+		t.Add(cli.Cell{Text: info.File}, cli.Cell{Text: info.Kind}, cli.Cell{Text: info.Name}, cli.Cell{Text: strings.Join(info.Hosts, ",")},
+			cli.Cell{Text: info.NotAfter.UTC().Format("2006-01-02")}, cli.Cell{Text: fmt.Sprintf("%dd", int(left.Hours()/24))}, cli.Cell{Text: info.Problem, Shade: cli.Bad})
 	}
-	return t.write(w)
+	return t.Write(w)
 }

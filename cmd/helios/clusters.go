@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
@@ -53,7 +54,7 @@ func (c *companion) oneCluster(ctx context.Context) (_ *api.Overview, second, er
 		return shown, nil, nil
 	}
 	other := views[i]
-	return shown, failed(
+	return shown, cli.Failed(
 		fmt.Errorf("%s: there are two clusters: %s at %s belongs to another one, with system identifier %d and the primary %s", c.name, other.Companion, addrs[i], other.SystemID, other.Primary),
 		"show it with --companion "+addrs[i]+"; if it was created by mistake, stop its companion and its PostgreSQL, move their directories away, and start it with --peers"), nil
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/certs"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
@@ -44,12 +45,12 @@ func (c *companion) flags(fs *flag.FlagSet) {
 
 // companionCommand returns a command that uses companions. bind declares the other flags of the
 // command and returns the command's action.
-func companionCommand(base command, bind func(*flag.FlagSet, *companion) action) command {
-	base.flags = func(fs *flag.FlagSet) action {
-		c := &companion{name: base.name}
+func companionCommand(base cli.Command, bind func(*flag.FlagSet, *companion) cli.Action) cli.Command {
+	base.Flags = func(fs *flag.FlagSet) cli.Action {
+		c := &companion{name: base.Name}
 		do := bind(fs, c)
 		c.flags(fs)
-		return func(ctx context.Context, s streams, args []string) error {
+		return func(ctx context.Context, s cli.Streams, args []string) error {
 			if err := c.open(); err != nil {
 				return err
 			}
@@ -62,8 +63,8 @@ func companionCommand(base command, bind func(*flag.FlagSet, *companion) action)
 
 // show returns the action of a command that sends one query. With --json it prints the answer as
 // JSON. Otherwise the function tell prints the answer.
-func show[Answer any](c *companion, ask func(context.Context) (Answer, error), tell func(io.Writer, Answer) error) action {
-	return func(ctx context.Context, s streams, args []string) error {
+func show[Answer any](c *companion, ask func(context.Context) (Answer, error), tell func(io.Writer, Answer) error) cli.Action {
+	return func(ctx context.Context, s cli.Streams, args []string) error {
 		if err := c.noArguments(args); err != nil {
 			return err
 		}
@@ -72,9 +73,9 @@ func show[Answer any](c *companion, ask func(context.Context) (Answer, error), t
 		case err != nil:
 			return err
 		case c.asJSON:
-			return writeJSON(s.out, answer)
+			return cli.WriteJSON(s.Out, answer)
 		}
-		return tell(s.out, answer)
+		return tell(s.Out, answer)
 	}
 }
 
@@ -88,7 +89,7 @@ func (c *companion) noArguments(args []string) error {
 
 // usage returns an error about the command line.
 func (c *companion) usage(what string) error {
-	return usageError(c.name+": "+what, "helios help "+c.name)
+	return cli.UsageError(c.name+": "+what, "helios help "+c.name)
 }
 
 // oneNode returns the only argument, the name of a node.
@@ -113,11 +114,11 @@ func (c *companion) open() error {
 		}
 	}
 	if err != nil {
-		return failed(fmt.Errorf("%s: %w", c.name, err), "create a certificate with helios cert, and give its directory with --tls")
+		return cli.Failed(fmt.Errorf("%s: %w", c.name, err), "create a certificate with helios cert, and give its directory with --tls")
 	}
 	if file := cmp.Or(c.tokenFile, os.Getenv("HELIOS_TOKEN_FILE")); file != "" {
 		if c.options.Token, err = config.ReadToken(file); err != nil {
-			return failed(fmt.Errorf("%s: %w", c.name, err), "")
+			return cli.Failed(fmt.Errorf("%s: %w", c.name, err), "")
 		}
 	}
 	if c.client, err = client.New(c.addresses(), c.options); err != nil {
@@ -136,21 +137,21 @@ func (c *companion) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if _, done := errors.AsType[*failure](err); done {
+	if _, done := errors.AsType[*cli.Failure](err); done {
 		return err
 	}
-	f := &failure{code: exitFailed, err: fmt.Errorf("%s: %w", c.name, err)}
+	f := &cli.Failure{Code: cli.ExitFailed, Err: fmt.Errorf("%s: %w", c.name, err)}
 	told, refused := errors.AsType[*api.Error](err)
 	switch {
 	case refused:
-		f.hint = cmp.Or(told.Hint, hintOf(told.Code))
+		f.Hint = cmp.Or(told.Hint, hintOf(told.Code))
 		if !isTemporary(told.Code) {
-			f.code = exitRefused
+			f.Code = cli.ExitRefused
 		}
 	case errors.Is(err, client.ErrUnanswered):
-		f.hint = "check the outcome with helios status"
+		f.Hint = "check the outcome with helios status"
 	case errors.Is(err, client.ErrAway):
-		f.code, f.hint = exitAway, c.hintAway(err)
+		f.Code, f.Hint = cli.ExitAway, c.hintAway(err)
 	}
 	return f
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
@@ -172,7 +173,7 @@ n2      db2:5432         replica  up       3   0/4000  0     4096 B  12ms  -    
 w1      companion-of-w1  witness  up       -   -       -     -       -     -      -
 n9      db9:5432         unknown  unknown  -   -       -     -       -     -      -      no vote; no report yet
 `
-	if out = f.named(out); code != exitOK || out != want {
+	if out = f.named(out); code != cli.ExitOK || out != want {
 		t.Errorf("status: exit code %d, %q, output\n%s\nwant\n%s", code, stderr, out, want)
 	}
 }
@@ -184,47 +185,47 @@ func TestExitCodesAndHintsOfCompanionCommands(t *testing.T) {
 		code  int
 		want  string
 	}{
-		"no writes":      {func(f *fakeCompanion) { f.overview.Bulletin.Primary = "" }, "status", exitFailed, "no node takes writes"},
-		"a dead primary": {func(f *fakeCompanion) { f.overview.Bulletin.Nodes[0].State = "down" }, "status", exitFailed, "no node takes writes: n1 is down"},
+		"no writes":      {func(f *fakeCompanion) { f.overview.Bulletin.Primary = "" }, "status", cli.ExitFailed, "no node takes writes"},
+		"a dead primary": {func(f *fakeCompanion) { f.overview.Bulletin.Nodes[0].State = "down" }, "status", cli.ExitFailed, "no node takes writes: n1 is down"},
 		"a primary whose commits wait": {func(f *fakeCompanion) {
 			f.overview.Bulletin.Nodes[0].Reason = "commits would wait for ever"
-		}, "status", exitFailed, "no write is acknowledged: n1: commits would wait for ever"},
+		}, "status", cli.ExitFailed, "no write is acknowledged: n1: commits would wait for ever"},
 		"a lost primary": {func(f *fakeCompanion) {
 			n := &f.overview.Bulletin.Nodes[0]
 			n.State, n.Reason = "unknown", "its companion has not reported for 7s"
-		}, "status", exitFailed, "no node takes writes: n1 is unknown: its companion has not reported for 7s"},
+		}, "status", cli.ExitFailed, "no node takes writes: n1 is unknown: its companion has not reported for 7s"},
 		"a new leader": {func(f *fakeCompanion) {
 			f.overview.Members[0].Companion = f.addr // n1's own companion still reports a lease
 			n := &f.overview.Bulletin.Nodes[0]
 			n.State, n.Reason = "unknown", "its companion has not reported yet"
-		}, "status", exitOK, ""},
-		"no leader": {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Leader = nil, api.Leader{} }, "status", exitFailed, "the cluster has no leader"},
+		}, "status", cli.ExitOK, ""},
+		"no leader": {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Leader = nil, api.Leader{} }, "status", cli.ExitFailed, "the cluster has no leader"},
 		"just started": {func(f *fakeCompanion) {
 			f.overview = api.Overview{Companion: "n3"}
-		}, "status", exitFailed, "n3 was started, and no other companion has answered it yet"},
-		"removed":    {func(f *fakeCompanion) { f.overview.Companion = "n4" }, "status", exitFailed, "n4 is not a member of the cluster"},
-		"a pause":    {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Paused = nil, true }, "status", exitFailed, "paused"},
-		"lag":        {nil, "lag --max 10ms", exitFailed, "n2 is 12ms behind, more than 10ms"},
-		"little lag": {nil, "lag --max 1s", exitOK, ""},
+		}, "status", cli.ExitFailed, "n3 was started, and no other companion has answered it yet"},
+		"removed":    {func(f *fakeCompanion) { f.overview.Companion = "n4" }, "status", cli.ExitFailed, "n4 is not a member of the cluster"},
+		"a pause":    {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Paused = nil, true }, "status", cli.ExitFailed, "paused"},
+		"lag":        {nil, "lag --max 10ms", cli.ExitFailed, "n2 is 12ms behind, more than 10ms"},
+		"little lag": {nil, "lag --max 1s", cli.ExitOK, ""},
 		"refused": {func(f *fakeCompanion) {
 			f.refusal = &api.Error{Code: api.CodeRefused, Message: "n2 lags", Hint: "wait"}
-		}, "switchover n2", exitRefused, "helios: switchover: n2 lags\nhint: wait\n"},
-		"unauthorized":     {func(f *fakeCompanion) { f.refusal = &api.Error{Code: api.CodeUnauthorized, Message: "no token"} }, "pause", exitRefused, "hint: give a token with --token_file"},
-		"no leader, order": {func(f *fakeCompanion) { f.refusal = &api.Error{Code: api.CodeNoLeader, Message: "no leader"} }, "pause --timeout 250ms", exitFailed, "hint: more than half"},
-		"no companion":     {nil, "status --companion $closing", exitAway, "no companion answers"},
-		"nothing to watch": {nil, "watch --companion $closing,$closing", exitAway, "no companion answers"},
-		"no address":       {nil, "status --companion somewhere", exitUsage, "--companion: "},
-		"argument":         {nil, "status n1", exitUsage, `unexpected argument "n1"`},
-		"no node":          {nil, "promote", exitUsage, "want the name of one node"},
-		"two nodes":        {nil, "switchover n1 n2", exitUsage, "want one node at most"},
-		"neither":          {nil, "maintenance n1", exitUsage, "want on or off"},
-		"no timeout":       {nil, "status --timeout 0", exitUsage, "--timeout must be more than 0"},
-		"no setting":       {nil, "settings set leese=3s", exitUsage, "did you mean lease?"},
-		"setting as it is": {nil, "settings set lease", exitUsage, `"lease" is not NAME=VALUE`},
-		"a member already": {nil, "replicas add n2", exitUsage, "n2 already is a member"},
-		"loss for nothing": {nil, "failover --accept_loss n1", exitUsage, "--accept_loss needs --force"},
-		"certificates":     {nil, "status --tls /nowhere", exitFailed, "contains neither node.crt nor client.crt"},
-		"token":            {nil, "pause --token_file /nowhere", exitFailed, "token: stat /nowhere"},
+		}, "switchover n2", cli.ExitRefused, "helios: switchover: n2 lags\nhint: wait\n"},
+		"unauthorized":     {func(f *fakeCompanion) { f.refusal = &api.Error{Code: api.CodeUnauthorized, Message: "no token"} }, "pause", cli.ExitRefused, "hint: give a token with --token_file"},
+		"no leader, order": {func(f *fakeCompanion) { f.refusal = &api.Error{Code: api.CodeNoLeader, Message: "no leader"} }, "pause --timeout 250ms", cli.ExitFailed, "hint: more than half"},
+		"no companion":     {nil, "status --companion $closing", cli.ExitAway, "no companion answers"},
+		"nothing to watch": {nil, "watch --companion $closing,$closing", cli.ExitAway, "no companion answers"},
+		"no address":       {nil, "status --companion somewhere", cli.ExitUsage, "--companion: "},
+		"argument":         {nil, "status n1", cli.ExitUsage, `unexpected argument "n1"`},
+		"no node":          {nil, "promote", cli.ExitUsage, "want the name of one node"},
+		"two nodes":        {nil, "switchover n1 n2", cli.ExitUsage, "want one node at most"},
+		"neither":          {nil, "maintenance n1", cli.ExitUsage, "want on or off"},
+		"no timeout":       {nil, "status --timeout 0", cli.ExitUsage, "--timeout must be more than 0"},
+		"no setting":       {nil, "settings set leese=3s", cli.ExitUsage, "did you mean lease?"},
+		"setting as it is": {nil, "settings set lease", cli.ExitUsage, `"lease" is not NAME=VALUE`},
+		"a member already": {nil, "replicas add n2", cli.ExitUsage, "n2 already is a member"},
+		"loss for nothing": {nil, "failover --accept_loss n1", cli.ExitUsage, "--accept_loss needs --force"},
+		"certificates":     {nil, "status --tls /nowhere", cli.ExitFailed, "contains neither node.crt nor client.crt"},
+		"token":            {nil, "pause --token_file /nowhere", cli.ExitFailed, "token: stat /nowhere"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := startFake(t)
@@ -261,7 +262,7 @@ func TestOrdersReachTheCompanion(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			f := startFake(t)
 			code, out, stderr := runHelios(t.Context(), "", strings.Fields(args)...)
-			if got := f.orders(); code != exitOK || got != want {
+			if got := f.orders(); code != cli.ExitOK || got != want {
 				t.Errorf("helios %s: exit code %d, %q; the companion got %q, want %q", args, code, stderr, got, want)
 			}
 			if !strings.HasPrefix(out, "it done in ") || !strings.HasSuffix(out, ": epoch 5, n2 is the primary\n") {
@@ -275,7 +276,7 @@ func TestSwitchoverNamesTheSlotsThatStayBehind(t *testing.T) {
 	for _, args := range []string{"switchover n2", "promote n2"} {
 		f := startFake(t)
 		f.overview.Bulletin.Nodes[0].BoundSlots = []string{"audit", "events"}
-		if code, _, stderr := runHelios(t.Context(), "", strings.Fields(args)...); code != exitOK || !strings.Contains(stderr, "stay behind on n1: audit, events;") {
+		if code, _, stderr := runHelios(t.Context(), "", strings.Fields(args)...); code != cli.ExitOK || !strings.Contains(stderr, "stay behind on n1: audit, events;") {
 			t.Errorf("helios %s: exit code %d, stderr %q, want the slots that stay behind", args, code, stderr)
 		}
 	}
@@ -285,7 +286,7 @@ func TestReinitIsNotReportedAsDone(t *testing.T) {
 	f := startFake(t)
 	f.done = api.Order{Reinit: "n2"}.Name()
 	code, out, stderr := runHelios(t.Context(), "", "reinit", "n2")
-	if code != exitOK || !strings.HasPrefix(out, "reinit has begun: epoch 5, n2 is the primary; ") || strings.Contains(out, "done") {
+	if code != cli.ExitOK || !strings.HasPrefix(out, "reinit has begun: epoch 5, n2 is the primary; ") || strings.Contains(out, "done") {
 		t.Errorf("helios reinit n2: exit code %d, %q, printed %q", code, stderr, out)
 	}
 }
@@ -294,7 +295,7 @@ func TestOrderIsRepeatedDuringAnElection(t *testing.T) {
 	f := startFake(t)
 	f.refusal = &api.Error{Code: api.CodeNoLeader, Message: "no leader"}
 	f.passing = true
-	if code, _, stderr := runHelios(t.Context(), "", "pause"); code != exitOK {
+	if code, _, stderr := runHelios(t.Context(), "", "pause"); code != cli.ExitOK {
 		t.Errorf("exit code %d, %q, although there is a leader again", code, stderr)
 	}
 }
@@ -305,9 +306,9 @@ func TestLossMustBeConfirmedWithTheName(t *testing.T) {
 		code  int
 		want  string
 	}{
-		"the name":    {"n1\n", exitOK, `POST /v1/failover {"to":"n2","force":true,"accept_loss":"n1"}`},
-		"another one": {"yes\n", exitUsage, ""},
-		"nothing":     {"", exitUsage, ""},
+		"the name":    {"n1\n", cli.ExitOK, `POST /v1/failover {"to":"n2","force":true,"accept_loss":"n1"}`},
+		"another one": {"yes\n", cli.ExitUsage, ""},
+		"nothing":     {"", cli.ExitUsage, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := startFake(t)
@@ -328,7 +329,7 @@ func TestTokenIsSentWithOrders(t *testing.T) {
 	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, stderr := runHelios(t.Context(), "", "pause", "--token_file", file); code != exitOK || f.token != "Bearer secret" {
+	if code, _, stderr := runHelios(t.Context(), "", "pause", "--token_file", file); code != cli.ExitOK || f.token != "Bearer secret" {
 		t.Errorf("exit code %d, %q, with %q, want Bearer secret", code, stderr, f.token)
 	}
 }
@@ -351,7 +352,7 @@ func TestWatchPrintsChanges(t *testing.T) {
 			done := make(chan int)
 			ctx := t.Context()
 			go func() {
-				done <- run(ctx, strings.Fields(tt.args), streams{in: strings.NewReader(""), out: out, err: io.Discard})
+				done <- cli.Run(ctx, commands(), strings.Fields(tt.args), cli.Streams{In: strings.NewReader(""), Out: out, Err: io.Discard})
 			}()
 			select {
 			case <-out.full:
@@ -417,7 +418,7 @@ func TestOutputOfCompanionCommands(t *testing.T) {
 			f := startFake(t)
 			code, out, stderr := runHelios(t.Context(), "", strings.Fields(args)...)
 			out = f.named(out)
-			if code != exitOK {
+			if code != cli.ExitOK {
 				t.Fatalf("helios %s: exit code %d, %q", args, code, stderr)
 			}
 			for _, text := range want {

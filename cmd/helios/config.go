@@ -7,26 +7,27 @@ import (
 	"io"
 	"os"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server/config"
 )
 
 // configCommand prints the configuration of a companion.
-func configCommand() command {
-	return command{
-		name:    "config",
-		args:    "",
-		summary: "print the configuration of helios server, with the source of each value",
-		about: `It takes the flags of helios server, and reads the same environment and file. The output has
+func configCommand() cli.Command {
+	return cli.Command{
+		Name:    "config",
+		Args:    "",
+		Summary: "print the configuration of helios server, with the source of each value",
+		About: `It takes the flags of helios server, and reads the same environment and file. The output has
 the format of helios.conf. The exit code is 1 if helios server would not start with it.
 
 Settings of the cluster apply only to a new cluster; helios settings show prints those of a
 running one.`,
-		flags: func(fs *flag.FlagSet) action {
+		Flags: func(fs *flag.FlagSet) cli.Action {
 			asJSON := fs.Bool("json", false, "print a JSON array")
 			loader := config.Register(fs)
-			return func(_ context.Context, s streams, args []string) error {
+			return func(_ context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
-					return usageError(fmt.Sprintf("config: unexpected argument %q", args[0]), "helios help config")
+					return cli.UsageError(fmt.Sprintf("config: unexpected argument %q", args[0]), "helios help config")
 				}
 				return printConfig(s, loader, *asJSON)
 			}
@@ -35,16 +36,16 @@ running one.`,
 }
 
 // printConfig prints the settings, even if they are invalid.
-func printConfig(s streams, loader *config.Loader, asJSON bool) error {
+func printConfig(s cli.Streams, loader *config.Loader, asJSON bool) error {
 	effective, err := loader.Load(os.Environ())
 	if effective != nil {
-		if err := writeConfig(s.out, effective.Settings, asJSON); err != nil {
+		if err := writeConfig(s.Out, effective.Settings, asJSON); err != nil {
 			return err
 		}
-		warn(s.err, effective.Warnings)
+		warn(s.Err, effective.Warnings)
 	}
 	if err != nil {
-		return failed(fmt.Errorf("config: %w", err), "")
+		return cli.Failed(fmt.Errorf("config: %w", err), "")
 	}
 	return nil
 }
@@ -60,7 +61,7 @@ func warn(w io.Writer, warnings []string) {
 // source of each value as a comment.
 func writeConfig(w io.Writer, settings []config.Setting, asJSON bool) error {
 	if asJSON {
-		return writeJSON(w, settings)
+		return cli.WriteJSON(w, settings)
 	}
 	width := 0
 	for i := range settings {

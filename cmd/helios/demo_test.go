@@ -15,9 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/cmd/helios/internal/demo"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // needPostgres skips a test if PostgreSQL is not installed, except with CI=true.
@@ -30,20 +33,20 @@ func needPostgres(t *testing.T) {
 }
 
 // runDemo runs a demo of three seconds and returns its summary.
-func runDemo(t *testing.T, flags ...string) summary {
+func runDemo(t *testing.T, flags ...string) demo.Summary {
 	t.Helper()
 	needPostgres(t)
 	args := append([]string{"demo", "--json", "--duration", "3s"}, flags...)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	code, out, stderr := runHelios(ctx, "", args...)
-	var s summary
+	var s demo.Summary
 	if err := json.Unmarshal([]byte(out), &s); err != nil {
 		t.Fatalf("%q = %d, %q: %v in %s", args, code, stderr, err, out)
 	}
 	t.Logf("%+v", s)
-	if code != exitOK || stderr != "" {
-		t.Errorf("%q = %d, %q, want %d and nothing", args, code, stderr, exitOK)
+	if code != cli.ExitOK || stderr != "" {
+		t.Errorf("%q = %d, %q, want %d and nothing", args, code, stderr, cli.ExitOK)
 	}
 	if s.Stale != 0 || s.DualAcks != 0 || s.Errors != 0 {
 		t.Errorf("%q: %d stale reads, %d dual acks, %d errors, want none: %q", args, s.Stale, s.DualAcks, s.Errors, s.FirstErrors)
@@ -86,8 +89,8 @@ func TestDemoWithAPartition(t *testing.T) {
 	needPostgres(t)
 	if err := netns.Available(); err != nil {
 		code, _, stderr := runHelios(t.Context(), "", "demo", "--nemesis=partition")
-		if want := "helios: demo: --nemesis partition: " + err.Error(); code != exitFailed || !strings.HasPrefix(stderr, want) {
-			t.Errorf("demo = %d, %q, want %d, %q", code, stderr, exitFailed, want)
+		if want := "helios: demo: --nemesis partition: " + err.Error(); code != cli.ExitFailed || !strings.HasPrefix(stderr, want) {
+			t.Errorf("demo = %d, %q, want %d, %q", code, stderr, cli.ExitFailed, want)
 		}
 		return
 	}
@@ -165,9 +168,9 @@ func interruptDemo(t *testing.T, text, pattern string, flags ...string) {
 	}
 	var errs bytes.Buffer
 	out := &alarm{text: text, ring: interrupt}
-	code := run(ctx, append([]string{"demo", "--duration", "4s"}, flags...), streams{in: strings.NewReader(""), out: out, err: &errs})
-	if want := "helios: demo: interrupted; its servers and files were removed\n"; code != exitInterrupted || errs.String() != want {
-		t.Errorf("run = %d, %q, want %d, %q", code, errs.String(), exitInterrupted, want)
+	code := cli.Run(ctx, commands(), append([]string{"demo", "--duration", "4s"}, flags...), cli.Streams{In: strings.NewReader(""), Out: out, Err: &errs})
+	if want := "helios: demo: interrupted; its servers and files were removed\n"; code != cli.ExitInterrupted || errs.String() != want {
+		t.Errorf("run = %d, %q, want %d, %q", code, errs.String(), cli.ExitInterrupted, want)
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		t.Errorf("the demo ended before it was interrupted: %v", ctx.Err())
@@ -181,7 +184,7 @@ func awaitFile(ctx context.Context, pattern string) bool {
 		if found, err := filepath.Glob(pattern); err != nil || len(found) > 0 {
 			return true
 		}
-		sleepUntil(ctx, time.Now().Add(time.Millisecond))
+		wait.For(ctx, time.Millisecond)
 	}
 	return false
 }
@@ -225,133 +228,9 @@ func (closedWriter) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 func TestDemoEndsWhenItsOutputIsClosed(t *testing.T) {
 	needPostgres(t)
 	root := tempRoot(t)
-	code := run(pgtest.Context(t), []string{"demo"}, streams{in: strings.NewReader(""), out: closedWriter{}, err: io.Discard})
-	if code != exitInterrupted {
-		t.Errorf("run = %d, want %d", code, exitInterrupted)
+	code := cli.Run(pgtest.Context(t), commands(), []string{"demo"}, cli.Streams{In: strings.NewReader(""), Out: closedWriter{}, Err: io.Discard})
+	if code != cli.ExitInterrupted {
+		t.Errorf("run = %d, want %d", code, cli.ExitInterrupted)
 	}
 	wantNothingIn(t, root)
-}
-
-func TestVerdictOfADemo(t *testing.T) {
-	for name, tt := range map[string]struct {
-		s    summary
-		well bool
-	}{
-		"nothing":                        {summary{figures: figures{Reads: 1, Unknown: 3}}, true},
-		"stale read":                     {summary{figures: figures{Stale: 1}}, false},
-		"lost write":                     {summary{Lost: 1}, false},
-		"lost write of the outsider":     {summary{OutsideLost: 1}, false},
-		"error":                          {summary{figures: figures{Errors: 1}}, false},
-		"two primaries":                  {summary{DualAcks: 1}, false},
-		"lost write, asynchronous":       {summary{Lost: 2, OutsideLost: 3, Told: 2, mayLose: true}, true},
-		"old write lost, asynchronous":   {summary{Lost: 2, lostEarly: 1, mayLose: true}, false},
-		"two primaries, asynchronous":    {summary{DualAcks: 1, mayLose: true}, false},
-		"stale read, asynchronous":       {summary{figures: figures{Stale: 1}, mayLose: true}, false},
-		"error of clients, asynchronous": {summary{figures: figures{Errors: 1}, mayLose: true}, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if err := tt.s.verdict(); (err == nil) != tt.well {
-				t.Errorf("verdict() = %v for %+v", err, tt.s)
-			}
-		})
-	}
-}
-
-func TestReadIsStaleOnlyIfItMissedExistingRows(t *testing.T) {
-	for name, tt := range map[string]struct {
-		kept []int64
-		want bool
-	}{
-		"all missed rows were lost": {[]int64{1, 2, 3, 6}, false},
-		"a missed row exists":       {[]int64{1, 2, 3, 5, 6}, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			kept := map[int64]bool{}
-			for _, n := range tt.kept {
-				kept[n] = true
-			}
-			if got := (oldRead{saw: 3, acked: 5}).stale(kept); got != tt.want {
-				t.Errorf("a read that saw 3 of 5, with %v there: stale = %v, want %v", tt.kept, got, tt.want)
-			}
-		})
-	}
-}
-
-func TestDualAcknowledgementsAreCounted(t *testing.T) {
-	r := newTermRecorder()
-	before := time.Now()
-	r.acknowledged(1, before)
-	r.acknowledged(2, before)
-	r.acknowledged(1, before) // this write began before there was another primary
-	if got := r.dualAcks(); got != 0 {
-		t.Errorf("dualAcks() = %d for a write that began in time, want 0", got)
-	}
-	r.acknowledged(1, time.Now().Add(time.Millisecond))
-	r.acknowledged(2, time.Now().Add(time.Millisecond))
-	if got := r.dualAcks(); got != 1 {
-		t.Errorf("dualAcks() = %d, want 1", got)
-	}
-	if got, err := r.after(t.Context(), 1); err != nil || got.timeline != 2 {
-		t.Errorf("after(1) = %v, %v, want timeline 2", got, err)
-	}
-}
-
-func TestTextOfASummary(t *testing.T) {
-	var out strings.Builder
-	s := summary{
-		figures:   figures{Reads: 12, ReadsByNode: map[string]uint64{"n2": 7, "n1": 5}, Writes: 3, Errors: 2},
-		Primaries: []string{"n1", "n2"}, GapMS: 123.4, FirstErrors: []string{"write: on fire", "read: flooded"},
-	}
-	if err := s.write(&out, false); err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{"n1 5, n2 7", "write: on fire; read: flooded", "123 ms", "missing on n2"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in:\n%s", want, out.String())
-		}
-	}
-}
-
-func TestLineOfFiguresFitsIntoATerminal(t *testing.T) {
-	f := figures{ReadsByNode: map[string]uint64{"n1": 99999, "n2": 99999, "n3": 99999}, Writes: 99999}
-	if line := f.line(time.Minute); len(line) >= 80 {
-		t.Errorf("%d characters: %s", len(line), line)
-	}
-}
-
-func TestSilentScreenWritesNothing(t *testing.T) {
-	var out strings.Builder
-	s := newScreen(&out, true)
-	s.say("hello")
-	s.finish()
-	if out.Len() > 0 {
-		t.Errorf("it wrote %q", out.String())
-	}
-}
-
-func TestWriteGapBeginsAtTheLastAcknowledgement(t *testing.T) {
-	var a acks
-	start := time.Now()
-	a.add(start)
-	a.add(start.Add(time.Hour)) // before the fault
-	a.forgetGaps()
-	for _, after := range []time.Duration{61 * time.Minute, 64 * time.Minute, 65 * time.Minute} {
-		a.add(start.Add(after))
-	}
-	if want := 3 * time.Minute; a.gap != want {
-		t.Errorf("gap = %v, want %v", a.gap, want)
-	}
-}
-
-func TestFileIsNotATerminal(t *testing.T) {
-	t.Setenv("TERM", "xterm")
-	file, err := os.CreateTemp(t.TempDir(), "out")
-	pgtest.OK(t, err)
-	defer file.Close()
-	if isTerminal(file) {
-		t.Error("isTerminal of a file = true")
-	}
-	if s := newScreen(io.Discard, false); s.live {
-		t.Error("newScreen treats a writer that is no file as a terminal")
-	}
 }

@@ -14,21 +14,22 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server/doctor"
 )
 
 // doctorCommand finds problems of a cluster.
-func doctorCommand() command {
-	return companionCommand(command{
-		name:    "doctor",
-		summary: "find problems of a cluster and how to solve them",
-		about: `It queries the companions, which check the disks, logins and configuration files of their
+func doctorCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "doctor",
+		Summary: "find problems of a cluster and how to solve them",
+		About: `It queries the companions, which check the disks, logins and configuration files of their
 nodes. With --dsn it also queries all PostgreSQL servers, as the user of the DSN, and with
 --pgdata, --state and --tls it checks files on this machine. It changes nothing.
 
 Problems come first, then features that were disabled. The exit code is 1 if there is a
 problem.`,
-	}, func(fs *flag.FlagSet, c *companion) action {
+	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		e := &doctorRun{companion: c}
 		fs.StringVar(&e.dsn, "dsn", "", "`DSN` for queries to PostgreSQL, on its hosts and on all members")
 		fs.StringVar(&e.pgdata, "pgdata", "", "data `DIR` on this machine")
@@ -45,13 +46,13 @@ type doctorRun struct {
 }
 
 // run checks the cluster and prints the findings.
-func (e *doctorRun) run(ctx context.Context, s streams, args []string) error {
+func (e *doctorRun) run(ctx context.Context, s cli.Streams, args []string) error {
 	if err := e.companion.noArguments(args); err != nil {
 		return err
 	}
 	request, err := e.request()
 	if err != nil {
-		return &failure{code: exitUsage, err: fmt.Errorf("doctor: --dsn: %w", plain(err)), hint: "helios help doctor"}
+		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("doctor: --dsn: %w", cli.Unprefixed(err)), Hint: "helios help doctor"}
 	}
 	findings := doctor.Look(ctx, request)
 	problems := 0
@@ -61,12 +62,12 @@ func (e *doctorRun) run(ctx context.Context, s streams, args []string) error {
 		}
 	}
 	if e.companion.asJSON {
-		err = writeJSON(s.out, append([]doctor.Finding{}, findings...))
+		err = cli.WriteJSON(s.Out, append([]doctor.Finding{}, findings...))
 	} else {
-		err = writeFindings(s.out, findings)
+		err = writeFindings(s.Out, findings)
 	}
 	if err == nil && problems > 0 {
-		err = failed(fmt.Errorf("doctor: %s", count(problems, "problem")), "")
+		err = cli.Failed(fmt.Errorf("doctor: %s", cli.Count(problems, "problem")), "")
 	}
 	return err
 }
@@ -118,19 +119,19 @@ func connectTo(cfg *helios.Config, addr string) (*pgx.ConnConfig, error) {
 
 // writeFindings writes three lines for each finding.
 func writeFindings(w io.Writer, findings []doctor.Finding) error {
-	colours := colourful(w)
+	colours := cli.Colourful(w)
 	for i := range findings {
 		f := &findings[i]
 		subject := ""
 		if f.Node != "" {
 			subject = f.Node + ": "
 		}
-		shade := badShade
+		shade := cli.Bad
 		if f.Severity == doctor.Note {
-			shade = warnShade
+			shade = cli.Warn
 		}
-		_, err := fmt.Fprintf(w, "%s  %s%s\n    why: %s\n    do:  %s\n", paint(string(f.Severity), shade, colours),
-			printable(subject), printable(f.What), printable(f.Why), printable(f.Fix))
+		_, err := fmt.Fprintf(w, "%s  %s%s\n    why: %s\n    do:  %s\n", cli.Paint(string(f.Severity), shade, colours),
+			cli.Printable(subject), cli.Printable(f.What), cli.Printable(f.Why), cli.Printable(f.Fix))
 		if err != nil {
 			return err
 		}

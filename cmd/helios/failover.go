@@ -10,16 +10,17 @@ import (
 	"os"
 	"strings"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server/api"
 )
 
 // failoverCommand replaces the primary without its cooperation.
-func failoverCommand() command {
-	return companionCommand(command{
-		name:    "failover",
-		args:    "[NODE]",
-		summary: "replace a primary that does not answer",
-		about: `Without NODE the leader chooses the best candidate. In semisync mode the failover is refused
+func failoverCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "failover",
+		Args:    "[NODE]",
+		Summary: "replace a primary that does not answer",
+		About: `Without NODE the leader chooses the best candidate. In semisync mode the failover is refused
 unless enough standbys answer to exclude the loss of acknowledged commits.
 
 --force does it anyway. Commits that only the lost primary has are then lost, even acknowledged
@@ -31,7 +32,7 @@ stop the companion of each survivor, and remove the lost nodes from its state:
   helios failover --force --state /var/lib/postgresql/n1.helios --name n1 --lost n2,n3
 
 This uses no companion. It is refused if the remaining companions can still elect a leader.`,
-	}, func(fs *flag.FlagSet, c *companion) action {
+	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		f := &failoverRun{companion: c}
 		fs.StringVar(&f.to, "to", "", "`NODE`, like the argument")
 		fs.BoolVar(&f.force, "force", false, "proceed even if acknowledged commits may be lost")
@@ -52,7 +53,7 @@ type failoverRun struct {
 }
 
 // run gives the order and prints the result.
-func (f *failoverRun) run(ctx context.Context, s streams, args []string) error {
+func (f *failoverRun) run(ctx context.Context, s cli.Streams, args []string) error {
 	if f.state != "" {
 		return f.recover(s, args)
 	}
@@ -71,11 +72,11 @@ func (f *failoverRun) run(ctx context.Context, s streams, args []string) error {
 		}
 	}
 	order := api.Failover{To: node, Force: f.force, AcceptLoss: f.acceptLoss}
-	return f.companion.sendOrder(ctx, s.out, func() (*api.Done, error) { return f.companion.client.Failover(ctx, order) })
+	return f.companion.sendOrder(ctx, s.Out, func() (*api.Done, error) { return f.companion.client.Failover(ctx, order) })
 }
 
 // confirm asks the operator to type the name of the node whose commits may be lost.
-func (f *failoverRun) confirm(ctx context.Context, s streams) error {
+func (f *failoverRun) confirm(ctx context.Context, s cli.Streams) error {
 	overview, err := f.companion.client.Cluster(ctx)
 	if err != nil {
 		return err
@@ -84,7 +85,7 @@ func (f *failoverRun) confirm(ctx context.Context, s streams) error {
 	if lost == "" {
 		return f.companion.usage("the cluster has no primary; give the node whose commits may be lost with --accept_loss")
 	}
-	if !interactive(s.in) {
+	if !interactive(s.In) {
 		return f.companion.usage("--force needs a terminal for its question; without one use --accept_loss " + lost)
 	}
 	if err := confirmByTyping(s, "Commits that only "+lost+" has will be lost, even acknowledged ones.", lost); err != nil {
@@ -97,13 +98,13 @@ func (f *failoverRun) confirm(ctx context.Context, s streams) error {
 // interactive reports whether in is a terminal.
 func interactive(in io.Reader) bool {
 	file, ok := in.(*os.File)
-	return !ok || isTerminal(file)
+	return !ok || cli.IsTerminal(file)
 }
 
 // confirmByTyping asks for a word, and returns an error if something else is typed.
-func confirmByTyping(s streams, warning, word string) error {
-	fmt.Fprintf(s.err, "%s\nType %s to continue: ", warning, word)
-	line, err := bufio.NewReader(s.in).ReadString('\n')
+func confirmByTyping(s cli.Streams, warning, word string) error {
+	fmt.Fprintf(s.Err, "%s\nType %s to continue: ", warning, word)
+	line, err := bufio.NewReader(s.In).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/guard"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/walbench"
@@ -74,11 +74,11 @@ func runHelios(ctx context.Context, in string, args ...string) (code int, stdout
 		cmd := exec.CommandContext(ctx, program, args...)
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(in), &out, &errs
 		if err := cmd.Run(); cmd.ProcessState == nil {
-			return exitFailed, "", err.Error()
+			return cli.ExitFailed, "", err.Error()
 		}
 		return cmd.ProcessState.ExitCode(), out.String(), errs.String()
 	}
-	code = run(ctx, args, streams{in: strings.NewReader(in), out: &out, err: &errs})
+	code = cli.Run(ctx, commands(), args, cli.Streams{In: strings.NewReader(in), Out: &out, Err: &errs})
 	return code, out.String(), errs.String()
 }
 
@@ -87,52 +87,18 @@ func TestExitCodes(t *testing.T) {
 		args []string
 		want int
 	}{
-		"all is well":             {[]string{"route", "SELECT 1"}, exitOK},
-		"help is no error":        {[]string{"ping", "-h"}, exitOK},
-		"no command":              {nil, exitUsage},
-		"unknown command":         {[]string{"raute"}, exitUsage},
-		"unknown flag":            {[]string{"route", "--color"}, exitUsage},
-		"invalid DSN":             {[]string{"ping", "helios://db:port/"}, exitUsage},
-		"cluster does not answer": {[]string{"ping", "helios://" + closingServer(t) + "/?sslmode=disable"}, exitFailed},
+		"all is well":             {[]string{"route", "SELECT 1"}, cli.ExitOK},
+		"help is no error":        {[]string{"ping", "-h"}, cli.ExitOK},
+		"no command":              {nil, cli.ExitUsage},
+		"unknown command":         {[]string{"raute"}, cli.ExitUsage},
+		"unknown flag":            {[]string{"route", "--color"}, cli.ExitUsage},
+		"invalid DSN":             {[]string{"ping", "helios://db:port/"}, cli.ExitUsage},
+		"cluster does not answer": {[]string{"ping", "helios://" + closingServer(t) + "/?sslmode=disable"}, cli.ExitFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got, _, stderr := runHelios(t.Context(), "", tt.args...); got != tt.want {
 				t.Errorf("run(%q) = %d, want %d; stderr %q", tt.args, got, tt.want, stderr)
 			}
 		})
-	}
-}
-
-func TestFlagsAtAnyPosition(t *testing.T) {
-	for name, tt := range map[string]struct {
-		args []string
-		rest string
-		json bool
-	}{
-		"before":              {[]string{"--json", "a", "b"}, "a b", true},
-		"between":             {[]string{"a", "--json", "b"}, "a b", true},
-		"behind":              {[]string{"a", "b", "-json"}, "a b", true},
-		"behind two dashes":   {[]string{"a", "--", "--json"}, "a --json", false},
-		"flag and two dashes": {[]string{"--json", "--", "-b"}, "-b", true},
-		"a comment":           {[]string{"-- --json\nSELECT 1"}, "-- --json\nSELECT 1", false},
-		"a dash":              {[]string{"-", "a"}, "- a", false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			fs := newFlagSet("x")
-			asJSON := fs.Bool("json", false, "")
-			rest, err := parseFlags(fs, tt.args)
-			if err != nil || strings.Join(rest, " ") != tt.rest || *asJSON != tt.json {
-				t.Errorf("parseFlags(%q) = %q, %v with json=%v, want %q with json=%v", tt.args, rest, err, *asJSON, tt.rest, tt.json)
-			}
-		})
-	}
-}
-
-func TestFailureIsPrintedOnOneLineWithAHint(t *testing.T) {
-	var out bytes.Buffer
-	f := &failure{err: errors.Join(errors.New("helios: node n1: gone"), errors.New("and n2")), hint: "wait"}
-	f.print(&out)
-	if want := "helios: node n1: gone; and n2\nhint: wait\n"; out.String() != want {
-		t.Errorf("print wrote %q, want %q", out.String(), want)
 	}
 }

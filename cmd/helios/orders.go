@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
@@ -18,14 +19,14 @@ import (
 type order func(ctx context.Context, args []string) (*api.Done, error)
 
 // orderCommand returns a command that sends one order and prints the result.
-func orderCommand(base command, bind func(*flag.FlagSet, *companion) order) command {
-	return companionCommand(base, func(fs *flag.FlagSet, c *companion) action {
+func orderCommand(base cli.Command, bind func(*flag.FlagSet, *companion) order) cli.Command {
+	return companionCommand(base, func(fs *flag.FlagSet, c *companion) cli.Action {
 		do := bind(fs, c)
-		return func(ctx context.Context, s streams, args []string) error {
-			if base.name == "switchover" || base.name == "promote" {
-				c.nameBoundSlots(ctx, s.err)
+		return func(ctx context.Context, s cli.Streams, args []string) error {
+			if base.Name == "switchover" || base.Name == "promote" {
+				c.nameBoundSlots(ctx, s.Err)
 			}
-			return c.sendOrder(ctx, s.out, func() (*api.Done, error) { return do(ctx, args) })
+			return c.sendOrder(ctx, s.Out, func() (*api.Done, error) { return do(ctx, args) })
 		}
 	})
 }
@@ -50,7 +51,7 @@ func (c *companion) sendOrder(ctx context.Context, w io.Writer, do func() (*api.
 	took := time.Since(began)
 	c.catchUp(ctx, done)
 	if c.asJSON {
-		return writeJSON(w, done)
+		return cli.WriteJSON(w, done)
 	}
 	return writeDone(w, done, took)
 }
@@ -91,14 +92,14 @@ func writeDone(w io.Writer, d *api.Done, took time.Duration) error {
 		text += "; the cluster is paused"
 	}
 	if d.Order == reinitOrder {
-		_, err := fmt.Fprintf(plainText(w), "reinit has begun: epoch %d, %s; helios status shows the node as starting until the copy is complete\n", d.Epoch, text)
+		_, err := fmt.Fprintf(cli.PlainText(w), "reinit has begun: epoch %d, %s; helios status shows the node as starting until the copy is complete\n", d.Epoch, text)
 		return err
 	}
 	if d.Order == cancelOrder {
-		_, err := fmt.Fprintf(plainText(w), "the clone is cancelled: epoch %d, %s\n", d.Epoch, text)
+		_, err := fmt.Fprintf(cli.PlainText(w), "the clone is cancelled: epoch %d, %s\n", d.Epoch, text)
 		return err
 	}
-	_, err := fmt.Fprintf(plainText(w), "%s done in %s: epoch %d, %s\n", d.Order, age(took), d.Epoch, text)
+	_, err := fmt.Fprintf(cli.PlainText(w), "%s done in %s: epoch %d, %s\n", d.Order, age(took), d.Epoch, text)
 	return err
 }
 
@@ -116,12 +117,12 @@ func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer) {
 }
 
 // switchoverCommand hands the primary's role to another node.
-func switchoverCommand() command {
-	return orderCommand(command{
-		name:    "switchover",
-		args:    "[NODE]",
-		summary: "hand the primary's role to another node without losing commits",
-		about: `Without NODE the leader chooses the best candidate. Drivers delay writes meanwhile, so that
+func switchoverCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "switchover",
+		Args:    "[NODE]",
+		Summary: "hand the primary's role to another node without losing commits",
+		About: `Without NODE the leader chooses the best candidate. Drivers delay writes meanwhile, so that
 applications wait for a moment but see no errors. No commit is lost. If the primary does not
 stop in time, the switchover is cancelled.`,
 	}, func(fs *flag.FlagSet, c *companion) order {
@@ -148,12 +149,12 @@ func (c *companion) optionalNode(args []string, byFlag string) (string, error) {
 }
 
 // promoteCommand makes a node the primary.
-func promoteCommand() command {
-	return orderCommand(command{
-		name:    "promote",
-		args:    "NODE",
-		summary: "make a node the primary without losing commits",
-		about: `It uses a switchover if the primary is up, and otherwise a failover. If the failover could
+func promoteCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "promote",
+		Args:    "NODE",
+		Summary: "make a node the primary without losing commits",
+		About: `It uses a switchover if the primary is up, and otherwise a failover. If the failover could
 lose acknowledged commits, it is refused. In that case the only way is
 helios failover --force.`,
 	}, func(_ *flag.FlagSet, c *companion) order {
@@ -168,11 +169,11 @@ helios failover --force.`,
 }
 
 // pauseCommand pauses automatic failover.
-func pauseCommand() command {
-	return orderCommand(command{
-		name:    "pause",
-		summary: "disable automatic failover until helios resume",
-		about:   "The primary, replication and the measurement of lag continue.",
+func pauseCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "pause",
+		Summary: "disable automatic failover until helios resume",
+		About:   "The primary, replication and the measurement of lag continue.",
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {
 			if err := c.noArguments(args); err != nil {
@@ -184,11 +185,11 @@ func pauseCommand() command {
 }
 
 // resumeCommand ends a pause.
-func resumeCommand() command {
-	return orderCommand(command{
-		name:    "resume",
-		summary: "end a pause",
-		about:   "If the primary has failed meanwhile, the failover begins at once.",
+func resumeCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "resume",
+		Summary: "end a pause",
+		About:   "If the primary has failed meanwhile, the failover begins at once.",
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {
 			if err := c.noArguments(args); err != nil {
@@ -200,12 +201,12 @@ func resumeCommand() command {
 }
 
 // maintenanceCommand starts or ends the maintenance of a node.
-func maintenanceCommand() command {
-	return orderCommand(command{
-		name:    "maintenance",
-		args:    "on|off NODE",
-		summary: "exclude a node from promotion and from synchronous replication, or end that",
-		about: `A node in maintenance is not promoted, and commits do not wait for it, so it may be stopped.
+func maintenanceCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "maintenance",
+		Args:    "on|off NODE",
+		Summary: "exclude a node from promotion and from synchronous replication, or end that",
+		About: `A node in maintenance is not promoted, and commits do not wait for it, so it may be stopped.
 If it is the primary, run helios switchover first.`,
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {
@@ -218,12 +219,12 @@ If it is the primary, run helios switchover first.`,
 }
 
 // reinitCommand replaces a replica's data by a new copy.
-func reinitCommand() command {
-	return orderCommand(command{
-		name:    "reinit",
-		args:    "NODE",
-		summary: "replace a replica's data directory by a new copy of the primary's",
-		about: `Use it for a replica that can no longer follow. The old data stays until the copy is complete,
+func reinitCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "reinit",
+		Args:    "NODE",
+		Summary: "replace a replica's data directory by a new copy of the primary's",
+		About: `Use it for a replica that can no longer follow. The old data stays until the copy is complete,
 so the node needs space for both; without it the order is refused. If the copy fails or is
 cancelled, the replica runs with its old data again. The command returns when the copy has begun.`,
 	}, func(fs *flag.FlagSet, c *companion) order {

@@ -14,20 +14,21 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 )
 
 // pingCommand shows the role and state of every node.
-func pingCommand() command {
-	return command{
-		name:    "ping",
-		args:    "DSN",
-		summary: "show the role and state of every node of a cluster",
-		about: `DSN is the same as in sql.Open("helios", …), such as
+func pingCommand() cli.Command {
+	return cli.Command{
+		Name:    "ping",
+		Args:    "DSN",
+		Summary: "show the role and state of every node of a cluster",
+		About: `DSN is the same as in sql.Open("helios", …), such as
 helios://app@db1,db2,db3/shop. Do not put a password into it: PGPASSWORD and the
 password file are read as usual.
 
 The exit code is 1 if no node takes writes.`,
-		flags: func(fs *flag.FlagSet) action {
+		Flags: func(fs *flag.FlagSet) cli.Action {
 			p := &ping{}
 			fs.BoolVar(&p.asJSON, "json", false, "print a JSON object")
 			fs.DurationVar(&p.timeout, "timeout", 5*time.Second, "longest `DURATION` to wait for the nodes")
@@ -43,35 +44,26 @@ type ping struct {
 }
 
 // run opens the cluster, waits for its nodes and prints them.
-func (p *ping) run(ctx context.Context, s streams, args []string) error {
+func (p *ping) run(ctx context.Context, s cli.Streams, args []string) error {
 	switch {
 	case len(args) != 1:
-		return usageError("ping: want one DSN", "helios ping helios://app@db1,db2,db3/shop")
+		return cli.UsageError("ping: want one DSN", "helios ping helios://app@db1,db2,db3/shop")
 	case p.timeout <= 0:
-		return usageError("ping: --timeout must be more than 0", "helios help ping")
+		return cli.UsageError("ping: --timeout must be more than 0", "helios help ping")
 	}
 	cfg, err := helios.ParseDSN(args[0])
 	if err != nil {
-		return &failure{code: exitUsage, err: fmt.Errorf("ping: %w", plain(err)), hint: "helios help ping"}
+		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("ping: %w", cli.Unprefixed(err)), Hint: "helios help ping"}
 	}
 	status, err := p.ask(ctx, cfg)
 	if err != nil {
-		return failed(fmt.Errorf("ping: %w", plain(err)), "")
+		return cli.Failed(fmt.Errorf("ping: %w", cli.Unprefixed(err)), "")
 	}
 	answer := answerOf(status, cfg.Password)
-	if err := answer.write(s.out, p.asJSON); err != nil {
+	if err := answer.write(s.Out, p.asJSON); err != nil {
 		return err
 	}
 	return answer.verdict()
-}
-
-// plain removes the prefix "helios: " from an error of the driver, because this program adds the
-// same prefix.
-func plain(err error) error {
-	if text, ok := strings.CutPrefix(err.Error(), "helios: "); ok {
-		return errors.New(text)
-	}
-	return err
 }
 
 // ask returns the answers of the nodes within the timeout.
@@ -167,10 +159,10 @@ func nodeAnswerOf(n *helios.NodeStatus) nodeAnswer {
 	if n.Role == "primary" {
 		lsn = n.CurrentLSN
 	} else if n.Lag >= 0 {
-		a.LagMS = new(milliseconds(n.Lag))
+		a.LagMS = new(cli.Milliseconds(n.Lag))
 	}
 	a.Timeline, a.LSN = uint32(n.Timeline), lsn.String()
-	a.RoundTrip = new(milliseconds(n.RTT))
+	a.RoundTrip = new(cli.Milliseconds(n.RTT))
 	a.Version = fmt.Sprintf("%d.%d", n.Version/10000, n.Version%10000)
 	return a
 }
@@ -179,9 +171,9 @@ func nodeAnswerOf(n *helios.NodeStatus) nodeAnswer {
 func (a *answer) verdict() error {
 	switch {
 	case a.Split:
-		return failed(errors.New("ping: two nodes are primaries on the same timeline"), "stop one of them; until then the driver refuses writes")
+		return cli.Failed(errors.New("ping: two nodes are primaries on the same timeline"), "stop one of them; until then the driver refuses writes")
 	case a.Primary == "":
-		return failed(errors.New("ping: no node is a primary that takes writes"), "see the reasons of the nodes; if all are replicas, add the primary to the DSN, or promote one if the primary is lost")
+		return cli.Failed(errors.New("ping: no node is a primary that takes writes"), "see the reasons of the nodes; if all are replicas, add the primary to the DSN, or promote one if the primary is lost")
 	default:
 		return nil
 	}
@@ -190,9 +182,9 @@ func (a *answer) verdict() error {
 // write prints a line per node, or a JSON object.
 func (a *answer) write(w io.Writer, asJSON bool) error {
 	if asJSON {
-		return writeJSON(w, a)
+		return cli.WriteJSON(w, a)
 	}
-	w = plainText(w)
+	w = cli.PlainText(w)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprint(table, "NODE\tROLE\tSTATE\tTIMELINE\tLSN\tLAG\tROUND TRIP\tVERSION\tREASON\n")
 	for i := range a.Nodes {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
@@ -18,7 +19,7 @@ func TestPingShowsEveryNode(t *testing.T) {
 	ctx := pgtest.Context(t)
 	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN())
 	lines := strings.Split(out, "\n")
-	if code != exitOK || len(lines) != 4 {
+	if code != cli.ExitOK || len(lines) != 4 {
 		t.Fatalf("ping = %d, %q:\n%s", code, stderr, out)
 	}
 	for i, role := range []string{"primary", "replica"} {
@@ -33,8 +34,8 @@ func TestPingShowsEveryNode(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &status); err != nil {
 		t.Fatalf("%v in %s", err, out)
 	}
-	if code != exitFailed || !strings.Contains(stderr, "no node is a primary") {
-		t.Errorf("ping without a primary = %d, %q, want %d", code, stderr, exitFailed)
+	if code != cli.ExitFailed || !strings.Contains(stderr, "no node is a primary") {
+		t.Errorf("ping without a primary = %d, %q, want %d", code, stderr, cli.ExitFailed)
 	}
 	if status.Primary != "" || status.Nodes[0].State != "down" || status.Nodes[1].Role != "replica" {
 		t.Errorf("ping without a primary: %+v", status)
@@ -45,7 +46,7 @@ func TestPingDoesNotWaitForASilentNode(t *testing.T) {
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	cluster.Nodes[1].Proxy.BlackHole()
 	code, out, stderr := runHelios(pgtest.Context(t), "", "ping", cluster.DSN("probe_timeout=1h"), "--timeout", "300ms")
-	if code != exitOK || !strings.Contains(out, cluster.Nodes[0].Addr()) {
+	if code != cli.ExitOK || !strings.Contains(out, cluster.Nodes[0].Addr()) {
 		t.Errorf("ping = %d, %q, want the primary's answer:\n%s", code, stderr, out)
 	}
 	if !strings.Contains(out, "300ms") {

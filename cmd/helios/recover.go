@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/internal/pgctl"
 )
@@ -18,7 +19,7 @@ const logDir = "log"
 
 // recover removes lost members from the consensus log of a survivor, so that the survivor can
 // continue without them. The companion of the survivor must be stopped.
-func (f *failoverRun) recover(s streams, args []string) error {
+func (f *failoverRun) recover(s cli.Streams, args []string) error {
 	lost := strings.FieldsFunc(f.lost, func(r rune) bool { return r == ',' || r == ' ' })
 	switch {
 	case len(args) > 0 || f.to != "":
@@ -33,20 +34,20 @@ func (f *failoverRun) recover(s streams, args []string) error {
 	}
 	dir := filepath.Join(f.state, logDir)
 	if _, err := os.Stat(dir); err != nil {
-		return failed(fmt.Errorf("failover: --state: %w", err), f.hintState())
+		return cli.Failed(fmt.Errorf("failover: --state: %w", err), f.hintState())
 	}
 	// The companion must be able to use the files that are written now.
 	if err := pgctl.BecomeOwnerOf(dir); err != nil {
-		return failed(fmt.Errorf("failover: %w", err), "run this command as the owner of "+dir)
+		return cli.Failed(fmt.Errorf("failover: %w", err), "run this command as the owner of "+dir)
 	}
 	left, err := consensus.Recover(consensus.Recovery{
 		Dir: dir, Name: f.survivor, Lost: lost,
 		Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
-		return failed(fmt.Errorf("failover: %w", err), f.hintState())
+		return cli.Failed(fmt.Errorf("failover: %w", err), f.hintState())
 	}
-	return f.writeLeft(s.out, left)
+	return f.writeLeft(s.Out, left)
 }
 
 func (f *failoverRun) hintState() string {
@@ -54,7 +55,7 @@ func (f *failoverRun) hintState() string {
 }
 
 // confirmLost asks the operator to type the names of the lost nodes.
-func (f *failoverRun) confirmLost(s streams, lost []string) error {
+func (f *failoverRun) confirmLost(s cli.Streams, lost []string) error {
 	names := strings.Join(lost, ",")
 	if f.acceptLoss != "" {
 		if f.acceptLoss != names {
@@ -62,7 +63,7 @@ func (f *failoverRun) confirmLost(s streams, lost []string) error {
 		}
 		return nil
 	}
-	if !interactive(s.in) {
+	if !interactive(s.In) {
 		return f.companion.usage("--force needs a terminal for its question; without one use --accept_loss " + names)
 	}
 	if err := confirmByTyping(s, "Commits that only "+names+" have will be lost, even acknowledged ones. If one of them is still running, or\nreturns with its old state, there are two clusters.", names); err != nil {
@@ -74,7 +75,7 @@ func (f *failoverRun) confirmLost(s streams, lost []string) error {
 // writeLeft prints the remaining members and the next steps.
 func (f *failoverRun) writeLeft(w io.Writer, left []consensus.Server) error {
 	if f.companion.asJSON {
-		return writeJSON(w, left)
+		return cli.WriteJSON(w, left)
 	}
 	var names, others []string
 	for _, s := range left {

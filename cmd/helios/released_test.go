@@ -6,20 +6,21 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/testkit/released"
 )
 
 // addCommands adds commands with their flags and subcommands.
-func addCommands(to released.Entries, all []command) {
+func addCommands(to released.Entries, all []cli.Command) {
 	for _, c := range all {
-		name := "helios " + c.name
+		name := "helios " + c.Name
 		to[name] = "command"
-		addCommands(to, c.parts)
-		if c.parts != nil {
+		addCommands(to, c.Parts)
+		if c.Parts != nil {
 			continue
 		}
-		flags := newFlagSet(c.name)
-		c.flags(flags)
+		flags := cli.NewFlagSet(c.Name)
+		c.Flags(flags)
 		flags.VisitAll(func(f *flag.Flag) { maps.Copy(to, released.Setting(name+" --"+f.Name, "", f.Value.Set)) })
 	}
 }
@@ -28,8 +29,8 @@ func TestReleasedCommandsStay(t *testing.T) {
 	now := released.Entries{}
 	addCommands(now, commands())
 	for meaning, code := range map[string]int{
-		"all is well": exitOK, "something is not well": exitFailed, "the command line is wrong": exitUsage, "no companion answers": exitAway,
-		"a companion refused": exitRefused, "interrupted": exitInterrupted,
+		"all is well": cli.ExitOK, "something is not well": cli.ExitFailed, "the command line is wrong": cli.ExitUsage, "no companion answers": cli.ExitAway,
+		"a companion refused": cli.ExitRefused, "interrupted": cli.ExitInterrupted,
 	} {
 		now["exit code "+strconv.Itoa(code)] = meaning
 	}

@@ -8,28 +8,29 @@ import (
 	"io"
 	"strings"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server/api"
 )
 
 // replicasCommand groups the commands for the members of a cluster.
-func replicasCommand() command {
-	return command{
-		name:    "replicas",
-		args:    "COMMAND",
-		summary: "list, add and remove members of a cluster",
-		about:   "A member is a companion with its PostgreSQL server, or a witness without one.",
-		parts:   []command{replicasListCommand(), replicasAddCommand(), replicasRemoveCommand()},
+func replicasCommand() cli.Command {
+	return cli.Command{
+		Name:    "replicas",
+		Args:    "COMMAND",
+		Summary: "list, add and remove members of a cluster",
+		About:   "A member is a companion with its PostgreSQL server, or a witness without one.",
+		Parts:   []cli.Command{replicasListCommand(), replicasAddCommand(), replicasRemoveCommand()},
 	}
 }
 
 // replicasListCommand lists the members.
-func replicasListCommand() command {
-	return companionCommand(command{
-		name:    "replicas list",
-		summary: "list members with their addresses and settings",
-		about:   "helios status shows their state.",
-	}, func(_ *flag.FlagSet, c *companion) action {
-		return func(ctx context.Context, s streams, args []string) error {
+func replicasListCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "replicas list",
+		Summary: "list members with their addresses and settings",
+		About:   "helios status shows their state.",
+	}, func(_ *flag.FlagSet, c *companion) cli.Action {
+		return func(ctx context.Context, s cli.Streams, args []string) error {
 			if err := c.noArguments(args); err != nil {
 				return err
 			}
@@ -38,39 +39,39 @@ func replicasListCommand() command {
 			case err != nil:
 				return err
 			case c.asJSON:
-				return writeJSON(s.out, overview.Members)
+				return cli.WriteJSON(s.Out, overview.Members)
 			}
-			return writeMembers(s.out, overview)
+			return writeMembers(s.Out, overview)
 		}
 	})
 }
 
 // writeMembers writes a line for each member.
 func writeMembers(w io.Writer, o *api.Overview) error {
-	t := newTable("MEMBER", "COMPANION", "POSTGRES", "VOTES", "CANDIDATE", "SYNC", "PRIORITY", "ZONE")
+	t := cli.NewTable("MEMBER", "COMPANION", "POSTGRES", "VOTES", "CANDIDATE", "SYNC", "PRIORITY", "ZONE")
 	for _, m := range o.Members {
-		t.add(cell{m.Name, boldIf(m.Name == o.Primary)}, cell{text: m.Companion}, cell{text: cmp.Or(m.Postgres, dash)},
-			yes(!m.NonVoter), yes(m.Candidate()), yes(m.CanSync()), cell{text: fmt.Sprint(m.Priority)}, cell{text: cmp.Or(m.Zone, dash)})
+		t.Add(cli.Cell{Text: m.Name, Shade: boldIf(m.Name == o.Primary)}, cli.Cell{Text: m.Companion}, cli.Cell{Text: cmp.Or(m.Postgres, dash)},
+			yes(!m.NonVoter), yes(m.Candidate()), yes(m.CanSync()), cli.Cell{Text: fmt.Sprint(m.Priority)}, cli.Cell{Text: cmp.Or(m.Zone, dash)})
 	}
-	return t.write(w)
+	return t.Write(w)
 }
 
-func yes(is bool) cell {
+func yes(is bool) cli.Cell {
 	if is {
-		return cell{text: "yes"}
+		return cli.Cell{Text: "yes"}
 	}
-	return cell{"no", dimShade}
+	return cli.Cell{Text: "no", Shade: cli.Dim}
 }
 
 // replicasAddCommand prints the command that adds a member.
-func replicasAddCommand() command {
-	return companionCommand(command{
-		name:    "replicas add",
-		args:    "NAME",
-		summary: "print the command that adds a machine to the cluster",
-		about: `A member adds itself: run the printed command on the new machine. It clones the primary's data
+func replicasAddCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "replicas add",
+		Args:    "NAME",
+		Summary: "print the command that adds a machine to the cluster",
+		About: `A member adds itself: run the printed command on the new machine. It clones the primary's data
 into --pgdata if that is empty. Printing the command changes nothing.`,
-	}, func(fs *flag.FlagSet, c *companion) action {
+	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		a := &addRun{companion: c}
 		fs.StringVar(&a.pgdata, "pgdata", "", "data `DIR` on the new machine")
 		fs.StringVar(&a.host, "host", "", "`HOST` at which the other members reach it")
@@ -87,7 +88,7 @@ type addRun struct {
 }
 
 // run prints the command.
-func (a *addRun) run(ctx context.Context, s streams, args []string) error {
+func (a *addRun) run(ctx context.Context, s cli.Streams, args []string) error {
 	name, err := a.companion.oneNode(args)
 	if err != nil {
 		return err
@@ -101,7 +102,7 @@ func (a *addRun) run(ctx context.Context, s streams, args []string) error {
 			return a.companion.usage(name + " already is a member; start its companion with the same flags as before")
 		}
 	}
-	_, err = fmt.Fprintln(s.out, a.command(name, overview))
+	_, err = fmt.Fprintln(s.Out, a.command(name, overview))
 	return err
 }
 
@@ -135,12 +136,12 @@ func shellWord(s string) string {
 }
 
 // replicasRemoveCommand removes a member permanently.
-func replicasRemoveCommand() command {
-	return orderCommand(command{
-		name:    "replicas remove",
-		args:    "NODE",
-		summary: "remove a member from the cluster permanently",
-		about: `The member no longer votes, and commits no longer wait for it. Stop its companion first. The
+func replicasRemoveCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "replicas remove",
+		Args:    "NODE",
+		Summary: "remove a member from the cluster permanently",
+		About: `The member no longer votes, and commits no longer wait for it. Stop its companion first. The
 primary cannot be removed before helios switchover. The data of the member is not deleted.`,
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {

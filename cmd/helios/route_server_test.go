@@ -10,6 +10,7 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib" // the driver pgx
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/wait"
 )
@@ -55,7 +56,7 @@ func TestRouteReadsTheLogOfAServer(t *testing.T) {
 						return lastOfShop.MatchString(log), nil
 					}))
 					code, out, stderr := runHelios(ctx, log, "route", "--log")
-					if code != exitOK || out != shopReport {
+					if code != cli.ExitOK || out != shopReport {
 						t.Errorf("route --log = %d, %q, want\n%s\ngot\n%s\nfor\n%s", code, stderr, shopReport, out, log)
 					}
 				}

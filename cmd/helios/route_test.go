@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"io"
@@ -9,6 +10,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"unicode/utf8"
+
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 )
 
 func TestRouteAnswersEachLineAtOnce(t *testing.T) {
@@ -16,7 +19,7 @@ func TestRouteAnswersEachLineAtOnce(t *testing.T) {
 	terminal, out := io.Pipe()
 	ended := make(chan int, 1)
 	go func() {
-		ended <- run(t.Context(), []string{"route"}, streams{in: in, out: out, err: io.Discard})
+		ended <- cli.Run(t.Context(), commands(), []string{"route"}, cli.Streams{In: in, Out: out, Err: io.Discard})
 	}()
 	answer := make([]byte, 256)
 	for _, line := range []string{"SELECT 1\n", "DELETE FROM t\n"} {
@@ -29,8 +32,8 @@ func TestRouteAnswersEachLineAtOnce(t *testing.T) {
 		}
 	}
 	typist.Close()
-	if code := <-ended; code != exitOK {
-		t.Errorf("run = %d, want %d", code, exitOK)
+	if code := <-ended; code != cli.ExitOK {
+		t.Errorf("run = %d, want %d", code, cli.ExitOK)
 	}
 }
 
@@ -39,8 +42,8 @@ func TestRouteStreamsItsInput(t *testing.T) {
 	line := "SELECT '" + strings.Repeat("x", 1000) + "'\n"
 	counted := &lineCounter{}
 	in := io.LimitReader(&repeated{text: line}, int64(lines*len(line)))
-	if code := run(t.Context(), []string{"route"}, streams{in: in, out: counted, err: io.Discard}); code != exitOK {
-		t.Errorf("run = %d, want %d", code, exitOK)
+	if code := cli.Run(t.Context(), commands(), []string{"route"}, cli.Streams{In: in, Out: counted, Err: io.Discard}); code != cli.ExitOK {
+		t.Errorf("run = %d, want %d", code, cli.ExitOK)
 	}
 	if counted.lines != lines {
 		t.Errorf("%d lines, want %d", counted.lines, lines)
@@ -70,32 +73,11 @@ func (c *lineCounter) Write(p []byte) (int, error) {
 func TestRouteReportsAnInputError(t *testing.T) {
 	var errs bytes.Buffer
 	in := io.MultiReader(strings.NewReader("SELECT 1\n"), iotest.ErrReader(errors.New("disk on fire")))
-	if code := run(t.Context(), []string{"route"}, streams{in: in, out: io.Discard, err: &errs}); code != exitFailed {
-		t.Errorf("run = %d, want %d", code, exitFailed)
+	if code := cli.Run(t.Context(), commands(), []string{"route"}, cli.Streams{In: in, Out: io.Discard, Err: &errs}); code != cli.ExitFailed {
+		t.Errorf("run = %d, want %d", code, cli.ExitFailed)
 	}
 	if want := "helios: route: standard input: disk on fire\n"; errs.String() != want {
 		t.Errorf("stderr %q, want %q", errs.String(), want)
-	}
-}
-
-func TestShortenMakesOneLine(t *testing.T) {
-	for name, tt := range map[string]struct {
-		text string
-		want string
-	}{
-		"fits":                 {"SELECT 1", "SELECT 1"},
-		"fits exactly":         {"0123456789", "0123456789"},
-		"one too long":         {"0123456789a", "012345678…"},
-		"white space and bell": {" a\n\tb\x00\x07c ", "a b c"},
-		"letters, not bytes":   {"ääääääääää", "ääääääääää"},
-		"much white space":     {strings.Repeat(" ", 1000) + "a", "…"},
-		"empty":                {"", ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if got := shorten(tt.text, 10); got != tt.want {
-				t.Errorf("shorten(%q, 10) = %q, want %q", tt.text, got, tt.want)
-			}
-		})
 	}
 }
 
@@ -108,7 +90,7 @@ func FuzzRoute(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sql string) {
 		for _, args := range [][]string{{"route"}, {"route", "--json"}} {
 			code, out, stderr := runHelios(t.Context(), sql, append(args, "-0")...)
-			if code != exitOK || stderr != "" {
+			if code != cli.ExitOK || stderr != "" {
 				t.Fatalf("run(%q) with %q = %d, %s", args, sql, code, stderr)
 			}
 			for line := range strings.Lines(out) {
@@ -118,4 +100,38 @@ func FuzzRoute(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestASessionThatEndsLeavesNoTransactionToTheNext(t *testing.T) {
+	const log = "[1] LOG:  statement: BEGIN\n[1] LOG:  statement: SELECT 1\n[1] LOG:  disconnection: session time: 0:00:01\n[1] LOG:  statement: SELECT 2\n"
+	_, out, _ := runHelios(t.Context(), log, "route", "--log", "-")
+	if want := "Replicas can answer 1 of 2 statements"; !strings.HasPrefix(out, want) {
+		t.Errorf("%s\nwant %s", out, want)
+	}
+}
+
+func TestLogsMayBeCompressed(t *testing.T) {
+	var log bytes.Buffer
+	z := gzip.NewWriter(&log)
+	if _, err := io.WriteString(z, "[1] LOG:  statement: SELECT 1\n"); err != nil {
+		t.Fatal(err)
+	}
+	if err := z.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if code, out, stderr := runHelios(t.Context(), log.String(), "route", "--log"); code != cli.ExitOK || !strings.Contains(out, "1 of 1 ") {
+		t.Errorf("route --log = %d, %q, %s", code, stderr, out)
+	}
+	if code, _, stderr := runHelios(t.Context(), log.String()[:log.Len()-4], "route", "--log"); code != cli.ExitFailed || !strings.Contains(stderr, "standard input: unexpected EOF") {
+		t.Errorf("route --log of a truncated file = %d, %q", code, stderr)
+	}
+}
+
+func TestAnUnreadableLogIsReported(t *testing.T) {
+	in := io.MultiReader(strings.NewReader("[1] LOG:  statement: SELECT 1\n"), iotest.ErrReader(errors.New("disk on fire")))
+	var errs bytes.Buffer
+	code := cli.Run(t.Context(), commands(), []string{"route", "--log"}, cli.Streams{In: in, Out: io.Discard, Err: &errs})
+	if want := "helios: route: standard input: disk on fire\n"; code != cli.ExitFailed || errs.String() != want {
+		t.Errorf("route --log = %d, %q, want %q", code, errs.String(), want)
+	}
 }

@@ -12,18 +12,19 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/systemd"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 )
 
 // serverCommand runs a companion.
-func serverCommand() command {
-	return command{
-		name:    "server",
-		args:    "",
-		summary: "run the companion of a PostgreSQL server",
-		about: `Run one companion for each PostgreSQL server. An example with three on one machine. Run the first
+func serverCommand() cli.Command {
+	return cli.Command{
+		Name:    "server",
+		Args:    "",
+		Summary: "run the companion of a PostgreSQL server",
+		About: `Run one companion for each PostgreSQL server. An example with three on one machine. Run the first
 line and one of the others in each of three terminals:
 
   export HELIOS_PEERS=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
@@ -45,7 +46,7 @@ companion would refuse the server. helios leave returns it to its previous confi
 SIGTERM and Ctrl-C stop the companion and leave PostgreSQL running. SIGHUP reloads log_level from
 the file and the environment. Certificates are reloaded automatically.
 See docs/companion.md for the operation of a cluster.`,
-		flags: func(fs *flag.FlagSet) action {
+		Flags: func(fs *flag.FlagSet) cli.Action {
 			r := &serverRun{loader: config.Register(fs)}
 			fs.BoolVar(&r.check, "check", false, "print what the companion would change at the PostgreSQL server in --pgdata, and what prevents that; change nothing")
 			return r.run
@@ -61,17 +62,17 @@ type serverRun struct {
 }
 
 // run runs a companion until ctx ends or the process gets a signal.
-func (r *serverRun) run(ctx context.Context, s streams, args []string) error {
+func (r *serverRun) run(ctx context.Context, s cli.Streams, args []string) error {
 	if len(args) > 0 {
-		return usageError(fmt.Sprintf("server: unexpected argument %q", args[0]), "write flags for on and off as --witness or --auto_failover=off")
+		return cli.UsageError(fmt.Sprintf("server: unexpected argument %q", args[0]), "write flags for on and off as --witness or --auto_failover=off")
 	}
 	effective, err := r.loader.Load(os.Environ())
 	if err != nil {
-		return &failure{code: exitUsage, err: fmt.Errorf("server: %w", err), hint: "helios config shows where each value comes from"}
+		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("server: %w", err), Hint: "helios config shows where each value comes from"}
 	}
 	cfg := effective.Config
 	r.level.Set(cfg.LogLevel)
-	log := newLog(s.err, cfg.LogFormat, &r.level)
+	log := newLog(s.Err, cfg.LogFormat, &r.level)
 	for _, text := range effective.Warnings {
 		log.WarnContext(ctx, "configuration", "warning", text)
 	}
@@ -85,7 +86,7 @@ func (r *serverRun) run(ctx context.Context, s streams, args []string) error {
 	if err == nil || running.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil
 	}
-	return failed(fmt.Errorf("server: %w", err), "")
+	return cli.Failed(fmt.Errorf("server: %w", err), "")
 }
 
 // newLog returns a logger with the configured format.

@@ -9,30 +9,31 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
 )
 
 // settingsCommand groups the commands for the settings of a cluster.
-func settingsCommand() command {
-	return command{
-		name:    "settings",
-		args:    "COMMAND",
-		summary: "show and change the settings of a cluster",
-		about: `The cluster keeps these settings in its log. Flags and helios.conf set them only when a new
+func settingsCommand() cli.Command {
+	return cli.Command{
+		Name:    "settings",
+		Args:    "COMMAND",
+		Summary: "show and change the settings of a cluster",
+		About: `The cluster keeps these settings in its log. Flags and helios.conf set them only when a new
 cluster is created. helios config shows the settings of a node.`,
-		parts: []command{settingsShowCommand(), settingsSetCommand()},
+		Parts: []cli.Command{settingsShowCommand(), settingsSetCommand()},
 	}
 }
 
 // settingsShowCommand lists the settings.
-func settingsShowCommand() command {
-	return companionCommand(command{
-		name:    "settings show",
-		summary: "list the settings of a cluster",
-		about:   "Values that differ from those of a new cluster are highlighted.",
-	}, func(_ *flag.FlagSet, c *companion) action {
+func settingsShowCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "settings show",
+		Summary: "list the settings of a cluster",
+		About:   "Values that differ from those of a new cluster are highlighted.",
+	}, func(_ *flag.FlagSet, c *companion) cli.Action {
 		return show(c, func(ctx context.Context) (*api.Settings, error) { return c.client.Settings(ctx) }, func(w io.Writer, settings *api.Settings) error {
 			return writeSettings(w, settingsOf(*settings))
 		})
@@ -50,20 +51,20 @@ func settingsOf(s api.Settings) failover.Settings {
 
 // writeSettings writes a line for each setting.
 func writeSettings(w io.Writer, settings failover.Settings) error {
-	t := newTable("SETTING", "VALUE", "NEW CLUSTER", "MEANING")
+	t := cli.NewTable("SETTING", "VALUE", "NEW CLUSTER", "MEANING")
 	for _, s := range config.SettingsOf(settings) {
-		t.add(cell{text: s.Name}, cell{s.Value, boldIf(s.Value != s.Default)}, cell{s.Default, dimShade}, cell{text: s.Help})
+		t.Add(cli.Cell{Text: s.Name}, cli.Cell{Text: s.Value, Shade: boldIf(s.Value != s.Default)}, cli.Cell{Text: s.Default, Shade: cli.Dim}, cli.Cell{Text: s.Help})
 	}
-	return t.write(w)
+	return t.Write(w)
 }
 
 // settingsSetCommand changes settings.
-func settingsSetCommand() command {
-	return orderCommand(command{
-		name:    "settings set",
-		args:    "NAME=VALUE...",
-		summary: "change settings of a cluster",
-		about: `All are changed together, or none if one is invalid. Values have the format of helios.conf:
+func settingsSetCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "settings set",
+		Args:    "NAME=VALUE...",
+		Summary: "change settings of a cluster",
+		About: `All are changed together, or none if one is invalid. Values have the format of helios.conf:
 
   helios settings set replication_mode=semisync k=1 lease=3s`,
 	}, func(_ *flag.FlagSet, c *companion) order {

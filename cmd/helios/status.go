@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pglog"
 	"github.com/heliosdb/helios/server/api"
@@ -21,17 +22,17 @@ import (
 )
 
 // statusCommand shows the members of a cluster.
-func statusCommand() command {
-	return companionCommand(command{
-		name:    "status",
-		summary: "show the state of a cluster",
-		about: `LAG is the age of the data that a replica shows. RECV and REPLAY are the amounts of WAL that
+func statusCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "status",
+		Summary: "show the state of a cluster",
+		About: `LAG is the age of the data that a replica shows. RECV and REPLAY are the amounts of WAL that
 it has not received and not replayed. EPOCH and the remaining LEASE of a primary come from each
 node's own companion: - means that it does not answer.
 
 The exit code is 1 if no node takes writes, or if commits wait for missing standbys.`,
-	}, func(_ *flag.FlagSet, c *companion) action {
-		return func(ctx context.Context, s streams, args []string) error {
+	}, func(_ *flag.FlagSet, c *companion) cli.Action {
+		return func(ctx context.Context, s cli.Streams, args []string) error {
 			if err := c.noArguments(args); err != nil {
 				return err
 			}
@@ -41,9 +42,9 @@ The exit code is 1 if no node takes writes, or if commits wait for missing stand
 			}
 			seen := c.lookAtAll(ctx, overview.Members)
 			if c.asJSON {
-				err = writeJSON(s.out, statusAnswer{overview, seen})
+				err = cli.WriteJSON(s.Out, statusAnswer{overview, seen})
 			} else {
-				err = writeStatus(s.out, overview, seen)
+				err = writeStatus(s.Out, overview, seen)
 			}
 			if err != nil {
 				return err
@@ -93,17 +94,17 @@ func (c *companion) lookAtAll(ctx context.Context, members []failover.Member) ma
 func servingVerdict(o *api.Overview, seen map[string]api.Health) error {
 	switch {
 	case o.IsStranger():
-		return failed(fmt.Errorf("status: %s is not a member of the cluster, and its information is outdated", o.Companion), "use another companion with --companion; this one can be stopped")
+		return cli.Failed(fmt.Errorf("status: %s is not a member of the cluster, and its information is outdated", o.Companion), "use another companion with --companion; this one can be stopped")
 	case o.Bulletin != nil && o.Bulletin.Primary != "":
 		return primaryVerdict(o, seen)
 	case o.Leader.Name == "" && len(o.Members) == 0:
-		return failed(fmt.Errorf("status: %s was started, and no other companion has answered it yet", o.Companion), "start the companions of more than half of the nodes, in any order")
+		return cli.Failed(fmt.Errorf("status: %s was started, and no other companion has answered it yet", o.Companion), "start the companions of more than half of the nodes, in any order")
 	case o.Leader.Name == "":
-		return failed(errors.New("status: the cluster has no leader: more than half of the voting companions are needed"), "helios doctor shows which are missing; if they are lost permanently, see helios help failover")
+		return cli.Failed(errors.New("status: the cluster has no leader: more than half of the voting companions are needed"), "helios doctor shows which are missing; if they are lost permanently, see helios help failover")
 	case o.Paused:
-		return failed(errors.New("status: no node takes writes, and the cluster is paused"), "run helios promote NODE or helios resume")
+		return cli.Failed(errors.New("status: no node takes writes, and the cluster is paused"), "run helios promote NODE or helios resume")
 	default:
-		return failed(errors.New("status: no node takes writes"), "helios watch shows the progress of a failover, and helios doctor what prevents it")
+		return cli.Failed(errors.New("status: no node takes writes"), "helios watch shows the progress of a failover, and helios doctor what prevents it")
 	}
 }
 
@@ -116,9 +117,9 @@ func primaryVerdict(o *api.Overview, seen map[string]api.Health) error {
 	case !ok:
 		return nil
 	case up && n.Reason != "" && !strings.HasPrefix(n.Reason, failover.ReasonConfig): // an error in the files matters only at the next start
-		return failed(fmt.Errorf("status: no write is acknowledged: %s: %s", n.Name, pglog.OneLine(n.Reason)), "helios doctor shows all problems")
+		return cli.Failed(fmt.Errorf("status: no write is acknowledged: %s: %s", n.Name, pglog.OneLine(n.Reason)), "helios doctor shows all problems")
 	case up && o.Leader.Name == "" && answers && own.LeaseMS == 0: // the bulletin is that of the last leader
-		return failed(fmt.Errorf("status: no write is acknowledged: %s has no lease, because the cluster has no leader", n.Name), "helios doctor shows which companions are missing")
+		return cli.Failed(fmt.Errorf("status: no write is acknowledged: %s has no lease, because the cluster has no leader", n.Name), "helios doctor shows which companions are missing")
 	case up:
 		return nil
 	case own.LeaseMS > 0 && own.Role == "primary": // the node serves, but a new leader may have no report from it yet
@@ -128,33 +129,33 @@ func primaryVerdict(o *api.Overview, seen map[string]api.Health) error {
 	if n.Reason != "" {
 		text += ": " + pglog.OneLine(n.Reason)
 	}
-	return failed(errors.New(text), "helios watch shows the progress of a failover; if there is none, run helios failover")
+	return cli.Failed(errors.New(text), "helios watch shows the progress of a failover; if there is none, run helios failover")
 }
 
 // writeStatus writes a line about the cluster and a line for each member.
 func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health) error {
-	fmt.Fprintln(w, printable(headline(o)))
+	fmt.Fprintln(w, cli.Printable(headline(o)))
 	for _, line := range warningLines(o.Bulletin) {
-		fmt.Fprintln(w, printable(line))
+		fmt.Fprintln(w, cli.Printable(line))
 	}
 	for _, line := range archiveLines(o.Bulletin) {
-		fmt.Fprintln(w, printable(line))
+		fmt.Fprintln(w, cli.Printable(line))
 	}
-	t := newTable("MEMBER", "HOST", "ROLE", "STATE", "TL", "LSN", "RECV", "REPLAY", "LAG", "EPOCH", "LEASE", "NOTE")
+	t := cli.NewTable("MEMBER", "HOST", "ROLE", "STATE", "TL", "LSN", "RECV", "REPLAY", "LAG", "EPOCH", "LEASE", "NOTE")
 	for _, m := range o.Members {
-		epoch, lease := cell{text: dash}, cell{text: dash}
+		epoch, lease := cli.Cell{Text: dash}, cli.Cell{Text: dash}
 		if h, ok := seen[m.Name]; ok {
-			epoch.text = strconv.FormatUint(uint64(h.Epoch), 10)
+			epoch.Text = strconv.FormatUint(uint64(h.Epoch), 10)
 			if h.LeaseMS > 0 {
-				lease.text = age(inTime(h.LeaseMS))
+				lease.Text = age(inTime(h.LeaseMS))
 			}
 			if h.Epoch != o.Epoch {
-				epoch.shade = warnShade
+				epoch.Shade = cli.Warn
 			}
 		}
-		t.add(append(memberRow(o, m), epoch, lease, noteCell(o, m))...)
+		t.Add(append(memberRow(o, m), epoch, lease, noteCell(o, m))...)
 	}
-	return t.write(w)
+	return t.Write(w)
 }
 
 // headline returns the line about the cluster.
@@ -216,9 +217,9 @@ func reported(b *topology.Bulletin, name string) (topology.Reported, bool) {
 }
 
 // memberRow returns the columns of a member that come from the bulletin.
-func memberRow(o *api.Overview, m failover.Member) []cell {
+func memberRow(o *api.Overview, m failover.Member) []cli.Cell {
 	n := nodeOf(o, m)
-	row := []cell{{m.Name, boldIf(n.Role == "primary")}, {text: cmp.Or(m.Postgres, m.Companion)}, roleCell(n.Role), stateCell(n.State), {text: timelineText(n.Timeline)}}
+	row := []cli.Cell{{Text: m.Name, Shade: boldIf(n.Role == "primary")}, {Text: cmp.Or(m.Postgres, m.Companion)}, roleCell(n.Role), stateCell(n.State), {Text: timelineText(n.Timeline)}}
 	return append(row, positionCells(n, primaryLSN(o))...)
 }
 
@@ -235,22 +236,22 @@ func nodeOf(o *api.Overview, m failover.Member) topology.Reported {
 }
 
 // noteCell returns the notes about a member.
-func noteCell(o *api.Overview, m failover.Member) cell {
-	return cell{notes(m, nodeOf(o, m)), dimShade}
+func noteCell(o *api.Overview, m failover.Member) cli.Cell {
+	return cli.Cell{Text: notes(m, nodeOf(o, m)), Shade: cli.Dim}
 }
 
 // dash stands for an unknown value.
 const dash = "-"
 
 // positionCells returns the columns LSN, RECV, REPLAY and LAG.
-func positionCells(n topology.Reported, head wal.LSN) []cell {
+func positionCells(n topology.Reported, head wal.LSN) []cli.Cell {
 	switch n.Role {
 	case "primary":
-		return []cell{{text: lsnText(n.CurrentLSN)}, {text: dash}, {text: dash}, {text: dash}}
+		return []cli.Cell{{Text: lsnText(n.CurrentLSN)}, {Text: dash}, {Text: dash}, {Text: dash}}
 	case "replica":
-		return []cell{{text: lsnText(n.ReplayLSN)}, {text: behind(head, n.ReceiveLSN)}, {text: behind(head, n.ReplayLSN)}, {text: lagText(n.Lag)}}
+		return []cli.Cell{{Text: lsnText(n.ReplayLSN)}, {Text: behind(head, n.ReceiveLSN)}, {Text: behind(head, n.ReplayLSN)}, {Text: lagText(n.Lag)}}
 	default:
-		return []cell{{text: dash}, {text: dash}, {text: dash}, {text: dash}}
+		return []cli.Cell{{Text: dash}, {Text: dash}, {Text: dash}, {Text: dash}}
 	}
 }
 
@@ -260,23 +261,23 @@ func primaryLSN(o *api.Overview) wal.LSN {
 	return n.CurrentLSN
 }
 
-func boldIf(is bool) shade {
+func boldIf(is bool) cli.Shade {
 	if is {
-		return boldShade
+		return cli.Bold
 	}
-	return plainShade
+	return cli.Plain
 }
 
-func roleCell(role string) cell { return cell{role, boldIf(role == "primary")} }
+func roleCell(role string) cli.Cell { return cli.Cell{Text: role, Shade: boldIf(role == "primary")} }
 
-func stateCell(state string) cell {
+func stateCell(state string) cli.Cell {
 	switch state {
 	case "up":
-		return cell{state, goodShade}
+		return cli.Cell{Text: state, Shade: cli.Good}
 	case "starting", "maintenance":
-		return cell{state, warnShade}
+		return cli.Cell{Text: state, Shade: cli.Warn}
 	default:
-		return cell{state, badShade}
+		return cli.Cell{Text: state, Shade: cli.Bad}
 	}
 }
 
@@ -302,7 +303,7 @@ func behind(head, l wal.LSN) string {
 	case l >= head:
 		return "0"
 	}
-	return readableBytes(int64(head - l))
+	return cli.ReadableBytes(int64(head - l))
 }
 
 func lagText(lag time.Duration) string {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -17,18 +18,18 @@ func TestStatusNamesTheConditionOfNodes(t *testing.T) {
 	}{
 		"a primary that refuses sessions": {func(n, _ *topology.Reported) {
 			n.State, n.Reason = "starting", "PostgreSQL accepts no new sessions"
-		}, exitFailed, "no node takes writes: n1 is starting: PostgreSQL accepts no new sessions"},
+		}, cli.ExitFailed, "no node takes writes: n1 is starting: PostgreSQL accepts no new sessions"},
 		"commits wait for standbys": {func(n, _ *topology.Reported) {
 			n.Reason, n.Problems = "commits wait", []topology.Problem{{Code: "commits_wait", What: "commits wait", Fix: "start a standby"}}
-		}, exitFailed, "warning: n1: commits wait (start a standby)\n"},
-		"a primary with a wrong line takes writes": {func(n, _ *topology.Reported) { n.Reason = failover.ReasonConfig + "line 7" }, exitOK, "line 7"},
-		"a delayed replica":                        {func(_, n *topology.Reported) { n.ApplyDelay = "1h" }, exitOK, "delayed by 1h"},
+		}, cli.ExitFailed, "warning: n1: commits wait (start a standby)\n"},
+		"a primary with a wrong line takes writes": {func(n, _ *topology.Reported) { n.Reason = failover.ReasonConfig + "line 7" }, cli.ExitOK, "line 7"},
+		"a delayed replica":                        {func(_, n *topology.Reported) { n.ApplyDelay = "1h" }, cli.ExitOK, "delayed by 1h"},
 		"an archive with a gap": {func(n, _ *topology.Reported) {
 			n.Archive = &wal.Archive{Mode: "on", Complete: wal.Position{Timeline: 2, LSN: 0x5000000}, Missing: []string{"000000010000000000000003"}, Waiting: 3}
-		}, exitOK, "archive: INCOMPLETE, it lacks 000000010000000000000003; later WAL is there up to 2:0/5000000, 3 files wait"},
+		}, cli.ExitOK, "archive: INCOMPLETE, it lacks 000000010000000000000003; later WAL is there up to 2:0/5000000, 3 files wait"},
 		"a reason that quotes the log": {func(_, n *topology.Reported) {
 			n.Reason = "is not running\nthe server's log ends with:\n[7] LOG:  starting\n[7] FATAL:  no directory\n[7] LOG:  database system is shut down"
-		}, exitOK, "is not running; no directory\n"},
+		}, cli.ExitOK, "is not running; no directory\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := startFake(t)

@@ -8,17 +8,18 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
 )
 
 // topologyCommand shows the primary with its replicas.
-func topologyCommand() command {
-	return companionCommand(command{
-		name:    "topology",
-		summary: "show the primary with its replicas, and the voting members",
-		about:   "The primary is above its replicas. Each line has the address of the node's companion.",
-	}, func(_ *flag.FlagSet, c *companion) action {
+func topologyCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "topology",
+		Summary: "show the primary with its replicas, and the voting members",
+		About:   "The primary is above its replicas. Each line has the address of the node's companion.",
+	}, func(_ *flag.FlagSet, c *companion) cli.Action {
 		return show(c, func(ctx context.Context) (*api.Overview, error) { return c.client.Cluster(ctx) }, writeTopology)
 	})
 }
@@ -26,7 +27,7 @@ func topologyCommand() command {
 // writeTopology writes the primary, its replicas below it, and then witnesses and unknown
 // nodes.
 func writeTopology(w io.Writer, o *api.Overview) error {
-	colours := colourful(w)
+	colours := cli.Colourful(w)
 	var above, below, rest []failover.Member
 	for _, m := range o.Members {
 		n, heard := reported(o.Bulletin, m.Name)
@@ -68,9 +69,9 @@ func memberLine(o *api.Overview, m failover.Member, colours bool) string {
 	case !heard:
 		role, n.Reason = "unknown", "no report yet"
 	}
-	parts := []string{paint(printable(m.Name), boldIf(role == "primary"), colours), printable(role)}
+	parts := []string{cli.Paint(cli.Printable(m.Name), boldIf(role == "primary"), colours), cli.Printable(role)}
 	if n.State != "" {
-		parts = append(parts, paint(printable(n.State), stateCell(n.State).shade, colours))
+		parts = append(parts, cli.Paint(cli.Printable(n.State), stateCell(n.State).Shade, colours))
 	}
 	if m.Postgres != "" {
 		parts = append(parts, "postgres "+m.Postgres)
@@ -83,7 +84,7 @@ func memberLine(o *api.Overview, m failover.Member, colours bool) string {
 		parts = append(parts, "synchronous")
 	}
 	if more := notes(m, n); more != "" {
-		parts = append(parts, printable(more))
+		parts = append(parts, cli.Printable(more))
 	}
 	return strings.Join(parts, "  ")
 }

@@ -8,21 +8,23 @@ import (
 	"io"
 	"runtime"
 	"runtime/debug"
+
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 )
 
 // versionCommand prints the version of this program.
-func versionCommand() command {
-	return command{
-		name:    "version",
-		summary: "print the version of this program",
-		about:   "The revision is known if the binary was built inside a checkout of its sources.",
-		flags: func(fs *flag.FlagSet) action {
+func versionCommand() cli.Command {
+	return cli.Command{
+		Name:    "version",
+		Summary: "print the version of this program",
+		About:   "The revision is known if the binary was built inside a checkout of its sources.",
+		Flags: func(fs *flag.FlagSet) cli.Action {
 			asJSON := fs.Bool("json", false, "print a JSON object")
-			return func(_ context.Context, s streams, args []string) error {
+			return func(_ context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
-					return usageError("version: takes no arguments", "helios help version")
+					return cli.UsageError("version: takes no arguments", "helios help version")
 				}
-				return buildOf(debug.ReadBuildInfo()).write(s.out, *asJSON)
+				return buildOf(debug.ReadBuildInfo()).write(s.Out, *asJSON)
 			}
 		},
 	}

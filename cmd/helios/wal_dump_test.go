@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/cmd/helios/internal/waltools"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/walfake"
 	"github.com/heliosdb/helios/wal"
@@ -62,7 +64,7 @@ func TestDumpPrintsFilesLikePgWaldump(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			code, out, stderr := runHelios(t.Context(), "", append([]string{"wal", "dump"}, tt.args...)...)
-			if code != exitOK || !strings.HasPrefix(out, tt.begin) || strings.Count(out, "\n") != tt.lines {
+			if code != cli.ExitOK || !strings.HasPrefix(out, tt.begin) || strings.Count(out, "\n") != tt.lines {
 				t.Errorf("wal dump %q = %d:\n%swant %d lines, the first being\n%s", tt.args, code, out, tt.lines, tt.begin)
 			}
 			if !strings.Contains(stderr, tt.end) || (tt.end == "") != (stderr == "") {
@@ -75,9 +77,9 @@ func TestDumpPrintsFilesLikePgWaldump(t *testing.T) {
 func TestDumpAsJSON(t *testing.T) {
 	dir, _, _ := dumpLog(t)
 	_, out, _ := runHelios(t.Context(), "", "wal", "dump", "--json", dir)
-	var records []dumpedRecord
+	var records []waltools.DumpedRecord
 	for line := range strings.Lines(out) {
-		var r dumpedRecord
+		var r waltools.DumpedRecord
 		pgtest.OK(t, json.Unmarshal([]byte(line), &r))
 		records = append(records, r)
 	}
@@ -119,7 +121,7 @@ func TestDumpReportsInvalidFiles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			code, _, stderr := runHelios(t.Context(), "", append([]string{"wal", "dump"}, tt.args...)...)
-			if code != exitFailed || !strings.HasPrefix(stderr, "helios: wal dump: ") || !strings.Contains(stderr, tt.want) {
+			if code != cli.ExitFailed || !strings.HasPrefix(stderr, "helios: wal dump: ") || !strings.Contains(stderr, tt.want) {
 				t.Errorf("wal dump %q = %d, %q; want %q", tt.args, code, stderr, tt.want)
 			}
 		})
@@ -133,7 +135,7 @@ func TestConnectionErrorsHaveNoPassword(t *testing.T) {
 		"wal stats": {"postgres://app:geheim@" + addr + "/?sslmode=disable"},
 	} {
 		code, _, stderr := runHelios(t.Context(), "", append(strings.Fields(name), args...)...)
-		if code != exitFailed || !strings.HasPrefix(stderr, "helios: "+name+": ") || strings.Contains(stderr, "geheim") {
+		if code != cli.ExitFailed || !strings.HasPrefix(stderr, "helios: "+name+": ") || strings.Contains(stderr, "geheim") {
 			t.Errorf("%s = %d, %q; want an error without the password", name, code, stderr)
 		}
 	}
@@ -150,7 +152,7 @@ func TestDumpOfServerHasRelationNames(t *testing.T) {
 	}
 	for name, dsn := range map[string]string{"a cluster": c.DSN(), "a node": c.Primary().DSN(), "another database": strings.Replace(c.DSN(), "/shop", "/postgres", 1)} {
 		code, out, stderr := runHelios(ctx, "", "wal", "dump", dsn)
-		if code != exitOK || stderr != "" {
+		if code != cli.ExitOK || stderr != "" {
 			t.Errorf("%s: wal dump = %d, %q", name, code, stderr)
 		}
 		for _, want := range []string{"desc: INSERT+INIT, blkref #0: rel public.orders blk 0", "rel public.orders_pkey blk 1", "rel pg_catalog.pg_class ", "desc: COMMIT 20"} {
@@ -162,12 +164,12 @@ func TestDumpOfServerHasRelationNames(t *testing.T) {
 	lsn, err := c.Primary().LSN(ctx)
 	pgtest.OK(t, err)
 	code, _, stderr := runHelios(ctx, "", "wal", "dump", c.DSN(), "--from", (lsn + 1<<30).String())
-	if code != exitFailed || !strings.Contains(stderr, "has flushed WAL only up to") {
+	if code != cli.ExitFailed || !strings.Contains(stderr, "has flushed WAL only up to") {
 		t.Errorf("wal dump from after the end = %d, %q", code, stderr)
 	}
 	pgtest.OK(t, c.CreateUser(ctx, "app", ""))
 	code, _, stderr = runHelios(ctx, "", "wal", "dump", c.DSNAs("app"))
-	if code != exitFailed || !strings.Contains(stderr, "hint: the role needs the REPLICATION") {
+	if code != cli.ExitFailed || !strings.Contains(stderr, "hint: the role needs the REPLICATION") {
 		t.Errorf("wal dump without REPLICATION = %d, %q", code, stderr)
 	}
 }
@@ -191,7 +193,7 @@ func TestDumpFollow(t *testing.T) {
 	for i := 0; ; i++ {
 		select {
 		case r := <-done:
-			if r.code != exitOK || strings.Count(r.out, "\n") != 200 {
+			if r.code != cli.ExitOK || strings.Count(r.out, "\n") != 200 {
 				t.Errorf("wal dump --follow = %d, %q, %d lines", r.code, r.stderr, strings.Count(r.out, "\n"))
 			}
 			return

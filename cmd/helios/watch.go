@@ -12,20 +12,21 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"
 )
 
 // watchCommand prints the changes in a cluster as they happen.
-func watchCommand() command {
-	return companionCommand(command{
-		name:    "watch",
-		summary: "print the changes in a cluster as they happen",
-		about: `It begins with the present state, and runs until it is interrupted. If a companion stops
+func watchCommand() cli.Command {
+	return companionCommand(cli.Command{
+		Name:    "watch",
+		Summary: "print the changes in a cluster as they happen",
+		About: `It begins with the present state, and runs until it is interrupted. If a companion stops
 answering, it uses the next one.
 
 With --json every line is a complete bulletin, as drivers receive it.`,
-	}, func(fs *flag.FlagSet, c *companion) action {
+	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		w := &watchRun{companion: c}
 		fs.DurationVar(&w.every, "every", 0, "print the state of all nodes after this `DURATION`, even without changes; 0 is never")
 		return w.run
@@ -44,7 +45,7 @@ type watchRun struct {
 }
 
 // run prints changes until ctx ends or the process is interrupted.
-func (w *watchRun) run(ctx context.Context, s streams, args []string) error {
+func (w *watchRun) run(ctx context.Context, s cli.Streams, args []string) error {
 	if err := w.companion.noArguments(args); err != nil {
 		return err
 	}
@@ -57,9 +58,9 @@ func (w *watchRun) run(ctx context.Context, s streams, args []string) error {
 		case err != nil && w.allFailed():
 			return fmt.Errorf("%w: %w", client.ErrAway, err)
 		case err != nil:
-			w.lost(s.err, err)
+			w.lost(s.Err, err)
 		default:
-			if err := w.show(s.out, b, time.Now()); err != nil {
+			if err := w.show(s.Out, b, time.Now()); err != nil {
 				return err
 			}
 		}
@@ -77,7 +78,7 @@ func (w *watchRun) allFailed() bool {
 // it prints only the first end.
 func (w *watchRun) lost(out io.Writer, err error) {
 	if !w.streamLost {
-		fmt.Fprintf(plainText(out), "helios: watch: %v; trying the next companion\n", err)
+		fmt.Fprintf(cli.PlainText(out), "helios: watch: %v; trying the next companion\n", err)
 	}
 	w.streamLost = true
 }
@@ -99,7 +100,7 @@ func (w *watchRun) show(out io.Writer, b *topology.Bulletin, now time.Time) erro
 		lines = slices.Concat([]string{bulletinLine(b)}, nodeLines(b), warningLines(b))
 	}
 	for _, line := range lines {
-		if _, err := fmt.Fprintf(out, "%s  %s\n", now.Format("15:04:05.000"), printable(line)); err != nil {
+		if _, err := fmt.Fprintf(out, "%s  %s\n", now.Format("15:04:05.000"), cli.Printable(line)); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,123 @@
+package advise
+
+import (
+	"encoding/csv"
+	"encoding/json"
+	"regexp"
+	"strings"
+)
+
+// A logFormat is one of the formats of log_destination.
+type logFormat struct {
+	begins func(line string) bool                     // whether an entry begins with this line
+	parse  func(entry string) (m logMessage, ok bool) // ok is false if the entry is no message of level LOG
+}
+
+var (
+	stderrLog = logFormat{begins: func(line string) bool { return !strings.HasPrefix(line, "\t") }, parse: parseStderr}
+	csvLog    = logFormat{begins: csvBegin.MatchString, parse: parseCSV}
+	jsonLog   = logFormat{begins: func(string) bool { return true }, parse: parseJSON}
+)
+
+// logFormatOf returns the format of a log that begins with start. The log may begin in the middle
+// of an entry.
+func logFormatOf(start string) logFormat {
+	for line := range strings.Lines(start) {
+		switch {
+		case csvBegin.MatchString(line):
+			return csvLog
+		case strings.HasPrefix(line, `{"timestamp":`):
+			return jsonLog
+		}
+	}
+	return stderrLog
+}
+
+// severities are the words that PostgreSQL writes between log_line_prefix and a message, or a part of
+// a message such as its DETAIL. A colon and two spaces follow.
+var severities = []string{
+	"LOG", "DETAIL", "STATEMENT", "ERROR", "HINT", "CONTEXT", "LOCATION", "QUERY", "FATAL", "PANIC", "WARNING", "NOTICE", "INFO",
+	"DEBUG1", "DEBUG2", "DEBUG3", "DEBUG4", "DEBUG5", "BACKTRACE",
+}
+
+// cutSeverity cuts an entry at its first severity. If there is none, severity is "".
+func cutSeverity(entry string) (prefix, severity, message string) {
+	for at := 0; ; at++ {
+		next := strings.Index(entry[at:], ":  ")
+		if next < 0 {
+			return entry, "", ""
+		}
+		at += next
+		for _, word := range severities {
+			if prefix, found := strings.CutSuffix(entry[:at], word); found {
+				return prefix, word, entry[at+len(":  "):]
+			}
+		}
+	}
+}
+
+// sqlState is the code before a message with log_error_verbosity=verbose.
+var sqlState = regexp.MustCompile(`^[0-9A-Z]{5}: `)
+
+// parseStderr reads an entry of the format stderr. Each line after the first one begins with an
+// additional tab.
+func parseStderr(entry string) (m logMessage, ok bool) {
+	prefix, severity, text := cutSeverity(entry)
+	if severity != "LOG" {
+		return m, false
+	}
+	text = strings.ReplaceAll(strings.TrimRight(text, "\r\n"), "\n\t", "\n")
+	return logMessage{session: prefixSession(prefix), text: text[len(sqlState.FindString(text)):]}, true
+}
+
+// prefixSessions match the session ID (%c) or the process ID (%p) in the usual forms of
+// log_line_prefix.
+var prefixSessions = []*regexp.Regexp{
+	regexp.MustCompile(`\b([0-9a-f]{8}\.[0-9a-f]+)\b`),
+	regexp.MustCompile(`\[([0-9]+)(?:-[0-9]+)?\]`),
+	regexp.MustCompile(`(?i)\b(?:pid|process)[=: ]+([0-9]+)`),
+}
+
+// prefixSession returns the session ID or the process ID in the text before a message; "" if there
+// is none.
+func prefixSession(prefix string) string {
+	for _, form := range prefixSessions {
+		if found := form.FindStringSubmatch(prefix); found != nil {
+			return found[1]
+		}
+	}
+	return ""
+}
+
+// csvBegin matches the first line of an entry of the format csvlog, up to the number of the entry
+// in its session. It distinguishes entries from lines of multi-line statements.
+var csvBegin = regexp.MustCompile(`^[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9:.]+ [^,"]+,(?:"(?:[^"]|"")*")?,(?:"(?:[^"]|"")*")?,[0-9]+,(?:"[^"]*")?,[0-9a-f]+\.[0-9a-f]+,[0-9]+,`)
+
+// Columns of the format csvlog.
+const (
+	csvSession  = 5
+	csvSeverity = 11
+	csvMessage  = 13
+)
+
+// parseCSV reads an entry of the format csvlog.
+func parseCSV(entry string) (m logMessage, ok bool) {
+	fields, err := csv.NewReader(strings.NewReader(entry)).Read()
+	if err != nil || len(fields) <= csvMessage || fields[csvSeverity] != "LOG" {
+		return m, false // a crash may have cut the entry short
+	}
+	return logMessage{session: fields[csvSession], text: fields[csvMessage]}, true
+}
+
+// parseJSON reads an entry of the format jsonlog.
+func parseJSON(entry string) (m logMessage, ok bool) {
+	var fields struct {
+		Session  string `json:"session_id"`
+		Severity string `json:"error_severity"`
+		Message  string `json:"message"`
+	}
+	if err := json.Unmarshal([]byte(entry), &fields); err != nil || fields.Severity != "LOG" {
+		return m, false // a crash may have cut the entry short
+	}
+	return logMessage{session: fields.Session, text: fields.Message}, true
+}

@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/heliosdb/helios/internal/spelling"
+)
+
+// Help returns the command that explains the commands, which include itself.
+func Help(commands func() []Command) Command {
+	return Command{
+		Name:    "help",
+		Args:    "[COMMAND]",
+		Summary: "explain a command",
+		About:   "Without a command it lists all commands.",
+		Flags: func(*flag.FlagSet) Action {
+			return func(_ context.Context, s Streams, args []string) error {
+				if len(args) == 0 {
+					return listCommands(s.Out, commands())
+				}
+				c, rest, err := findCommand(commands(), args)
+				switch {
+				case err != nil:
+					return err
+				case len(rest) > 0:
+					return UsageError("help: one command at a time", "helios help "+args[0])
+				}
+				return c.help(s.Out)
+			}
+		},
+	}
+}
+
+// listCommands lists all commands.
+func listCommands(w io.Writer, all []Command) error {
+	fmt.Fprint(w, "helios is a database/sql driver for PostgreSQL clusters. This program runs its companion server, and shows what the driver does.\n\nUsage: helios COMMAND [FLAGS] [ARGUMENTS]\n\n")
+	if err := listAll(w, all); err != nil {
+		return err
+	}
+	_, err := fmt.Fprint(w, "\nhelios help COMMAND describes a command. Exit codes: 0 success, 1 failure or a problem found,\n2 wrong command line, 3 no companion answers, 4 a companion refused, 130 interrupted.\n")
+	return err
+}
+
+// listAll writes a line for each command.
+func listAll(w io.Writer, all []Command) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, c := range all {
+		fmt.Fprintf(table, "  %s\t%s\n", c.Name, c.Summary)
+	}
+	return table.Flush()
+}
+
+// help writes the description of a command and its flags.
+func (c *Command) help(w io.Writer) error {
+	fs := NewFlagSet(c.Name)
+	if c.Parts == nil {
+		c.Flags(fs)
+	}
+	usage := "Usage: helios " + c.Name
+	if hasFlags(fs) {
+		usage += " [FLAGS]"
+	}
+	if c.Args != "" {
+		usage += " " + c.Args
+	}
+	fmt.Fprintf(w, "helios %s: %s.\n\n%s\n\n%s\n", c.Name, c.Summary, usage, c.About)
+	switch {
+	case c.Parts != nil:
+		fmt.Fprintln(w)
+		return listAll(w, c.Parts)
+	case !hasFlags(fs):
+		return nil
+	}
+	fmt.Fprint(w, "\nFlags:\n")
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fs.VisitAll(func(f *flag.Flag) { fmt.Fprintf(table, "  %s\t%s\n", flagName(f), flagMeaning(f)) })
+	return table.Flush()
+}
+
+func hasFlags(fs *flag.FlagSet) bool {
+	found := false
+	fs.VisitAll(func(*flag.Flag) { found = true })
+	return found
+}
+
+// flagName returns a flag as it is typed, such as "--readers N".
+func flagName(f *flag.Flag) string {
+	dashes := "--"
+	if len(f.Name) == 1 {
+		dashes = "-"
+	}
+	value, _ := flag.UnquoteUsage(f)
+	if own, is := f.Value.(interface{ Placeholder() string }); is {
+		value = own.Placeholder()
+	}
+	return strings.TrimSpace(dashes + f.Name + " " + value)
+}
+
+// flagMeaning returns the description of a flag with its default.
+func flagMeaning(f *flag.Flag) string {
+	_, usage := flag.UnquoteUsage(f)
+	if f.DefValue == "" || f.DefValue == "false" {
+		return usage
+	}
+	return fmt.Sprintf("%s (%s)", usage, f.DefValue)
+}
+
+// findCommand returns the command that is named by the first words, and the remaining words.
+func findCommand(all []Command, words []string) (c *Command, rest []string, err error) {
+	c, err = findNamed(all, "", words[0])
+	for rest = words[1:]; err == nil && c.Parts != nil && len(rest) > 0 && !isHelp(rest[0]); rest = rest[1:] {
+		c, err = findNamed(c.Parts, c.Name, rest[0])
+	}
+	return c, rest, err
+}
+
+// findNamed finds a command by its name in a list. The list contains the subcommands of the group, or
+// the top-level commands if group is "". The error suggests a similar name if there is one.
+func findNamed(all []Command, group, name string) (*Command, error) {
+	name = strings.TrimSpace(group + " " + name)
+	if i := slices.IndexFunc(all, func(c Command) bool { return c.Name == name }); i >= 0 {
+		return &all[i], nil
+	}
+	nearest := slices.MinFunc(all, func(a, b Command) int {
+		return cmp.Compare(spelling.Distance(name, a.Name), spelling.Distance(name, b.Name))
+	})
+	hint := strings.TrimSpace("helios help "+group) + " lists the commands"
+	if own := len(nearest.Name) - len(group); spelling.Distance(name, nearest.Name) <= own/2 {
+		hint = "did you mean helios " + nearest.Name + "?"
+	}
+	return nil, UsageError(fmt.Sprintf("unknown command %q", name), hint)
+}
