@@ -71,7 +71,7 @@ campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with P
 		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*|^\|.*'
 
 .PHONY: check
-check: fmt-check tidy lint house released ## check format, go.mod files, lint, the project's own rules and released interfaces; change no file
+check: fmt-check tidy lint house released pins ## check format, go.mod files, lint, the project's own rules and released interfaces; change no file
 
 .PHONY: ci
 ci: ## run check, test, test-versions and, if CI=true, test-containers; continue after a failure
@@ -109,6 +109,10 @@ fmt-check:
 .PHONY: tidy
 tidy:
 	@scripts/tidy-check
+
+.PHONY: pins
+pins:
+	@scripts/pins-check
 
 .PHONY: house
 house:

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"runtime"
 	"runtime/debug"
+	"slices"
+	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 )
@@ -17,7 +21,7 @@ func versionCommand() cli.Command {
 	return cli.Command{
 		Name:    "version",
 		Summary: "print the version of this program",
-		About:   "The revision is known if the binary was built inside a checkout of its sources.",
+		About:   "The revision is known if the binary was built inside a checkout of its sources.\nThe other modules of helios follow, one on each line. They can be older than the command.",
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			asJSON := fs.Bool("json", false, "print a JSON object")
 			return func(_ context.Context, s cli.Streams, args []string) error {
@@ -39,6 +43,8 @@ type build struct {
 	Go       string `json:"go"`
 	OS       string `json:"os"`
 	Arch     string `json:"arch"`
+	// Modules are the versions of the other modules of helios, by path.
+	Modules map[string]string `json:"modules,omitempty"`
 }
 
 // buildOf converts the build information of the linker; ok is false if there is none.
@@ -49,6 +55,12 @@ func buildOf(info *debug.BuildInfo, ok bool) build {
 	}
 	if info.Main.Version != "" {
 		b.Version = info.Main.Version
+	}
+	b.Modules = map[string]string{}
+	for _, m := range info.Deps {
+		if strings.HasPrefix(m.Path+"/", "github.com/heliosdb/helios/") {
+			b.Modules[m.Path] = cmp.Or(m.Replace, m).Version
+		}
 	}
 	for _, setting := range info.Settings {
 		switch setting.Key {
@@ -63,7 +75,7 @@ func buildOf(info *debug.BuildInfo, ok bool) build {
 	return b
 }
 
-// write writes b on one line.
+// write writes a line for the command and one for each module, or one JSON object.
 func (b build) write(w io.Writer, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(w).Encode(b)
@@ -75,6 +87,10 @@ func (b build) write(w io.Writer, asJSON bool) error {
 	if b.Modified {
 		revision += " with changes"
 	}
-	_, err := fmt.Fprintf(w, "helios %s%s, %s on %s/%s\n", b.Version, revision, b.Go, b.OS, b.Arch)
+	lines := []string{fmt.Sprintf("helios %s%s, %s on %s/%s", b.Version, revision, b.Go, b.OS, b.Arch)}
+	for _, path := range slices.Sorted(maps.Keys(b.Modules)) {
+		lines = append(lines, "  "+path+" "+b.Modules[path])
+	}
+	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
 	return err
 }
