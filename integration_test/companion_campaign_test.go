@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
-	"github.com/heliosdb/helios/internal/testkit/pgtest"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A campaignFault is a row of the campaign's table: one kind of fault in one system.
