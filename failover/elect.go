@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -334,8 +335,8 @@ func (e *Engine) retryDelayOver(node string) bool {
 	if n == 0 {
 		return true
 	}
-	rest := e.state.Settings.Lease / 4 << min(n-1, 6)
-	return e.due(e.election.fencedAt.Add(min(rest, e.state.Settings.PromoteBudget)))
+	rest := wait.Backoff{First: e.state.Settings.Lease / 4, Longest: e.state.Settings.PromoteBudget}
+	return e.due(e.election.fencedAt.Add(rest.After(min(n-1, 6))))
 }
 
 // proposeElect proposes an election. The last ready primary is not started before its marks are

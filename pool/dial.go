@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // A DialError is returned if no connection to a node could be made. No part of a statement was
@@ -154,14 +156,14 @@ func (p *Pool) settle(d dial) bool {
 // A refill limits the attempts to reach MinConns after failures. A server may refuse connections
 // for long, for example after a change of the password.
 type refill struct {
-	after time.Time
-	pause time.Duration // doubles with each failure
+	after    time.Time
+	failures int
 }
 
 // failed notes a failed attempt.
 func (r *refill) failed() {
-	r.pause = min(max(refillSweep, 2*r.pause), longestSweep)
-	r.after = time.Now().Add(r.pause)
+	r.after = time.Now().Add(wait.Backoff{First: refillSweep, Longest: longestSweep}.After(r.failures))
+	r.failures++
 }
 
 // failLocked returns err to all waiters whose number is not above last.

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/safecancel"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // resetSession resets the session's state, but keeps prepared statements. It does what DISCARD
@@ -190,15 +191,16 @@ func (c *Conn) cancelRunning(ctx context.Context) error {
 	if c.call.CommitsNothing {
 		ctx = safecancel.Unchecked(ctx)
 	}
-	for wait := cancelAgain; ; wait *= 2 {
+	for requests := 0; ; requests++ {
 		refusal := c.pg.CancelRequest(ctx)
 		if refusal != nil && !errors.Is(refusal, safecancel.ErrCommitting) {
 			return fmt.Errorf("cancel request: %s", strings.ReplaceAll(refusal.Error(), "\n", " "))
 		}
-		err := c.drainFor(ctx, wait)
+		pause := wait.Backoff{First: cancelAgain, Longest: patience}.After(requests)
+		err := c.drainFor(ctx, pause)
 		_, early := errors.AsType[*InterruptedError](err)
 		switch {
-		case early && refusal != nil && (ctx.Err() != nil || wait >= patience/8):
+		case early && refusal != nil && (ctx.Err() != nil || pause >= patience/8):
 			return c.awaitCommit(ctx)
 		case !early || ctx.Err() != nil:
 			return err

@@ -103,7 +103,7 @@ const maxClonePause = 15 * time.Second
 
 // cloneData copies the primary's data to a node that has none.
 func (s *Server) cloneData(ctx context.Context) {
-	pause := time.Second
+	failures := 0
 	for ctx.Err() == nil && !s.node.HasData() {
 		state, changed := s.log.Watch()
 		primary, ok := state.Member(state.Primary)
@@ -121,8 +121,8 @@ func (s *Server) cloneData(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil {
 			s.logger.WarnContext(ctx, "copying the data directory failed, and will be repeated", "primary", primary.Name, "error", err)
-			wait.For(ctx, pause)
-			pause = min(2*pause, maxClonePause)
+			wait.For(ctx, wait.Backoff{First: time.Second, Longest: maxClonePause}.After(failures))
+			failures++
 		}
 	}
 }

@@ -96,7 +96,7 @@ func (p *pulse) repair(now time.Time) {
 	switch {
 	case last < p.barrierIndex, still && committed > p.announced:
 	case broken && !now.Before(p.nextRepair):
-		p.repairPause = min(max(2*p.repairPause, 2*p.n.timings.tickInterval()), maxRepairPause)
+		p.repairPause = wait.Backoff{First: max(p.repairPause, p.n.timings.tickInterval()), Longest: maxRepairPause}.After(1)
 		p.nextRepair = now.Add(p.repairPause)
 	default:
 		if !broken && now.Sub(p.nextRepair) > p.repairPause {

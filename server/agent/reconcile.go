@@ -75,7 +75,7 @@ func (f *failure) record(did attempt, err error, began, now time.Duration) (isNe
 		return false
 	}
 	isNews = firstLine(err) != f.text
-	pause := min(2*f.pause, lastPause)
+	pause := wait.Backoff{First: f.pause, Longest: lastPause}.After(1)
 	if did != f.of || pause == 0 {
 		pause = firstPause
 	}

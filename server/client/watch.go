@@ -30,13 +30,11 @@ const maxMissedHeartbeats = 3
 func (c *Client) Watch(ctx context.Context) iter.Seq2[*topology.Bulletin, error] {
 	return func(yield func(*topology.Bulletin, error) bool) {
 		w := watcher{client: c, yield: yield}
-		pause := firstPause
-		for w.listen(ctx) {
+		for failures := 0; w.listen(ctx); failures++ {
 			if w.received {
-				pause = firstPause
+				failures = 0
 			}
-			wait.For(ctx, pause)
-			pause = min(2*pause, maxPause)
+			wait.For(ctx, wait.Backoff{First: firstPause, Longest: maxPause}.After(failures))
 		}
 	}
 }

@@ -126,7 +126,7 @@ func (l *Listener) Run(ctx context.Context) error {
 // pauseAfter returns the pause after a number of rounds without bulletins. More rounds cause a longer
 // pause. The pause has a random part, so that many clients do not connect at the same moment.
 func pauseAfter(rounds int) time.Duration {
-	pause := min(firstPause<<min(rounds-1, 10), maxPause)
+	pause := wait.Backoff{First: firstPause, Longest: maxPause}.After(rounds - 1)
 	return time.Duration((0.5 + rand.Float64()) * float64(pause))
 }
 

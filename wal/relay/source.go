@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -30,7 +31,7 @@ var errNoSource = errors.New("relay: no source is configured")
 // follow streams WAL from the sources into the buffer until ctx ends. It returns early only
 // for errors that a new attempt cannot solve.
 func (r *Relay) follow(ctx context.Context) error {
-	backoff := minBackoff
+	failures := 0
 	logged := "" // last error that was logged since there was a source
 	for ctx.Err() == nil {
 		if s := r.salvaging.Swap(nil); s != nil {
@@ -57,16 +58,16 @@ func (r *Relay) follow(ctx context.Context) error {
 		}
 		logged = r.lost(ctx, err, logged)
 		if time.Since(began) > maxBackoff {
-			backoff = minBackoff
+			failures = 0
 		}
-		wait := time.NewTimer(backoff)
+		pause := time.NewTimer(wait.Backoff{First: minBackoff, Longest: maxBackoff}.After(failures))
 		select {
-		case <-wait.C:
+		case <-pause.C:
 		case <-r.resume:
 		case <-ctx.Done():
 		}
-		wait.Stop()
-		backoff = min(backoff*2, maxBackoff)
+		pause.Stop()
+		failures++
 	}
 	return nil
 }

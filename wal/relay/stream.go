@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -357,7 +358,7 @@ func (st *stream) untilProbe(from wal.LSN) time.Duration {
 	case applied != st.probed || st.probe == 0:
 		st.probed, st.probe = applied, st.r.cfg.LagProbe
 	case time.Since(st.asked) >= st.probe:
-		st.probe = min(st.probe*2, maxProbe)
+		st.probe = wait.Backoff{First: st.probe, Longest: maxProbe}.After(1)
 	}
 	return min(st.probe, idle)
 }

@@ -125,7 +125,7 @@ func Edges() []Edge {
 			Why: "topology has the types that driver and companion share: it may import only the standard library, wal and lag",
 		},
 		{
-			From: []string{"./router", "./failover"}, Only: []string{"./topology", "./wal"},
+			From: []string{"./router", "./failover"}, Only: []string{"./topology", "./wal", "./internal/wait"},
 			Why: "decisions are functions from values to values: code that needs a connection belongs in another package",
 		},
 		{
