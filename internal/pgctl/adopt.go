@@ -3,13 +3,14 @@ package pgctl
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // Adopt looks for a postmaster that runs in the data directory, whichever process started
@@ -26,11 +27,11 @@ func (i *Instance) Adopt(ctx context.Context) (bool, error) {
 	i.control.Lock()
 	defer i.control.Unlock()
 	for !i.Running() {
-		lock, ok, err := readLockFile(i.cfg.Dir)
+		lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir)
 		if err != nil || !ok {
 			return false, i.failed(err)
 		}
-		p, err := i.verify(lock)
+		p, err := postmaster.Find(lock, i.cfg.Dir)
 		if err != nil {
 			return false, i.failed(err)
 		}
@@ -39,7 +40,7 @@ func (i *Instance) Adopt(ctx context.Context) (bool, error) {
 		}
 		// The server may have ended, and another may have started, after the file was
 		// read.
-		if again, _, err := readLockFile(i.cfg.Dir); err != nil || again == lock {
+		if again, _, err := postmaster.ReadLockFile(i.cfg.Dir); err != nil || again == lock {
 			return false, i.failed(err)
 		}
 		if ctx.Err() != nil {
@@ -53,59 +54,33 @@ func (i *Instance) Adopt(ctx context.Context) (bool, error) {
 // the postmaster's process ID, or 0 if there is none. It does not wait for a concurrent Rejoin,
 // because the postmaster changes the files that Rejoin works on.
 func (i *Instance) EndIntruder(ctx context.Context) (pid int, err error) {
-	lock, ok, err := readLockFile(i.cfg.Dir)
+	lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir)
 	// A negative process ID is that of a server in single-user mode, which this package starts for a
 	// recovery.
-	if err != nil || !ok || lock.pid < 0 {
+	if err != nil || !ok || lock.PID < 0 {
 		return 0, i.failed(err)
 	}
-	p, err := i.verify(lock)
+	p, err := postmaster.Find(lock, i.cfg.Dir)
 	if err != nil || p == nil {
 		return 0, i.failed(err)
 	}
-	defer p.abandon()
-	if p.pid == i.PID() { // compared last, because Start sets the PID after the file exists
+	defer p.Abandon()
+	if p.PID() == i.PID() { // compared last, because Start sets the PID after the file exists
 		return 0, nil
 	}
 	quick, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if p.stop(quick, Immediate) != nil {
-		err = p.killTree()
+	if p.Stop(quick, Immediate.signal()) != nil {
+		err = p.Kill()
 	}
-	return p.pid, i.failed(err)
-}
-
-// verify starts to watch the process whose ID is in the lock file, and returns this process. It
-// returns nil if the process is no postmaster of the directory.
-func (i *Instance) verify(lock lockFile) (*process, error) {
-	if lock.pid < 0 {
-		alone, err := watch(-lock.pid)
-		if err != nil || alone == nil {
-			return nil, err
-		}
-		defer alone.abandon()
-		if ours, err := worksIn(-lock.pid, i.cfg.Dir); err != nil || !ours {
-			return nil, err
-		}
-		return nil, fmt.Errorf("a server in single-user mode, process %d, is using %s", -lock.pid, i.cfg.Dir)
-	}
-	p, err := watch(lock.pid)
-	if err != nil || p == nil {
-		return nil, err
-	}
-	ours, err := isPostmaster(lock, i.cfg.Dir)
-	if err != nil || !ours || !p.alive() {
-		p.abandon()
-		return nil, err
-	}
-	return p, nil
+	return p.PID(), i.failed(err)
 }
 
 // setServer makes p the server of the instance.
-func (i *Instance) setServer(p *process) error {
-	args, err := commandLine(p.pid)
+func (i *Instance) setServer(p *postmaster.Process) error {
+	args, err := postmaster.CommandLine(p.PID())
 	if err != nil {
-		p.abandon()
+		p.Abandon()
 		return err
 	}
 	i.protectLog()
@@ -124,41 +99,13 @@ func (i *Instance) setServer(p *process) error {
 func (i *Instance) Release() {
 	i.mu.Lock()
 	p := i.server
-	if p != nil && p.stopWatching != nil {
+	if p != nil && p.Detached() {
 		i.server = nil
 	}
 	i.mu.Unlock()
 	if p != nil {
-		p.abandon()
+		p.Abandon()
 	}
-}
-
-// abandon stops watching the process and leaves it running.
-func (p *process) abandon() {
-	if p.stopWatching != nil {
-		p.stopWatching()
-		p.running.Wait()
-	}
-}
-
-// isServerProgram reports whether path is a PostgreSQL server program. After an upgrade
-// of the package the path ends with " (deleted)".
-func isServerProgram(path string) bool {
-	name := strings.TrimSuffix(filepath.Base(path), " (deleted)")
-	return name == "postgres" || name == "postmaster" || name == "edb-postgres"
-}
-
-// sameDir reports whether two paths lead to the same directory.
-func sameDir(a, b string) (bool, error) {
-	first, err := os.Stat(a)
-	if err != nil {
-		return false, err
-	}
-	second, err := os.Stat(b)
-	if err != nil {
-		return false, err
-	}
-	return os.SameFile(first, second), nil
 }
 
 // savedCommandLine returns the arguments of the server that ran last. They are in

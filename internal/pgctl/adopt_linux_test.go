@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 func TestBackendIsNotAdoptedAsPostmaster(t *testing.T) {
@@ -20,9 +22,9 @@ func TestBackendIsNotAdoptedAsPostmaster(t *testing.T) {
 	conn, err := i.Connect(ctx)
 	ok(t, err)
 	defer conn.Close(ctx)
-	backend := lockFile{pid: int(conn.PgConn().PID())}
-	if ours, err := isPostmaster(backend, i.Dir()); ours || err != nil {
-		t.Errorf("isPostmaster of a backend = %v, %v; want false", ours, err)
+	backend := postmaster.LockFile{PID: int(conn.PgConn().PID())}
+	if p, err := postmaster.Find(backend, i.Dir()); p != nil || err != nil {
+		t.Errorf("Find of a backend = %v, %v; want nil", p, err)
 	}
 }
 
@@ -31,7 +33,7 @@ func TestBackendIsNotAdoptedAsPostmaster(t *testing.T) {
 func startBelowAParentThatDoesNotReap(t *testing.T, i *Instance) {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", `"$0" -D "$1" >"$1.log" 2>&1 & echo started; exec >&-; kill -STOP $$`, i.Binaries().Program("postgres"), i.Dir())
-	i.user.prepare(cmd)
+	i.user.Prepare(cmd)
 	out, err := cmd.StdoutPipe()
 	ok(t, err)
 	ok(t, cmd.Start())
@@ -63,9 +65,8 @@ func TestZombieCountsAsEnded(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("the end of a postmaster that is not reaped was not detected")
 	}
-	q, found, err := readProc(pid)
-	if !found || err != nil || !q.dead() {
-		t.Fatalf("readProc = %+v, %v, %v; want a zombie", q, found, err)
+	if tree, err := postmaster.Tree(pid); err != nil || len(tree) == 0 || !tree[0].Dead() {
+		t.Fatalf("Tree = %+v, %v; want a zombie", tree, err)
 	}
 	if found, err := i.Adopt(ctx); found || err != nil || i.Running() {
 		t.Errorf("Adopt of a zombie = %v, %v; want false", found, err)
@@ -81,29 +82,28 @@ func TestACompanionThatIsProcess1ReapsItsServer(t *testing.T) {
 	ctx, i := testContext(t), newDetached(t, "n1")
 	initialise(ctx, t, i)
 	ok(t, i.Configure(nil))
-	_, err := i.user.output(ctx, i.Binaries().Program("pg_ctl"), "start", "-w", "-s", "-D", i.Dir(), "-l", i.Log())
+	_, err := i.user.Output(ctx, i.Binaries().Program("pg_ctl"), "start", "-w", "-s", "-D", i.Dir(), "-l", i.Log())
 	ok(t, err)
 	found, err := i.Adopt(ctx)
 	if !found || err != nil {
 		t.Fatalf("Adopt = %v, %v; want true", found, err)
 	}
-	tree, err := processTree(i.PID())
+	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
-	if tree[0].parent != os.Getpid() {
-		t.Fatalf("the parent of the postmaster is %d, want this process", tree[0].parent)
+	if tree[0].Parent != os.Getpid() {
+		t.Fatalf("the parent of the postmaster is %d, want this process", tree[0].Parent)
 	}
 	ok(t, syscall.Kill(i.PID(), syscall.SIGKILL))
 	<-i.Done()
-	i.current().running.Wait()
 	ok(t, i.HardStop(ctx, 0))
 	for _, q := range tree {
 		for there := true; there; {
-			after, found, err := readProc(q.pid)
+			after, err := postmaster.Tree(q.PID)
 			if err != nil || ctx.Err() != nil {
-				t.Fatalf("process %d is left as %+v, %v", q.pid, after, err)
+				t.Fatalf("process %d is left as %+v, %v", q.PID, after, err)
 			}
 			ok(t, i.HardStop(ctx, 0)) // reaps processes that were still ending at the last call
-			there = found
+			there = len(after) > 0
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestHardStopEndsAFrozenServer(t *testing.T) {
 	begin := time.Now()
 	ok(t, i.HardStop(ctx, 50*time.Millisecond))
 	t.Logf("HardStop of a frozen server took %v", time.Since(begin))
-	if left, err := stragglers(i.Dir()); err != nil || len(left) > 0 || i.Running() {
+	if left, err := postmaster.Stragglers(i.Dir()); err != nil || len(left) > 0 || i.Running() {
 		t.Errorf("after HardStop: processes %v, %v; want none", left, err)
 	}
 	ok(t, i.HardStop(ctx, 0))
@@ -127,19 +127,19 @@ func TestStartKillsBackendsOfADeadPostmaster(t *testing.T) {
 	ctx, i := testContext(t), newDetached(t, "n1")
 	initialise(ctx, t, i)
 	ok(t, i.Start(ctx))
-	tree, err := processTree(i.PID())
+	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
 	for _, q := range tree[1:] {
-		ok(t, sendSignal(q.pid, syscall.SIGSTOP))
+		ok(t, syscall.Kill(q.PID, syscall.SIGSTOP))
 	}
 	ok(t, syscall.Kill(i.PID(), syscall.SIGKILL))
 	<-i.Done()
-	if left, err := stragglers(i.Dir()); err != nil || len(left) == 0 {
+	if left, err := postmaster.Stragglers(i.Dir()); err != nil || len(left) == 0 {
 		t.Fatalf("stragglers = %v, %v; want frozen backends", left, err)
 	}
 	ok(t, i.Start(ctx))
 	other := adopted(ctx, t, i)
-	if other.PID() == tree[0].pid {
+	if other.PID() == tree[0].PID {
 		t.Error("the new postmaster has the process ID of the old one")
 	}
 }

@@ -25,7 +25,7 @@ func (i *Instance) archiveTail(ctx context.Context, opt RejoinOptions, r Rejoine
 	}
 	dir := filepath.Join(root, fmt.Sprintf("%s-%s", r.Was.Position.Timeline, strings.ReplaceAll(r.Fork.String(), "/", "-")))
 	for _, d := range []string{root, dir} {
-		if err := i.user.mkdir(d); err != nil {
+		if err := i.user.Mkdir(d); err != nil {
 			return "", err
 		}
 	}
@@ -45,7 +45,7 @@ func (i *Instance) archiveTail(ctx context.Context, opt RejoinOptions, r Rejoine
 			return "", err
 		}
 	}
-	err = i.user.writeFile(filepath.Join(dir, "README.txt"), i.archiveReadme(opt, r))
+	err = i.user.WriteFile(filepath.Join(dir, "README.txt"), i.archiveReadme(opt, r))
 	return dir, errors.Join(err, syncDir(dir), syncDir(root))
 }
 

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/wait"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // archiveAttempts is how often archive_command is tried for a file (NUM_ARCHIVE_RETRIES in
@@ -78,7 +80,7 @@ func (i *Instance) configured(ctx context.Context, name string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	value, err := i.user.output(ctx, i.Binaries().Program("postgres"), append([]string{"-C", name}, args...)...)
+	value, err := i.user.Output(ctx, i.Binaries().Program("postgres"), append([]string{"-C", name}, args...)...)
 	return strings.TrimSpace(value), err
 }
 
@@ -88,8 +90,8 @@ func (i *Instance) configured(ctx context.Context, name string) (string, error) 
 func (i *Instance) runWALCommand(ctx context.Context, command, name, local string) error {
 	// %r is the oldest file that must be kept. With zeros a command removes none.
 	line := strings.NewReplacer("%p", "pg_wal/"+local, "%f", name, "%r", strings.Repeat("0", 24), "%%", "%").Replace(command)
-	cmd := i.user.command(ctx, "/bin/sh", "-c", line)
+	cmd := i.user.Command(ctx, "/bin/sh", "-c", line)
 	cmd.Dir = i.cfg.Dir
-	_, _, err := runCommand(ctx, cmd)
+	_, _, err := postmaster.Run(ctx, cmd)
 	return err
 }

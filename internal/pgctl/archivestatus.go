@@ -88,7 +88,7 @@ func (i *Instance) MarkUnmarked(name string, ready bool) error {
 	if ready {
 		suffix = ".ready"
 	}
-	return i.failed(i.user.replace(i.statusFile(name, suffix), strings.NewReader(""), i.walMode(), false))
+	return i.failed(i.user.Replace(i.statusFile(name, suffix), strings.NewReader(""), i.walMode(), false))
 }
 
 // Withhold takes a file away from the archiver by marking it as done. It returns false if the file
@@ -112,7 +112,7 @@ func (i *Instance) AddWAL(name string, content io.Reader) error {
 	if err := i.MarkUnmarked(name, false); err != nil {
 		return err
 	}
-	return i.failed(i.user.replace(filepath.Join(i.WALDir(), name), content, i.walMode(), true))
+	return i.failed(i.user.Replace(filepath.Join(i.WALDir(), name), content, i.walMode(), true))
 }
 
 // WakeArchiver makes the archiver with that process ID look for files at once. By itself it looks
@@ -131,16 +131,10 @@ func (i *Instance) EndHelpers() error {
 // signalChildren sends a signal to the chosen children of the postmaster, if it runs.
 func (i *Instance) signalChildren(sig syscall.Signal, chosen func(pid int) bool) error {
 	p := i.current()
-	if p == nil || !p.alive() {
+	if p == nil || !p.Alive() {
 		return nil
 	}
-	tree, err := processTree(p.pid)
-	for _, q := range tree {
-		if q.parent == p.pid && chosen(q.pid) {
-			err = errors.Join(err, sendSignal(q.pid, sig))
-		}
-	}
-	return i.failed(err)
+	return i.failed(p.SignalChildren(sig, chosen))
 }
 
 // ArchiveDir returns the directory for notes about the archive and for copies of WAL files. It is
@@ -153,14 +147,14 @@ func (i *Instance) WriteArchiveDir(name string, content io.Reader) error {
 		return i.failed(err)
 	}
 	dir := i.ArchiveDir()
-	return i.failed(errors.Join(i.user.replace(filepath.Join(dir, name), content, 0o600, true), syncDir(dir), syncDir(i.cfg.State)))
+	return i.failed(errors.Join(i.user.Replace(filepath.Join(dir, name), content, 0o600, true), syncDir(dir), syncDir(i.cfg.State)))
 }
 
 func (i *Instance) makeArchiveDir() error {
 	if err := i.makeState(); err != nil {
 		return err
 	}
-	return i.user.mkdir(i.ArchiveDir())
+	return i.user.Mkdir(i.ArchiveDir())
 }
 
 // InArchive reports whether restore_command returns the same content as a file in pg_wal has. The

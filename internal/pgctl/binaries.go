@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/pgctl/account"
 )
 
 // ErrNoPostgres means that no PostgreSQL programs were found on this machine.
@@ -146,11 +148,11 @@ func inspect(dir string) (Binaries, error) {
 	if !complete(dir) {
 		return b, errors.New("does not contain postgres, initdb and pg_ctl")
 	}
-	user, err := serverUser()
+	user, err := account.Server()
 	if err != nil {
 		return b, err
 	}
-	out, err := user.output(context.Background(), b.Program("postgres"), "--version")
+	out, err := user.Output(context.Background(), b.Program("postgres"), "--version")
 	if err != nil {
 		return b, err
 	}

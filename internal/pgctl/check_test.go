@@ -83,7 +83,7 @@ func TestCheckOfARunningServer(t *testing.T) {
 	wantProblems(t, i, opt, "nobody cannot replicate")
 
 	ok(t, WriteFile(filepath.Join(i.Dir(), "pg_hba.conf"), "local all all trust\n"))
-	ok(t, i.user.rewrite(filepath.Join(i.Dir(), "postgresql.conf"), "work_mem = 'much'\n"))
+	ok(t, i.user.Rewrite(filepath.Join(i.Dir(), "postgresql.conf"), "work_mem = 'much'\n"))
 	run(ctx, t, i, "SELECT pg_reload_conf()")
 	opt.Replication = i.ConnString()
 	wantProblems(t, i, opt, "no pg_hba.conf entry for replication", "postgresql.conf line 1: work_mem: setting could not")

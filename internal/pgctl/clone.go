@@ -81,7 +81,7 @@ func (i *Instance) copyFiles(ctx context.Context, from *Instance) error {
 		target := i.cfg.Dir + strings.TrimPrefix(path, from.cfg.Dir)
 		switch {
 		case entry.IsDir():
-			return i.user.mkdir(target)
+			return i.user.Mkdir(target)
 		case entry.Type().IsRegular() && !isServerSpecific(entry.Name()):
 			return i.copyFile(target, path)
 		}
@@ -110,8 +110,5 @@ func (i *Instance) copyFile(target, source string) error {
 		return err
 	}
 	_, err = io.Copy(out, in)
-	if i.user.change {
-		err = errors.Join(err, out.Chown(i.user.uid, i.user.gid))
-	}
-	return errors.Join(err, out.Close())
+	return errors.Join(err, i.user.OwnFile(out), out.Close())
 }

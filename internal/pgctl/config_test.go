@@ -16,7 +16,7 @@ func addConf(t testing.TB, i *Instance, text string) {
 	path := filepath.Join(i.Dir(), "postgresql.conf")
 	conf, err := os.ReadFile(path)
 	ok(t, err)
-	ok(t, i.user.rewrite(path, string(conf)+text))
+	ok(t, i.user.Rewrite(path, string(conf)+text))
 }
 
 func TestConfigureOnlyRaisesWhatOthersNeed(t *testing.T) {
@@ -120,10 +120,10 @@ func TestRestoredBaseBackupDoesNotWaitForACompanion(t *testing.T) {
 		t.Fatalf("synchronous_standby_names = %q", got)
 	}
 	restored := newDetached(t, "restored")
-	_, err := i.user.output(ctx, i.Binaries().Program("pg_basebackup"), "--dbname", i.ConnString(), "--pgdata", restored.Dir(), "--checkpoint", "fast", "--no-password")
+	_, err := i.user.Output(ctx, i.Binaries().Program("pg_basebackup"), "--dbname", i.ConnString(), "--pgdata", restored.Dir(), "--checkpoint", "fast", "--no-password")
 	ok(t, err)
 	options := fmt.Sprintf("-p %d -k %s", restored.cfg.Port, filepath.Dir(restored.Dir()))
-	_, err = i.user.output(ctx, i.Binaries().Program("pg_ctl"), "start", "--wait", "--silent", "--pgdata", restored.Dir(), "--log", restored.Log(), "-o", options)
+	_, err = i.user.Output(ctx, i.Binaries().Program("pg_ctl"), "start", "--wait", "--silent", "--pgdata", restored.Dir(), "--log", restored.Log(), "-o", options)
 	ok(t, err)
 	again := detachedFrom(t, restored.cfg)
 	found, err := again.Adopt(ctx)

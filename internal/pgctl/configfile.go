@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // argsLocked returns the command line for starting the server. A detached server gets the command
@@ -53,7 +55,7 @@ func localCommandLine(saved []string, dir string) ([]string, error) {
 	if !filepath.IsAbs(there) {
 		return saved, nil // a relative path: assume that it means dir
 	}
-	if same, err := sameDir(there, dir); same || err != nil && !gone(err) {
+	if same, err := postmaster.SameDir(there, dir); same || err != nil && !gone(err) {
 		return saved, err
 	}
 	if !exists(filepath.Join(dir, "postgresql.conf")) {

@@ -63,7 +63,7 @@ func (c ControlData) Reached() wal.Timeline { return max(c.Timeline, c.MinRecove
 
 // ControlData reads pg_control with pg_controldata.
 func (i *Instance) ControlData(ctx context.Context) (ControlData, error) {
-	out, err := i.user.output(ctx, i.Binaries().Program("pg_controldata"), "--pgdata", i.cfg.Dir)
+	out, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), "--pgdata", i.cfg.Dir)
 	if err != nil {
 		return ControlData{}, i.failed(err)
 	}

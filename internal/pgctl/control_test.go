@@ -36,7 +36,7 @@ func TestControlDataHasTheStateAfterAStopAndACrash(t *testing.T) {
 func TestInvalidControlDataIsAnError(t *testing.T) {
 	ctx, i := testContext(t), newInstance(t, "n1")
 	initialise(ctx, t, i)
-	text, err := i.user.output(ctx, i.Binaries().Program("pg_controldata"), i.Dir())
+	text, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), i.Dir())
 	ok(t, err)
 	if _, err := parseControlData(text); err != nil {
 		t.Fatalf("parseControlData of what PostgreSQL prints: %v", err)

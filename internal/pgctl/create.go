@@ -52,7 +52,7 @@ func (i *Instance) create(ctx context.Context, seed Seed) error {
 		}
 	}
 	write := func(name, text string) error {
-		return i.user.replace(filepath.Join(made, name), strings.NewReader(text), 0o600, true)
+		return i.user.Replace(filepath.Join(made, name), strings.NewReader(text), 0o600, true)
 	}
 	i.mu.Lock()
 	settings := i.settingsTitle() + confText(i.settings)

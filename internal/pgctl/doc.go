@@ -2,11 +2,7 @@
 // creates a data directory, and starts, stops, kills, freezes, promotes and clones the
 // server. Tests and demos use it for temporary servers. A companion uses it for a server
 // that outlives the companion (Config.Detached) and that it may not have started itself
-// ([Instance.Adopt]).
-//
-// The end of the postmaster is reported by the kernel and never concluded from its
-// process ID. kill(pid, 0) still succeeds for a process that has died but was not reaped,
-// and for another process that got the same ID.
+// ([Instance.Adopt]). Package postmaster handles its processes, and package account its user.
 //
 // # Invariants
 //
@@ -17,7 +13,6 @@
 //     runs as the user "postgres", or as "nobody" if there is no user "postgres".
 //   - On Linux a server that is not detached ends with the process that started it. On
 //     other systems the caller has to stop it.
-//   - A process is signalled only if it certainly belongs to the server in the directory.
 //   - New files replace a server's files only when they are complete, and on the same volumes. The
 //     directories themselves stay, so each may be a mount point.
 //   - Our settings are never written with ALTER SYSTEM SET. They are in a separate file, which

@@ -16,6 +16,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/dsn"
+
+	"github.com/heliosdb/helios/internal/pgctl/account"
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // Superuser is the role that Init creates and that an Instance connects as, unless Config
@@ -57,19 +60,19 @@ const stateSuffix = ".pgctl"
 // for concurrent use. Start, Stop, Init, Clone and Rewind run one at a time.
 type Instance struct {
 	cfg      Config
-	user     account
+	user     account.User
 	programs programs
 	clones   cloneSwitch
 
 	control sync.RWMutex // locked to start or stop the server or replace its files; read-locked to copy them
 
 	mu       sync.Mutex
-	settings map[string]string // guarded by mu
-	server   *process          // guarded by mu; nil before the first start
-	args     []string          // guarded by mu; last command line of a detached server; nil until it is read
-	loaded   bool              // guarded by mu; true after the settings file was read or written
-	required map[string]string // guarded by mu; settings of the primary; a replica must not have lower values
-	ownFile  fs.FileInfo       // guarded by mu; the settings file that this Instance has read or written last; nil for none
+	settings map[string]string   // guarded by mu
+	server   *postmaster.Process // guarded by mu; nil before the first start
+	args     []string            // guarded by mu; last command line of a detached server; nil until it is read
+	loaded   bool                // guarded by mu; true after the settings file was read or written
+	required map[string]string   // guarded by mu; settings of the primary; a replica must not have lower values
+	ownFile  fs.FileInfo         // guarded by mu; the settings file that this Instance has read or written last; nil for none
 }
 
 // New returns an Instance. It does not access the server. For a detached server it fails if there are
@@ -85,9 +88,9 @@ func New(cfg Config) (*Instance, error) {
 	if !filepath.IsAbs(cfg.Dir) {
 		return nil, fmt.Errorf("pgctl: data directory %q is not an absolute path", cfg.Dir)
 	}
-	owner := serverUser
+	owner := account.Server
 	if cfg.Detached {
-		owner = func() (account, error) { return ownerOf(cfg.Dir) }
+		owner = func() (account.User, error) { return account.OwnerOf(cfg.Dir) }
 	}
 	user, err := owner()
 	if err != nil {
@@ -158,8 +161,8 @@ func (i *Instance) Addr() string {
 // come from postmaster.pid.
 func (i *Instance) endpoint() (host string, port int) {
 	if i.cfg.Detached {
-		if lock, ok, err := readLockFile(i.cfg.Dir); ok && err == nil && lock.host() != "" {
-			return lock.host(), lock.port
+		if lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir); ok && err == nil && lock.Host() != "" {
+			return lock.Host(), lock.Port
 		}
 	}
 	return i.cfg.SocketDir, i.cfg.Port
@@ -209,7 +212,7 @@ func (i *Instance) Init(ctx context.Context) error {
 	if err := i.AwaitTools(ctx); err != nil {
 		return err
 	}
-	if err := i.user.mkdir(i.cfg.Dir); err != nil {
+	if err := i.user.Mkdir(i.cfg.Dir); err != nil {
 		return i.failed(err)
 	}
 	return i.failed(i.initdb(ctx, i.cfg.Dir))
@@ -232,7 +235,7 @@ func (i *Instance) initdb(ctx context.Context, dir string, more ...string) error
 				return err
 			}
 		}
-		if err := i.user.writeFile(file, i.cfg.Password); err != nil {
+		if err := i.user.WriteFile(file, i.cfg.Password); err != nil {
 			return err
 		}
 		defer os.Remove(file) //nolint:errcheck // a file that remains is readable for its owner only
@@ -250,7 +253,7 @@ func (i *Instance) Remove() error {
 	if i.Running() {
 		return i.failed(errRunning)
 	}
-	err := FreeSharedMemory(i.cfg.Dir)
+	err := postmaster.FreeSharedMemory(i.cfg.Dir)
 	if logErr := os.Remove(i.cfg.Log); !errors.Is(logErr, fs.ErrNotExist) {
 		err = errors.Join(err, logErr)
 	}
@@ -259,7 +262,6 @@ func (i *Instance) Remove() error {
 
 var (
 	errRunning = errors.New("is running")
-	errStopped = errors.New("is not running")
 )
 
 // failed adds the name of the server to err. It returns nil for nil.

@@ -7,10 +7,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // patience is the time limit for every wait for a server.
@@ -191,15 +194,15 @@ func TestKillLeavesNoProcessAndTheServerRecovers(t *testing.T) {
 	initialise(ctx, t, i)
 	ok(t, i.Start(ctx))
 	run(ctx, t, i, "CREATE TABLE t AS SELECT 1 AS x")
-	tree, err := processTree(i.PID())
+	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
 	if len(tree) < 5 {
-		t.Fatalf("processTree = %v, want the postmaster and its helpers", tree)
+		t.Fatalf("Tree = %v, want the postmaster and its helpers", tree)
 	}
 	ok(t, i.Kill())
 	for _, q := range tree {
-		if after, err := processTree(q.pid); err != nil || anyAlive(after, 0) {
-			t.Errorf("process %d after Kill: %v, %v; want none alive", q.pid, after, err)
+		if after, err := postmaster.Tree(q.PID); err != nil || slices.ContainsFunc(after, func(q postmaster.Stat) bool { return !q.Dead() }) {
+			t.Errorf("process %d after Kill: %v, %v; want none alive", q.PID, after, err)
 		}
 	}
 	ok(t, i.Kill())
@@ -218,11 +221,11 @@ func TestFrozenServerAnswersOnlyAfterThaw(t *testing.T) {
 	defer conn.Close(ctx)
 	ok(t, i.Freeze())
 	ok(t, i.Freeze())
-	tree, err := processTree(i.PID())
+	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
 	for _, q := range tree {
-		if q.runs() {
-			t.Errorf("process %d runs in state %c while frozen", q.pid, q.state)
+		if q.Runs() {
+			t.Errorf("process %d runs while frozen", q.PID)
 		}
 	}
 	answered := make(chan error, 1)
@@ -273,8 +276,8 @@ func TestReloadReturnsWhenSettingsAreRead(t *testing.T) {
 		}
 	}
 	ok(t, i.Stop(ctx, Fast))
-	if err := i.Reload(ctx); !errors.Is(err, errStopped) {
-		t.Errorf("Reload of a stopped server = %v, want %v", err, errStopped)
+	if err := i.Reload(ctx); !errors.Is(err, postmaster.ErrStopped) {
+		t.Errorf("Reload of a stopped server = %v, want %v", err, postmaster.ErrStopped)
 	}
 }
 

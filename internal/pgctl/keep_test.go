@@ -41,6 +41,6 @@ func TestAnOperatorsWALKeepSizeHolds(t *testing.T) {
 	run(ctx, t, i, "ALTER SYSTEM SET wal_keep_size = '32MB'")
 	check("from ALTER SYSTEM", "32MB")
 	run(ctx, t, i, "ALTER SYSTEM RESET wal_keep_size")
-	ok(t, i.user.rewrite(filepath.Join(i.Dir(), "postgresql.conf"), string(conf)))
+	ok(t, i.user.Rewrite(filepath.Join(i.Dir(), "postgresql.conf"), string(conf)))
 	check("by default", fitting)
 }

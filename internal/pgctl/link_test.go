@@ -5,12 +5,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/pgctl/account"
 )
 
 // PostgreSQL's user owns the data directory and may make links there. A process of root must not
 // write to their targets.
 func TestFilesAreNotWrittenThroughLinks(t *testing.T) {
-	owner, err := serverUser()
+	owner, err := account.Server()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,10 +22,10 @@ func TestFilesAreNotWrittenThroughLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, write := range map[string]func(path string) error{
-		"writeFile":   func(path string) error { return owner.writeFile(path, "new") },
+		"writeFile":   func(path string) error { return owner.WriteFile(path, "new") },
 		"installFile": func(path string) error { return i.installFile(source, path) },
 		"rewrite": func(path string) error {
-			return errors.Join(os.Remove(path), os.WriteFile(path, []byte("old"), 0o600), owner.rewrite(path, "new"))
+			return errors.Join(os.Remove(path), os.WriteFile(path, []byte("old"), 0o600), owner.Rewrite(path, "new"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

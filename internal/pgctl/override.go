@@ -129,5 +129,5 @@ func (i *Instance) dropFromAutoConf(entries []Override) error {
 			kept.WriteString(line)
 		}
 	}
-	return i.user.rewrite(path, kept.String())
+	return i.user.Rewrite(path, kept.String())
 }

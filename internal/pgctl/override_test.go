@@ -57,7 +57,7 @@ func TestConfigurationOutsideTheDataDirectoryIsUsed(t *testing.T) {
 	text, err := os.ReadFile(conf)
 	ok(t, err)
 	text = append(text, "\ndata_directory = '"+i.Dir()+"'\nhba_file = '"+etc+"/pg_hba.conf'\nident_file = '"+etc+"/pg_ident.conf'\n"...)
-	ok(t, i.user.rewrite(conf, string(text)))
+	ok(t, i.user.Rewrite(conf, string(text)))
 	ok(t, os.Chmod(conf, 0o644))
 	for _, args := range [][]string{
 		{"-D", i.Dir(), "-c", "config_file=" + conf},
@@ -104,7 +104,7 @@ func TestIncludeStaysTheLastLineOfPostgresqlConf(t *testing.T) {
 	ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
 	text, err := os.ReadFile(conf)
 	ok(t, err)
-	ok(t, i.user.rewrite(conf, string(text)+"include_if_exists '/elsewhere/pgctl.conf'\nwork_mem = '6MB'\n"))
+	ok(t, i.user.Rewrite(conf, string(text)+"include_if_exists '/elsewhere/pgctl.conf'\nwork_mem = '6MB'\n"))
 	ok(t, i.Configure(nil))
 	again, err := os.ReadFile(conf)
 	ok(t, err)

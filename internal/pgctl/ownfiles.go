@@ -69,13 +69,13 @@ func (i *Instance) saveConfigFiles() error {
 		return err
 	}
 	dir := filepath.Join(i.cfg.State, savedDir)
-	if err := errors.Join(os.RemoveAll(dir), i.user.mkdir(dir)); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), i.user.Mkdir(dir)); err != nil {
 		return err
 	}
 	if err := i.copyConfigFiles(i.cfg.Dir, dir); err != nil {
 		return err
 	}
-	return errors.Join(i.user.writeFile(filepath.Join(dir, savedMark), ""), syncDir(dir), syncDir(i.cfg.State))
+	return errors.Join(i.user.WriteFile(filepath.Join(dir, savedMark), ""), syncDir(dir), syncDir(i.cfg.State))
 }
 
 // restoreConfigFiles restores the files that saveConfigFiles has saved, even if the process that
@@ -118,7 +118,7 @@ func (i *Instance) copyConfigFiles(from, to string) error {
 
 // replaceConfigDir replaces a directory for include_dir by a copy of another one.
 func (i *Instance) replaceConfigDir(from, to string) error {
-	if err := i.user.mkdir(to); err != nil {
+	if err := i.user.Mkdir(to); err != nil {
 		return err
 	}
 	for _, file := range confFilesIn(to) {
@@ -146,7 +146,7 @@ func (i *Instance) installFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	return i.user.replace(to, in, info.Mode().Perm(), true)
+	return i.user.Replace(to, in, info.Mode().Perm(), true)
 }
 
 // syncDir flushes the entries of a directory to disk.

@@ -72,7 +72,7 @@ func (i *Instance) requestPromotion(ctx context.Context, parked *pgx.Conn, p *Pr
 	if ctx.Err() != nil {
 		return nil, err
 	}
-	if _, byTool := i.user.output(ctx, i.Binaries().Program("pg_ctl"), "promote", "--no-wait", "--pgdata", i.cfg.Dir); byTool != nil {
+	if _, byTool := i.user.Output(ctx, i.Binaries().Program("pg_ctl"), "promote", "--no-wait", "--pgdata", i.cfg.Dir); byTool != nil {
 		return nil, errors.Join(err, i.failed(byTool))
 	}
 	return i.ConnectSafely(ctx)

@@ -122,7 +122,7 @@ func (i *Instance) primarysLimits(ctx context.Context) (map[string]string, error
 	if !i.cfg.Detached || !exists(filepath.Join(i.cfg.Dir, "standby.signal")) && !i.mayHavePrepared() {
 		return limits, nil
 	}
-	out, err := i.user.output(ctx, i.Binaries().Program("pg_controldata"), "--pgdata", i.cfg.Dir)
+	out, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), "--pgdata", i.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 const (
@@ -80,7 +82,7 @@ func (i *Instance) copySource(ctx context.Context, opt RejoinOptions, p *clonePl
 // prepareCopy creates the empty directories for the new files of a replacement, and those in more.
 // This process creates them, because a tool runs as the server's user, who may lack the permission.
 func (i *Instance) prepareCopy(r *replacement, more []string) error {
-	if err := errors.Join(i.dropPartialCopy(), i.claimDir(r.Swaps[0].Dir)); err != nil {
+	if err := errors.Join(i.dropPartialCopy(), i.user.Claim(r.Swaps[0].Dir)); err != nil {
 		return err
 	}
 	dirs := slices.Clone(more)
@@ -89,7 +91,7 @@ func (i *Instance) prepareCopy(r *replacement, more []string) error {
 	}
 	err := i.notePlaces(dirs)
 	for _, dir := range dirs {
-		err = errors.Join(err, i.user.mkdirAll(dir))
+		err = errors.Join(err, i.user.MkdirAll(dir))
 	}
 	return err
 }
@@ -147,14 +149,14 @@ func (i *Instance) copyConfiguration(copied string, s source, was LocalData) err
 	if err != nil {
 		return err
 	}
-	if inside, err := sameDir(filepath.Dir(outside), i.cfg.Dir); err == nil && !inside {
+	if inside, err := postmaster.SameDir(filepath.Dir(outside), i.cfg.Dir); err == nil && !inside {
 		return nil // the configuration is outside the data directory
 	}
 	if s.config != nil {
 		return errors.Join(
-			i.user.writeFile(filepath.Join(copied, "postgresql.conf"), s.config.text()),
-			i.user.writeFile(filepath.Join(copied, "pg_hba.conf"), s.config.hba),
-			i.user.writeFile(filepath.Join(copied, "pg_ident.conf"), s.config.user),
+			i.user.WriteFile(filepath.Join(copied, "postgresql.conf"), s.config.text()),
+			i.user.WriteFile(filepath.Join(copied, "pg_hba.conf"), s.config.hba),
+			i.user.WriteFile(filepath.Join(copied, "pg_ident.conf"), s.config.user),
 			i.writeIfMissing(filepath.Join(copied, autoConf), ""),
 		)
 	}
@@ -182,7 +184,7 @@ func (i *Instance) writeIfMissing(path, content string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return i.user.writeFile(path, content)
+	return i.user.WriteFile(path, content)
 }
 
 // dropSettings removes the settings file of the source from a copy.
@@ -243,3 +245,6 @@ func exchange(from, to string) error {
 	aside := from + oldSuffix
 	return errors.Join(os.Rename(to, aside), os.Rename(from, to), os.Rename(aside, from))
 }
+
+// gone reports whether an error means that a file does not exist.
+func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) }

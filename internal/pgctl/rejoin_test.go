@@ -29,7 +29,7 @@ func failedOver(ctx context.Context, t testing.TB, more map[string]string) pair 
 	ok(t, p.old.Configure(more))
 	initialise(ctx, t, p.old)
 	if more["wal_log_hints"] == "off" && p.old.Binaries().Major() >= 18 { // from PostgreSQL 18 on, initdb enables checksums
-		_, err := p.old.user.output(ctx, p.old.Binaries().Program("pg_checksums"), "--disable", "--pgdata", p.old.Dir())
+		_, err := p.old.user.Output(ctx, p.old.Binaries().Program("pg_checksums"), "--disable", "--pgdata", p.old.Dir())
 		ok(t, err)
 	}
 	ok(t, p.old.Start(ctx))
@@ -126,7 +126,7 @@ func testForeignFiles(t *testing.T, history bool) {
 	ok(t, p.old.installFile(filepath.Join(p.old.Dir(), "pg_wal", segment), left[0]))
 	if history {
 		left = append(left, filepath.Join(p.old.Dir(), "pg_wal", wal.Timeline(2).HistoryFile()))
-		ok(t, p.old.user.writeFile(left[1], fmt.Sprintf("1\t%s\tno recovery target specified\n", at)))
+		ok(t, p.old.user.WriteFile(left[1], fmt.Sprintf("1\t%s\tno recovery target specified\n", at)))
 	}
 	f, err := os.OpenFile(left[0], os.O_RDWR, 0)
 	ok(t, err)
@@ -202,7 +202,7 @@ func checkArchive(ctx context.Context, t testing.TB, i *Instance, done Rejoined)
 	if err != nil || !strings.Contains(string(text), done.Fork.String()) {
 		t.Errorf("README.txt = %s, %v", text, err)
 	}
-	out, err := i.user.output(ctx, i.Binaries().Program("pg_waldump"), "--path", done.Archived, "--start", done.Fork.String(),
+	out, err := i.user.Output(ctx, i.Binaries().Program("pg_waldump"), "--path", done.Archived, "--start", done.Fork.String(),
 		"--end", done.Was.Position.LSN.String(), "--timeline", done.Was.Position.Timeline.String())
 	if err != nil || !strings.Contains(out, "COMMIT") {
 		t.Errorf("pg_waldump of what is kept: %v\n%s", err, out)

@@ -38,7 +38,7 @@ func (i *Instance) Reload(ctx context.Context) error {
 	if _, refused := errors.AsType[*pgconn.PgError](err); refused && i.Status() != "" {
 		// The postmaster has written its status, so it already handles signals (PostmasterMain in
 		// postmaster.c).
-		return i.failed(p.signal(syscall.SIGHUP))
+		return i.failed(p.Signal(syscall.SIGHUP))
 	}
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func (i *Instance) ReloadOver(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return i.failed(err)
 	}
-	if err := p.signal(syscall.SIGHUP); err != nil {
+	if err := p.Signal(syscall.SIGHUP); err != nil {
 		return i.failed(err)
 	}
 	return i.awaitLoad(ctx, conn, before)

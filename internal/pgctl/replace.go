@@ -55,7 +55,7 @@ func (i *Instance) replace(r *replacement) error {
 			s.In = slices.DeleteFunc(s.In, func(name string) bool { return slices.Contains(staying, name) })
 		}
 		if len(s.Out) > 0 {
-			if err := errors.Join(i.user.mkdir(s.Old), syncDir(filepath.Dir(s.Old))); err != nil {
+			if err := errors.Join(i.user.Mkdir(s.Old), syncDir(filepath.Dir(s.Old))); err != nil {
 				return err
 			}
 		}
@@ -137,7 +137,7 @@ func (i *Instance) writeState(name, text string) error {
 	if err := i.makeState(); err != nil {
 		return err
 	}
-	return errors.Join(i.user.replace(filepath.Join(i.cfg.State, name), strings.NewReader(text), 0o600, true), syncDir(i.cfg.State))
+	return errors.Join(i.user.Replace(filepath.Join(i.cfg.State, name), strings.NewReader(text), 0o600, true), syncDir(i.cfg.State))
 }
 
 // finishReplacement completes a replacement that a crash has interrupted.
@@ -226,7 +226,7 @@ func (i *Instance) moveIn(r *replacement) error {
 		if len(names) == 0 && s.Link != "" {
 			continue
 		}
-		if err := errors.Join(i.user.mkdirAll(s.Dir), moveAll(s.New, s.Dir, names...)); err != nil {
+		if err := errors.Join(i.user.MkdirAll(s.Dir), moveAll(s.New, s.Dir, names...)); err != nil {
 			return err
 		}
 		if s.Link != "" {

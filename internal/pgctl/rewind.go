@@ -213,7 +213,7 @@ func (i *Instance) setBroken(broken bool) error {
 	if err := i.makeState(); err != nil {
 		return err
 	}
-	return errors.Join(i.user.writeFile(path, identity), syncDir(i.cfg.State))
+	return errors.Join(i.user.WriteFile(path, identity), syncDir(i.cfg.State))
 }
 
 // isBroken reports whether setBroken has marked the present data directory.
@@ -238,4 +238,4 @@ func identityOf(dir string) (string, error) {
 }
 
 // makeState creates Config.State.
-func (i *Instance) makeState() error { return i.user.mkdir(i.cfg.State) }
+func (i *Instance) makeState() error { return i.user.Mkdir(i.cfg.State) }

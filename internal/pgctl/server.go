@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/wal"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // StopMode selects how a stopping server handles its sessions.
@@ -91,18 +93,18 @@ func (i *Instance) AwaitReady(ctx context.Context) error {
 // standby for a replica that accepts no connections yet. It returns "" if the server does
 // not run.
 func (i *Instance) Status() string {
-	lock, ok, err := readLockFile(i.cfg.Dir)
-	if err != nil || !ok || lock.pid == 0 || lock.pid != i.PID() {
+	lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir)
+	if err != nil || !ok || lock.PID == 0 || lock.PID != i.PID() {
 		return ""
 	}
-	return lock.status
+	return lock.Status
 }
 
 // launch starts the postmaster. It returns the offset in the log at which the output of this start
 // begins.
 func (i *Instance) launch() (from int64, err error) {
 	if i.cfg.SocketDir != "" {
-		if err := i.user.mkdir(i.cfg.SocketDir); err != nil {
+		if err := i.user.Mkdir(i.cfg.SocketDir); err != nil {
 			return 0, err
 		}
 	}
@@ -129,7 +131,7 @@ func (i *Instance) launch() (from int64, err error) {
 		return 0, err
 	}
 	cmd := exec.Command(i.Binaries().Program("postgres"), args...) //nolint:noctx // the server outlives the call
-	i.user.prepare(cmd)
+	i.user.Prepare(cmd)
 	cmd.Stdout, cmd.Stderr = log, log
 	i.server, err = i.startServer(cmd)
 	return from, err
@@ -146,15 +148,14 @@ func (i *Instance) protectLog() {
 }
 
 // startServer starts cmd, either detached or as a child that ends with this process.
-func (i *Instance) startServer(cmd *exec.Cmd) (*process, error) {
+func (i *Instance) startServer(cmd *exec.Cmd) (*postmaster.Process, error) {
 	if i.cfg.Detached {
 		if err := i.cleanUp(); err != nil {
 			return nil, err
 		}
-		return startDetached(cmd)
+		return postmaster.StartDetached(cmd)
 	}
-	dieWithParent(cmd.SysProcAttr, Immediate.signal())
-	return startProcess(cmd)
+	return postmaster.Start(cmd, Immediate.signal())
 }
 
 // awaitReady first polls postmaster.pid, which is cheap, and then checks the result with
@@ -204,21 +205,7 @@ func (i *Instance) Stop(ctx context.Context, mode StopMode) error {
 	if p == nil {
 		return nil
 	}
-	return i.failed(p.stop(ctx, mode))
-}
-
-// stop signals the process to stop and waits for its end.
-func (p *process) stop(ctx context.Context, mode StopMode) error {
-	if err := p.signal(mode.signal()); err != nil {
-		return err
-	}
-	select {
-	case <-p.done:
-		p.running.Wait()
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("still stopping: %w", context.Cause(ctx))
-	}
+	return i.failed(p.Stop(ctx, mode.signal()))
 }
 
 // FastStop is Stop in the mode Fast. It returns the end of the server's WAL: after the
@@ -244,7 +231,7 @@ func (i *Instance) Close() error {
 	if !i.Running() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), settleTimeout, errors.New("does not stop"))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), postmaster.SettleTimeout, errors.New("does not stop"))
 	defer cancel()
 	if err := errors.Join(i.Thaw(), i.Stop(ctx, Immediate)); err == nil {
 		return nil
@@ -262,7 +249,7 @@ func (i *Instance) kill() error {
 	if p == nil {
 		return nil
 	}
-	return p.killTree()
+	return p.Kill()
 }
 
 // Freeze stops all processes of the server with SIGSTOP, like a machine that hangs. Its
@@ -272,8 +259,7 @@ func (i *Instance) Freeze() error {
 	if err != nil {
 		return err
 	}
-	_, err = p.freeze()
-	return i.failed(err)
+	return i.failed(p.Freeze())
 }
 
 // Thaw continues a frozen server.
@@ -282,19 +268,19 @@ func (i *Instance) Thaw() error {
 	if err != nil {
 		return err
 	}
-	return i.failed(p.thaw())
+	return i.failed(p.Thaw())
 }
 
 // Running reports whether the postmaster exists. This includes a frozen one.
 func (i *Instance) Running() bool {
 	p := i.current()
-	return p != nil && p.alive()
+	return p != nil && p.Alive()
 }
 
 // PID returns the postmaster's process ID, or 0 if it does not run.
 func (i *Instance) PID() int {
-	if p := i.current(); p != nil && p.alive() {
-		return p.pid
+	if p := i.current(); p != nil && p.Alive() {
+		return p.PID()
 	}
 	return 0
 }
@@ -304,7 +290,7 @@ func (i *Instance) PID() int {
 // closed. If that postmaster was released, the channel stays open.
 func (i *Instance) Done() <-chan struct{} {
 	if p := i.current(); p != nil {
-		return p.done
+		return p.Done()
 	}
 	never := make(chan struct{})
 	close(never)
@@ -312,17 +298,17 @@ func (i *Instance) Done() <-chan struct{} {
 }
 
 // current returns the postmaster that was started or adopted last, or nil if there was none.
-func (i *Instance) current() *process {
+func (i *Instance) current() *postmaster.Process {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.server
 }
 
 // runningServer returns the running postmaster.
-func (i *Instance) runningServer() (*process, error) {
+func (i *Instance) runningServer() (*postmaster.Process, error) {
 	p := i.current()
-	if p == nil || !p.alive() {
-		return nil, i.failed(errStopped)
+	if p == nil || !p.Alive() {
+		return nil, i.failed(postmaster.ErrStopped)
 	}
 	return p, nil
 }

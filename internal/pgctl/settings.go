@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/wait"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // settingsFile contains the settings given to Configure. postgresql.conf includes it
@@ -152,7 +154,7 @@ func (i *Instance) writeData(name, text string) error {
 	if info, err := os.Stat(i.cfg.Dir); err == nil && info.Mode().Perm()&0o040 != 0 {
 		mode = 0o640
 	}
-	return i.user.replace(filepath.Join(i.cfg.Dir, name), strings.NewReader(text), mode, false)
+	return i.user.Replace(filepath.Join(i.cfg.Dir, name), strings.NewReader(text), mode, false)
 }
 
 // settingsTextLocked returns the content of our files, by name.
@@ -230,7 +232,7 @@ func (i *Instance) includeSettingsLocked() error {
 		return err
 	}
 	ours := settingsFile
-	if inside, err := sameDir(filepath.Dir(path), i.cfg.Dir); err != nil || !inside {
+	if inside, err := postmaster.SameDir(filepath.Dir(path), i.cfg.Dir); err != nil || !inside {
 		ours = filepath.Join(i.cfg.Dir, settingsFile)
 	}
 	conf, err := os.ReadFile(path)
@@ -254,7 +256,7 @@ func (i *Instance) includeSettingsLocked() error {
 		text += "\n"
 	}
 	text += "\n" + include
-	if err := i.user.rewrite(path, text); err != nil {
+	if err := i.user.Rewrite(path, text); err != nil {
 		return fmt.Errorf("%w; add this line at the end of the file: %s", err, strings.TrimSpace(include))
 	}
 	return nil
@@ -293,7 +295,7 @@ func (i *Instance) poll(ctx context.Context, done func() (bool, error)) error {
 		}
 		select {
 		case <-i.Done():
-			return false, errStopped
+			return false, postmaster.ErrStopped
 		default:
 			return false, nil
 		}

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 func TestTheSharedMemoryOfAKilledServerIsFreed(t *testing.T) {
@@ -17,16 +19,16 @@ func TestTheSharedMemoryOfAKilledServerIsFreed(t *testing.T) {
 	initialise(ctx, t, i)
 	ok(t, i.Configure(map[string]string{"dynamic_shared_memory_type": "posix"}))
 	ok(t, i.Start(ctx))
-	lock, found, err := readLockFile(i.Dir())
+	lock, found, err := postmaster.ReadLockFile(i.Dir())
 	ok(t, err)
-	if !found || !lock.segment.known {
+	if !found || lock.Segment == (postmaster.LockFile{}).Segment {
 		t.Fatalf("postmaster.pid names no segment: %+v", lock)
 	}
 	files := dynamicFiles(t, i.PID())
 	exists := func() bool {
 		t.Helper()
 		var found unix.SysvShmDesc
-		_, err := unix.SysvShmCtl(lock.segment.id, unix.IPC_STAT, &found)
+		_, err := unix.SysvShmCtl(lock.Segment.ID, unix.IPC_STAT, &found)
 		if err != nil && !errors.Is(err, unix.EINVAL) {
 			t.Fatal(err)
 		}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/wal"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // senderPatience is how long a fast shutdown may take to write its checkpoint before StopWriting
@@ -31,7 +33,7 @@ func (i *Instance) StopWriting(ctx context.Context, walsenders []int) (wal.Posit
 	if err != nil {
 		return wal.Position{}, err
 	}
-	if err := p.signal(Fast.signal()); err != nil {
+	if err := p.Signal(Fast.signal()); err != nil {
 		return wal.Position{}, i.failed(err)
 	}
 	if err := i.awaitCheckpoint(ctx, p, walsenders); err != nil {
@@ -49,45 +51,29 @@ func (i *Instance) StopWriting(ctx context.Context, walsenders []int) (wal.Posit
 }
 
 // awaitCheckpoint waits until the shutdown checkpoint is written, or the server has ended.
-func (i *Instance) awaitCheckpoint(ctx context.Context, p *process, walsenders []int) error {
+func (i *Instance) awaitCheckpoint(ctx context.Context, p *postmaster.Process, walsenders []int) error {
 	patience := time.NewTimer(senderPatience)
 	defer patience.Stop()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for !i.isShutDown() {
 		select {
-		case <-p.done:
+		case <-p.Done():
 			return nil
 		case <-patience.C:
 			// The signal is repeated, because a walsender that is blocked in a write reacts only to the
 			// second one. After the first one it sends a message (ProcessClientWriteInterrupt in
 			// postgres.c).
-			if err := p.endChildren(walsenders); err != nil {
+			if len(walsenders) == 0 {
+				continue
+			}
+			if err := p.SignalChildren(syscall.SIGTERM, func(pid int) bool { return slices.Contains(walsenders, pid) }); err != nil {
 				return err
 			}
 			patience.Reset(senderPatience / 4)
 		case <-tick.C:
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		}
-	}
-	return nil
-}
-
-// endChildren sends SIGTERM to each process in pids that is a child of p.
-func (p *process) endChildren(pids []int) error {
-	if len(pids) == 0 {
-		return nil
-	}
-	tree, err := processTree(p.pid)
-	if err != nil {
-		return err
-	}
-	for _, q := range tree {
-		if q.parent == p.pid && slices.Contains(pids, q.pid) {
-			if err := sendSignal(q.pid, syscall.SIGTERM); err != nil {
-				return err
-			}
 		}
 	}
 	return nil

@@ -18,7 +18,7 @@ func TestSettingsOfEarlierReleasesAreRead(t *testing.T) {
 		for _, e := range entries {
 			text, err := os.ReadFile(filepath.Join(files, e.Name()))
 			ok(t, err)
-			ok(t, i.user.writeFile(filepath.Join(i.Dir(), e.Name()), strings.ReplaceAll(string(text), "/var/lib/postgresql/n2", i.Dir())))
+			ok(t, i.user.WriteFile(filepath.Join(i.Dir(), e.Name()), strings.ReplaceAll(string(text), "/var/lib/postgresql/n2", i.Dir())))
 		}
 		passfile := "passfile='" + i.Dir() + ".helios/pgpass' "
 		if filepath.Base(files) == "v1" { // its clusters have no password

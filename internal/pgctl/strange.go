@@ -32,7 +32,7 @@ func (i *Instance) moveForeignFiles(opt RejoinOptions, was LocalData) error {
 	root := filepath.Join(i.cfg.State, "aside")
 	dir := filepath.Join(root, time.Now().UTC().Format("20060102T150405.000"))
 	for _, d := range []string{root, dir} {
-		if err := i.user.mkdir(d); err != nil {
+		if err := i.user.Mkdir(d); err != nil {
 			return err
 		}
 	}

@@ -129,7 +129,7 @@ func (i *Instance) SkipTimelines(own, last wal.Timeline, skipped wal.Switch) err
 		}
 		file := fmt.Appendf(parent, "%s\t%s\tno recovery target specified\n", own, skipped.LSN) // writeTimeLineHistory in timeline.c
 		status := filepath.Join(i.cfg.Dir, "pg_wal", "archive_status", skipped.Timeline.HistoryFile())
-		err = errors.Join(i.addHistory(skipped.Timeline, file), ignoreGone(os.Remove(status+".done")), i.user.writeFile(status+".ready", ""))
+		err = errors.Join(i.addHistory(skipped.Timeline, file), ignoreGone(os.Remove(status+".done")), i.user.WriteFile(status+".ready", ""))
 		if err != nil {
 			return i.failed(err)
 		}
@@ -147,5 +147,5 @@ func (i *Instance) addHistory(t wal.Timeline, file []byte) error {
 	if _, err := os.Stat(i.historyPath(t)); !gone(err) {
 		return err
 	}
-	return i.user.replace(i.historyPath(t), strings.NewReader(string(file)), 0o600, true)
+	return i.user.Replace(i.historyPath(t), strings.NewReader(string(file)), 0o600, true)
 }

@@ -9,11 +9,12 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/wait"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // toolLock is a file in Config.State that is locked while a tool changes the data
@@ -41,13 +42,13 @@ func (i *Instance) runTool(ctx context.Context, password, path string, input io.
 	if err != nil {
 		return "", err
 	}
-	cmd := i.user.withPassword(password).command(ctx, path, args...)
+	cmd := i.user.WithPassword(password).Command(ctx, path, args...)
 	cmd.Stdin = input
 	if lock != nil {
 		defer lock.Close() //nolint:errcheck // nothing was written to it
 		cmd.ExtraFiles = []*os.File{lock}
 	}
-	_, said, err = runWithParent(ctx, cmd, func(pid int) {
+	_, said, err = postmaster.RunWithParent(ctx, cmd, func(pid int) {
 		if lock != nil {
 			_, _ = lock.WriteAt(fmt.Appendf(nil, "%-20d\n", pid), 0) // without this process ID, the next process waits longer
 		}
@@ -67,7 +68,7 @@ func (i *Instance) lockTools(ctx context.Context) (*os.File, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, toolPatience, fmt.Errorf("waited for %v", toolPatience))
 	defer cancel()
 	var lock *os.File
-	err := wait.Until(ctx, watchInterval, func() (free bool, err error) {
+	err := wait.Until(ctx, postmaster.PollInterval, func() (free bool, err error) {
 		lock, err = durable.Lock(filepath.Join(i.cfg.State, toolLock), ErrToolRuns)
 		if errors.Is(err, ErrToolRuns) {
 			i.endOrphans()
@@ -94,10 +95,7 @@ func (i *Instance) endOrphans() {
 	if err != nil || pid <= 1 {
 		return // an earlier release has written no process ID
 	}
-	if tree, err := processTree(pid); err != nil || len(tree) > 0 && !tree[0].dead() {
-		return
-	}
-	_ = syscall.Kill(-pid, syscall.SIGKILL) // each tool has a process group of its own
+	postmaster.EndOrphans(pid)
 }
 
 // AwaitTools waits until no tool of an earlier process is changing the data directory. It does not

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
 // pidIn waits for a file that contains a process ID, and returns it.
@@ -46,9 +48,9 @@ func waitFor(ctx context.Context, t *testing.T, what string, done func() bool) {
 // isGone reports whether a process has ended.
 func isGone(t *testing.T, pid int) bool {
 	t.Helper()
-	q, there, err := readProc(pid)
+	tree, err := postmaster.Tree(pid)
 	ok(t, err)
-	return !there || q.dead()
+	return len(tree) == 0 || tree[0].Dead()
 }
 
 // makeSlowTool creates a directory with slowTool as initdb.

@@ -106,22 +106,6 @@ func checkEmpty(dir string) error {
 	return fmt.Errorf("%s contains no server, but other files, such as %q; empty it, or use another directory", dir, names[0])
 }
 
-// claimDir creates the data directory if it is missing. PostgreSQL starts only in a directory that its
-// user owns (checkDataDir in miscinit.c).
-func (i *Instance) claimDir(dir string) error {
-	if err := i.user.mkdir(dir); err != nil {
-		return err
-	}
-	info, err := os.Stat(dir)
-	if err != nil || int(info.Sys().(*syscall.Stat_t).Uid) == i.user.uid {
-		return err
-	}
-	if i.user.change {
-		return i.user.own(dir)
-	}
-	return fmt.Errorf("%s does not belong to the user of PostgreSQL; use a new directory below it, or run: chown %d %[1]s", dir, i.user.uid)
-}
-
 // clearLostFound removes an empty lost+found that the server may not read, because base backups and
 // pg_rewind fail at such a directory. fsck creates it again when needed. If it contains files, it gets a
 // name that base backups leave out.

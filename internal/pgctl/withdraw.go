@@ -32,7 +32,7 @@ func (i *Instance) KeepOriginal() (noted bool, err error) {
 	if strings.HasPrefix(string(content), anyTitle) { // also if the directory was moved or copied
 		return false, nil
 	}
-	return true, i.failed(i.user.writeFile(i.cfg.Original, originalTitle))
+	return true, i.failed(i.user.WriteFile(i.cfg.Original, originalTitle))
 }
 
 // keepOverrides adds removed settings of ALTER SYSTEM to the file Config.Original, if there is one.
@@ -48,7 +48,7 @@ func (i *Instance) keepOverrides(removed []Override) error {
 			kept[o.Name] = o.Value
 		}
 	}
-	return i.user.writeFile(i.cfg.Original, originalTitle+confText(kept))
+	return i.user.WriteFile(i.cfg.Original, originalTitle+confText(kept))
 }
 
 // Withdraw returns an adopted server to the configuration that it had before
@@ -108,7 +108,7 @@ func (i *Instance) dropOurSettings(all bool) error {
 		return err
 	}
 	if text := withoutInclude(string(conf)); text != string(conf) {
-		if err := i.user.rewrite(path, text); err != nil {
+		if err := i.user.Rewrite(path, text); err != nil {
 			return err
 		}
 	}
@@ -150,7 +150,7 @@ func (i *Instance) restoreOverrides(ctx context.Context, settings map[string]str
 		}
 		now := parseConf(string(text))
 		maps.DeleteFunc(settings, func(name, value string) bool { return now[name] == value })
-		return i.user.rewrite(path, string(text)+confText(settings))
+		return i.user.Rewrite(path, string(text)+confText(settings))
 	}
 	conn, err := i.Connect(ctx)
 	if err != nil {

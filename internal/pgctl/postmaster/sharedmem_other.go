@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package pgctl
+package postmaster
 
 // FreeSharedMemory does nothing: other systems free the segments when the machine restarts.
 func FreeSharedMemory(string) error { return nil }

@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package pgctl
+package postmaster
 
 import (
 	"errors"
@@ -9,9 +9,9 @@ import (
 
 // watch starts to watch a process. It returns nil if the process does not exist or has
 // ended.
-func watch(pid int) (*process, error) {
-	tree, err := processTree(pid)
-	if err != nil || len(tree) == 0 || tree[0].dead() {
+func watch(pid int) (*Process, error) {
+	tree, err := Tree(pid)
+	if err != nil || len(tree) == 0 || tree[0].Dead() {
 		return nil, err
 	}
 	return watchByPolling(pid, func() bool {

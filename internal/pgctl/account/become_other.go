@@ -1,6 +1,6 @@
 //go:build !linux
 
-package pgctl
+package account
 
 // permitInspection is needed on Linux only.
 func permitInspection() error { return nil }

@@ -1,4 +1,4 @@
-package pgctl
+package postmaster
 
 import (
 	"bytes"
@@ -23,7 +23,7 @@ func worksIn(pid int, dir string) (bool, error) {
 	if !isServerProgram(program) {
 		return false, nil
 	}
-	same, err := sameDir(fmt.Sprintf("/proc/%d/cwd", pid), dir)
+	same, err := SameDir(fmt.Sprintf("/proc/%d/cwd", pid), dir)
 	return same, inspectError(pid, dir, err)
 }
 
@@ -54,20 +54,20 @@ func inspectError(pid int, dir string, err error) error {
 // isPostmaster reports whether the process in lock is a running postmaster of dir. The working
 // directory of the process must be dir. If its parent works in dir too, the parent is the
 // postmaster, and the process is only a backend.
-func isPostmaster(lock lockFile, dir string) (bool, error) {
-	q, ok, err := readProc(lock.pid)
-	if err != nil || !ok || q.dead() {
+func isPostmaster(lock LockFile, dir string) (bool, error) {
+	q, ok, err := readProc(lock.PID)
+	if err != nil || !ok || q.Dead() {
 		return false, err
 	}
-	if ours, err := worksIn(q.pid, dir); err != nil || !ours {
+	if ours, err := worksIn(q.PID, dir); err != nil || !ours {
 		return false, err
 	}
-	child, err := worksIn(q.parent, dir)
+	child, err := worksIn(q.Parent, dir)
 	return !child, err
 }
 
-// commandLine returns the arguments of a process.
-func commandLine(pid int) ([]string, error) {
+// CommandLine returns the arguments of a process.
+func CommandLine(pid int) ([]string, error) {
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil || len(line) == 0 {
 		return nil, inspectError(pid, "/", err)
@@ -79,9 +79,9 @@ func commandLine(pid int) ([]string, error) {
 	return args, nil
 }
 
-// stragglers returns the processes that a dead postmaster of dir has left running. A backend
+// Stragglers returns the processes that a dead postmaster of dir has left running. A backend
 // notices the death late if it is frozen, or busy in the code of an extension.
-func stragglers(dir string) ([]int, error) {
+func Stragglers(dir string) ([]int, error) {
 	names, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func stragglers(dir string) ([]int, error) {
 		if err != nil {
 			return nil, err
 		}
-		if ours && ok && !q.dead() {
+		if ours && ok && !q.Dead() {
 			found = append(found, pid)
 		}
 	}

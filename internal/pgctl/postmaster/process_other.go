@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package pgctl
+package postmaster
 
 import (
 	"bytes"
@@ -12,24 +12,24 @@ import (
 // dieWithParent does nothing: only Linux has a signal for the end of the parent.
 func dieWithParent(*syscall.SysProcAttr, syscall.Signal) {}
 
-// processTree returns the process with the ID root, followed by its descendants. It skips processes
+// Tree returns the process with the ID root, followed by its descendants. It skips processes
 // that end meanwhile.
-func processTree(root int) ([]proc, error) {
+func Tree(root int) ([]Stat, error) {
 	out, err := exec.Command("ps", "-axo", "pid=,ppid=,state=").Output()
 	if err != nil {
 		return nil, fmt.Errorf("pgctl: ps: %w", err)
 	}
-	below := map[int][]proc{}
-	var tree []proc
+	below := map[int][]Stat{}
+	var tree []Stat
 	for line := range bytes.Lines(out) {
-		var q proc
-		if _, err := fmt.Sscanf(string(line), "%d %d %c", &q.pid, &q.parent, &q.state); err != nil {
+		var q Stat
+		if _, err := fmt.Sscanf(string(line), "%d %d %c", &q.PID, &q.Parent, &q.state); err != nil {
 			return nil, fmt.Errorf("pgctl: cannot parse %q from ps: %w", line, err)
 		}
-		if q.pid == root {
+		if q.PID == root {
 			tree = append(tree, q)
 		}
-		below[q.parent] = append(below[q.parent], q)
+		below[q.Parent] = append(below[q.Parent], q)
 	}
 	for i := 0; i < len(tree); i++ {
 		tree = append(tree, below[tree[i].pid]...)

@@ -1,4 +1,4 @@
-package pgctl
+package postmaster
 
 import (
 	"errors"
@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// watchInterval is the polling interval for processes whose end the kernel cannot report.
-const watchInterval = 5 * time.Millisecond
+// PollInterval is the polling interval for processes whose end the kernel cannot report.
+const PollInterval = 5 * time.Millisecond
 
 // byPID signals a process by its ID. It is used if the system has no handles for processes.
 type byPID struct {
@@ -30,12 +30,12 @@ func (n byPID) Signal(sig os.Signal) error {
 
 // watchByPolling watches a process by polling. The function same reports whether the process still
 // runs.
-func watchByPolling(pid int, same func() bool) *process {
-	p := &process{pid: pid, handle: byPID{pid, same}, done: make(chan struct{})}
+func watchByPolling(pid int, same func() bool) *Process {
+	p := &Process{pid: pid, handle: byPID{pid, same}, done: make(chan struct{})}
 	left := make(chan struct{})
 	p.stopWatching = func() { close(left) }
 	p.running.Go(func() {
-		tick := time.NewTicker(watchInterval)
+		tick := time.NewTicker(PollInterval)
 		defer tick.Stop()
 		for same() {
 			select {

@@ -1,4 +1,4 @@
-package pgctl
+package postmaster
 
 import (
 	"bytes"
@@ -14,14 +14,14 @@ import (
 // ends. This is when this process ends, or earlier.
 func dieWithParent(attr *syscall.SysProcAttr, sig syscall.Signal) { attr.Pdeathsig = sig }
 
-// processTree returns the process with the ID root, followed by its descendants. It skips processes
+// Tree returns the process with the ID root, followed by its descendants. It skips processes
 // that end meanwhile.
-func processTree(root int) ([]proc, error) {
+func Tree(root int) ([]Stat, error) {
 	q, ok, err := readProc(root)
 	if err != nil || !ok {
 		return nil, err
 	}
-	tree := []proc{q}
+	tree := []Stat{q}
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", root, root))
 	if err != nil && !gone(err) {
 		return nil, err
@@ -31,7 +31,7 @@ func processTree(root int) ([]proc, error) {
 		if err != nil {
 			return nil, err
 		}
-		below, err := processTree(pid)
+		below, err := Tree(pid)
 		if err != nil {
 			return nil, err
 		}
@@ -41,20 +41,20 @@ func processTree(root int) ([]proc, error) {
 }
 
 // readProc reads the state of a process; ok is false if it does not exist.
-func readProc(pid int) (q proc, ok bool, err error) {
+func readProc(pid int) (q Stat, ok bool, err error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if gone(err) {
-		return proc{}, false, nil
+		return Stat{}, false, nil
 	}
 	if err != nil {
-		return proc{}, false, err
+		return Stat{}, false, err
 	}
-	q = proc{pid: pid}
+	q = Stat{PID: pid}
 	// The name is in parentheses and may contain any byte, even ')'.
 	end := bytes.LastIndexByte(stat, ')')
 	rest := stat[end+1:]
-	if _, err := fmt.Sscanf(string(rest), " %c %d", &q.state, &q.parent); err != nil {
-		return proc{}, false, fmt.Errorf("pgctl: cannot parse %q: %w", stat, err)
+	if _, err := fmt.Sscanf(string(rest), " %c %d", &q.state, &q.Parent); err != nil {
+		return Stat{}, false, fmt.Errorf("pgctl: cannot parse %q: %w", stat, err)
 	}
 	q.name = string(stat[bytes.IndexByte(stat, '(')+1 : end])
 	if fields := bytes.Fields(rest); len(fields) >= 20 { // rest begins with field 3; starttime is field 22
@@ -82,7 +82,7 @@ func reapOrphans() {
 				continue
 			}
 			q, ok, err := readProc(pid)
-			if ok && err == nil && q.dead() && isServerProgram(q.name) {
+			if ok && err == nil && q.Dead() && isServerProgram(q.name) {
 				reap(pid)
 			}
 		}

@@ -1,4 +1,4 @@
-package pgctl
+package account
 
 import "syscall"
 

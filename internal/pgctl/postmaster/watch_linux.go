@@ -1,4 +1,4 @@
-package pgctl
+package postmaster
 
 import (
 	"errors"
@@ -44,7 +44,7 @@ func readable(fd int) bool {
 
 // watch starts to watch a process. It returns nil if the process does not exist or has
 // ended. As long as the returned process is alive, its ID is valid.
-func watch(pid int) (*process, error) {
+func watch(pid int) (*Process, error) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	switch {
 	case errors.Is(err, unix.ESRCH):
@@ -62,7 +62,7 @@ func watch(pid int) (*process, error) {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
 	h := pidfd{os.NewFile(uintptr(fd), fmt.Sprintf("pidfd of %d", pid))}
-	p := &process{pid: pid, handle: h, done: make(chan struct{})}
+	p := &Process{pid: pid, handle: h, done: make(chan struct{})}
 	p.stopWatching = func() { _ = h.file.Close() }
 	p.running.Go(func() {
 		if h.ended() != nil {
@@ -76,13 +76,13 @@ func watch(pid int) (*process, error) {
 
 // watchByStart watches a process by polling its start time. If another process gets the same ID, it
 // has another start time.
-func watchByStart(pid int) (*process, error) {
+func watchByStart(pid int) (*Process, error) {
 	q, ok, err := readProc(pid)
-	if err != nil || !ok || q.dead() {
+	if err != nil || !ok || q.Dead() {
 		return nil, err
 	}
 	return watchByPolling(pid, func() bool {
 		now, ok, err := readProc(pid)
-		return err != nil || ok && !now.dead() && now.start == q.start
+		return err != nil || ok && !now.Dead() && now.start == q.start
 	}), nil
 }

@@ -1,4 +1,4 @@
-package pgctl
+package postmaster
 
 import (
 	"encoding/binary"
@@ -36,21 +36,21 @@ func FreeSharedMemory(dir string) error {
 // program. freeSegment recognizes that by the key. It does not remove a segment that a process
 // uses.
 func freeSegment(dir string) error {
-	lock, ok, err := readLockFile(dir)
-	if err != nil || !ok || !lock.segment.known {
+	lock, ok, err := ReadLockFile(dir)
+	if err != nil || !ok || !lock.Segment.known {
 		return nil //nolint:nilerr // a file that cannot be read names no segment
 	}
 	var found unix.SysvShmDesc
-	if _, err := unix.SysvShmCtl(lock.segment.id, unix.IPC_STAT, &found); err != nil {
+	if _, err := unix.SysvShmCtl(lock.Segment.ID, unix.IPC_STAT, &found); err != nil {
 		return ignoreFreed(err)
 	}
-	if found.Nattch > 0 || found.Perm.Key != lock.segment.key {
+	if found.Nattch > 0 || found.Perm.Key != lock.Segment.key {
 		return nil
 	}
-	if err := freeDynamic(lock.segment.id); err != nil {
+	if err := freeDynamic(lock.Segment.ID); err != nil {
 		return err
 	}
-	_, err = unix.SysvShmCtl(lock.segment.id, unix.IPC_RMID, nil)
+	_, err = unix.SysvShmCtl(lock.Segment.ID, unix.IPC_RMID, nil)
 	return ignoreFreed(err)
 }
 
@@ -63,6 +63,8 @@ func ignoreFreed(err error) error {
 }
 
 const (
+	// memoryDir contains the files of POSIX shared memory.
+	memoryDir = "/dev/shm"
 	// segmentMagic begins the System V segment (PGShmemMagic in pg_shmem.h).
 	segmentMagic = 679834894
 	// controlOffset is the offset of dsm_control in PGShmemHeader on 64-bit systems.

@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package pgctl
+package postmaster
 
 import (
 	"fmt"
@@ -26,11 +26,11 @@ func worksIn(pid int, _ string) (bool, error) {
 
 // isPostmaster reports whether the process in lock runs a server program, was started at
 // the time in the file, and is not the child of another server process.
-func isPostmaster(lock lockFile, dir string) (bool, error) {
-	if ours, err := worksIn(lock.pid, dir); err != nil || !ours {
+func isPostmaster(lock LockFile, dir string) (bool, error) {
+	if ours, err := worksIn(lock.PID, dir); err != nil || !ours {
 		return false, err
 	}
-	out, err := exec.Command("ps", "-o", "ppid=,lstart=", "-p", fmt.Sprint(lock.pid)).Output()
+	out, err := exec.Command("ps", "-o", "ppid=,lstart=", "-p", fmt.Sprint(lock.PID)).Output()
 	if err != nil {
 		return false, ignoreExit(err)
 	}
@@ -51,9 +51,9 @@ func isPostmaster(lock lockFile, dir string) (bool, error) {
 	return !child, err
 }
 
-// commandLine returns nil, because ps does not separate arguments. Callers use
+// CommandLine returns nil, because ps does not separate arguments. Callers use
 // postmaster.opts instead.
-func commandLine(int) ([]string, error) { return nil, nil }
+func CommandLine(int) ([]string, error) { return nil, nil }
 
-// stragglers returns none, because the working directory of a process is unknown here.
-func stragglers(string) ([]int, error) { return nil, nil }
+// Stragglers returns none, because the working directory of a process is unknown here.
+func Stragglers(string) ([]int, error) { return nil, nil }
