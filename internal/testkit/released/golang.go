@@ -1,9 +1,11 @@
 package released
 
 import (
+	"cmp"
 	"fmt"
-	"go/constant"
+	"go/ast"
 	"go/types"
+	"regexp"
 	"strings"
 )
 
@@ -11,32 +13,71 @@ import (
 // fields and methods.
 //
 // An interface type that users can implement is one entry with all its methods, since a new method
-// breaks every implementation. The names of parameters are left out. The value of a constant is
-// included only if it is a string.
-func GoNames(packages []Package) Entries {
-	all := Entries{}
-	for _, p := range packages {
-		if p.Types.Name() == "main" || isInternal(short(p.Types.Path())) {
-			continue
+// breaks every implementation. The names of parameters are left out. Constants have their values.
+// A struct or an array that users can compare with == has a second entry that says so.
+//
+// A type of the list released may move to another package, if an alias keeps its name.
+func GoNames(packages []Package, released Entries) Entries {
+	all, moved := Entries{}, movedTypes(packages, released)
+	for name, o := range exported(packages) {
+		if named, ok := types.Unalias(o.Type()).(*types.Named); ok && moved[typeText(named)] == name {
+			all.named(name, o, named)
+		} else {
+			all.object(name, o)
 		}
-		scope := p.Types.Scope()
-		for _, name := range scope.Names() {
-			if o := scope.Lookup(name); o.Exported() {
-				all.object(short(p.Types.Path())+"."+name, o)
+	}
+	for name, text := range all {
+		all[name] = ourName.ReplaceAllStringFunc(text, func(full string) string {
+			path, typ := splitName(full)
+			if moved[full] == "" && (!ast.IsExported(typ) || isInternal(short(path))) {
+				return "(hidden type)" // users cannot refer to the type, so it may be renamed and moved
+			}
+			return cmp.Or(moved[full], short(path)+"."+typ)
+		})
+	}
+	return all
+}
+
+// ourName matches the name of a helios type in a result of typeText.
+var ourName = regexp.MustCompile(regexp.QuoteMeta(module) + `(/[\w/]+)?\.\w+`)
+
+func splitName(full string) (path, name string) {
+	dot := strings.LastIndex(full, ".")
+	return full[:dot], full[dot+1:]
+}
+
+// exported returns the top-level declarations that users can refer to, by their names in the lists.
+func exported(packages []Package) map[string]types.Object {
+	all := map[string]types.Object{}
+	for _, p := range packages {
+		path := short(p.Types.Path())
+		for _, name := range p.Types.Scope().Names() {
+			if ast.IsExported(name) && p.Types.Name() != "main" && !isInternal(path) {
+				all[path+"."+name] = p.Types.Scope().Lookup(name)
 			}
 		}
 	}
 	return all
 }
 
+// movedTypes finds the aliases that were released as types of their own. It returns their names,
+// by the full names of the types that they stand for.
+func movedTypes(packages []Package, released Entries) map[string]string {
+	moved := map[string]string{}
+	for name, o := range exported(packages) {
+		was := released[name]
+		if t, ok := o.(*types.TypeName); ok && t.IsAlias() && was != "" && !strings.HasPrefix(was, "type = ") {
+			moved[typeText(t.Type())] = name
+		}
+	}
+	return moved
+}
+
 // object adds a top-level declaration of a package.
 func (e Entries) object(name string, o types.Object) {
 	switch o := o.(type) {
 	case *types.Const:
-		e[name] = "const " + typeText(o.Type())
-		if o.Val().Kind() == constant.String {
-			e[name] += " = " + o.Val().ExactString()
-		}
+		e[name] = "const " + typeText(o.Type()) + " = " + o.Val().ExactString()
 	case *types.Var:
 		e[name] = "var " + typeText(o.Type())
 	case *types.Func:
@@ -66,6 +107,12 @@ func (e Entries) named(name string, o types.Object, t *types.Named) {
 	case *types.Struct:
 		e[name] = "type " + parametersText(t.TypeParams()) + "struct"
 		e.fields(name, under)
+	}
+	switch t.Underlying().(type) {
+	case *types.Struct, *types.Array:
+		if types.Comparable(t) {
+			e[name+" is comparable"] = ""
+		}
 	}
 	byValue := types.NewMethodSet(t)
 	for m := range types.NewMethodSet(types.NewPointer(t)).Methods() {
@@ -120,7 +167,7 @@ func pointed(t types.Type) types.Type {
 }
 
 // typeText formats a type without aliases and without the names of parameters, since programs do
-// not depend on them.
+// not depend on them. Packages have their full paths.
 func typeText(t types.Type) string {
 	t = types.Unalias(t)
 	switch t := t.(type) {
@@ -138,15 +185,9 @@ func typeText(t types.Type) string {
 		return signatureText(t)
 	case *types.Interface:
 		return interfaceText(t)
-	case *types.Named:
-		if p := t.Obj().Pkg(); p != nil && isOurs(p.Path()) && (!t.Obj().Exported() || isInternal(short(p.Path()))) {
-			return "(hidden type)" // users cannot refer to the type, so it may be renamed and moved
-		}
 	}
-	return types.TypeString(t, qualifier)
+	return types.TypeString(t, nil)
 }
-
-func qualifier(p *types.Package) string { return short(p.Path()) }
 
 func signatureText(s *types.Signature) string {
 	var params, results []string
@@ -180,7 +221,7 @@ func interfaceText(i *types.Interface) string {
 		return "any"
 	}
 	if !i.IsMethodSet() { // a type constraint
-		return types.TypeString(i, qualifier)
+		return types.TypeString(i, nil)
 	}
 	var methods []string
 	for m := range i.Methods() {

@@ -12,9 +12,9 @@ import (
 
 // JSONFields returns the JSON fields of every struct with a json tag, exported or not. The name of
 // an entry consists of the Go type and the JSON field. The type of an entry is the field's JSON
-// type.
-func JSONFields(packages []Package) Entries {
-	all := Entries{}
+// type. A type that has moved keeps the name that it has in goNames, the released list of [GoNames].
+func JSONFields(packages []Package, goNames Entries) Entries {
+	all, moved := Entries{}, movedTypes(packages, goNames)
 	for _, p := range packages {
 		for _, o := range p.Info.Defs {
 			name, ok := o.(*types.TypeName)
@@ -25,12 +25,17 @@ func JSONFields(packages []Package) Entries {
 			if !ok || !isTagged(s) {
 				continue
 			}
-			for field, kind := range fieldsOf(s) {
-				all[short(p.Types.Path())+"."+name.Name()+" "+field] = kind
+			for field, kind := range fieldsOf(s, moved) {
+				all[typeName(name.Type(), moved)+" "+field] = kind
 			}
 		}
 	}
 	return all
+}
+
+// typeName returns the name of a type in the lists. The map moved comes from movedTypes.
+func typeName(t types.Type, moved map[string]string) string {
+	return cmp.Or(moved[typeText(t)], types.TypeString(t, func(p *types.Package) string { return short(p.Path()) }))
 }
 
 // isTagged reports whether a struct has a json tag.
@@ -44,7 +49,7 @@ func isTagged(s *types.Struct) bool {
 }
 
 // fieldsOf returns the fields of a struct by their JSON names, including those of embedded structs.
-func fieldsOf(s *types.Struct) map[string]string {
+func fieldsOf(s *types.Struct, moved map[string]string) map[string]string {
 	own, embedded := map[string]string{}, map[string]string{}
 	for i := range s.NumFields() {
 		f := s.Field(i)
@@ -54,11 +59,11 @@ func fieldsOf(s *types.Struct) map[string]string {
 		switch {
 		case tag == "-":
 		case f.Embedded() && isStruct && name == "":
-			maps.Copy(embedded, fieldsOf(inner))
+			maps.Copy(embedded, fieldsOf(inner, moved))
 		case f.Exported() && slices.Contains(strings.Split(options, ","), "string"):
 			own[cmp.Or(name, f.Name())] = "string"
 		case f.Exported():
-			own[cmp.Or(name, f.Name())] = jsonType(f.Type())
+			own[cmp.Or(name, f.Name())] = jsonType(f.Type(), moved)
 		}
 	}
 	maps.Copy(embedded, own)
@@ -67,9 +72,9 @@ func fieldsOf(s *types.Struct) map[string]string {
 
 // jsonType returns the JSON type that encoding/json writes for a Go type. For a struct, it returns
 // the name of the Go type if users can see this type, else "object".
-func jsonType(t types.Type) string {
+func jsonType(t types.Type, moved map[string]string) string {
 	t = types.Unalias(pointed(t))
-	named := types.TypeString(t, qualifier)
+	named := typeName(t, moved)
 	switch {
 	case has(t, "MarshalJSON") && mayBeRenamed(named):
 		return "any"
@@ -91,11 +96,11 @@ func jsonType(t types.Type) string {
 		if types.Identical(under.Elem(), types.Typ[types.Byte]) {
 			return "string"
 		}
-		return "[]" + jsonType(under.Elem())
+		return "[]" + jsonType(under.Elem(), moved)
 	case *types.Array:
-		return "[]" + jsonType(under.Elem())
+		return "[]" + jsonType(under.Elem(), moved)
 	case *types.Map:
-		return "map of " + jsonType(under.Elem())
+		return "map of " + jsonType(under.Elem(), moved)
 	case *types.Struct:
 		if mayBeRenamed(named) {
 			return "object"

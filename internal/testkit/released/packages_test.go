@@ -5,24 +5,58 @@ import (
 	"go/importer"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"slices"
 	"testing"
 )
 
 // source returns a package at path in the module. It has one file, which may import the standard
-// library.
-func source(t *testing.T, path, text string) []Package {
+// library and the packages in others.
+func source(t *testing.T, path, text string, others ...Package) []Package {
 	t.Helper()
 	set := token.NewFileSet()
 	file, err := parser.ParseFile(set, "x.go", "package x\n"+text, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := check(set, module+"/"+path, []*ast.File{file}, importer.Default())
+	p, err := check(set, module+"/"+path, []*ast.File{file}, imports(others))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return []Package{p}
+	return append(others, p)
+}
+
+type imports []Package
+
+func (all imports) Import(path string) (*types.Package, error) {
+	for _, p := range all {
+		if p.Types.Path() == path {
+			return p.Types, nil
+		}
+	}
+	return importer.Default().Import(path)
+}
+
+func TestATypeMayMoveToAnotherPackage(t *testing.T) {
+	const fields, uses = "struct{ A int `json:\"a\"` }", "; type U struct{ T *T `json:\"t\"` }"
+	before := source(t, "x", "type T "+fields+"; func (*T) M() {}"+uses)
+	names := GoNames(before, nil)
+	for name, tt := range map[string]struct {
+		path, there, here string
+		broken            int
+	}{
+		"an alias":                  {"y", "type V " + fields + "; func (*V) M() {}", "type T = y.V", 0},
+		"of an internal type":       {"internal/y", "type V " + fields + "; func (*V) M() {}", "type T = y.V", 0},
+		"that lacks a method":       {"y", "type V " + fields, "type T = y.V", 1},
+		"a type defined by another": {"internal/y", "type V " + fields, "type T y.V; func (*T) M() {}", 0},
+	} {
+		after := source(t, "x", `import y "`+module+"/"+tt.path+`"; `+tt.here+uses, source(t, tt.path, tt.there)...)
+		broken, _ := Compare(names, GoNames(after, names))
+		inJSON, _ := Compare(JSONFields(before, nil), JSONFields(after, names))
+		if len(broken) != tt.broken || inJSON != nil {
+			t.Errorf("%s: broken are %q and %q, want %d Go names", name, broken, inJSON, tt.broken)
+		}
+	}
 }
 
 func TestChangesOfGoNames(t *testing.T) {
@@ -54,15 +88,17 @@ func TestChangesOfGoNames(t *testing.T) {
 		"an interface that others cannot implement has one": {
 			`type T interface{ A(); t() }`, `type T interface{ A(); B(); t() }`, nil, []string{"x.T.B: func (T) B()"},
 		},
-		"a constant's text":   {`const C = "a"`, `const C = "b"`, []string{`x.C: const untyped string = "a" (is now const untyped string = "b")`}, nil},
-		"a constant's number": {`const C = 1`, `const C = 2`, nil, nil},
-		"an underlying type":  {`type T int`, `type T string`, []string{"x.T: type int (is now type string)"}, nil},
+		"a constant's text":    {`const C = "a"`, `const C = "b"`, []string{`x.C: const untyped string = "a" (is now const untyped string = "b")`}, nil},
+		"a constant's number":  {`const C = 1`, `const C = 2`, []string{"x.C: const untyped int = 1 (is now const untyped int = 2)"}, nil},
+		"no longer comparable": {`type T struct{ a int }`, `type T struct{ a []int }`, []string{"x.T is comparable (is missing)"}, nil},
+		"comparable":           {`type T struct{ a []int }`, `type T struct{ a int }`, nil, []string{"x.T is comparable"}},
+		"an underlying type":   {`type T int`, `type T string`, []string{"x.T: type int (is now type string)"}, nil},
 		"a type parameter": {
 			`func F[A any](a A) {}`, `func F[A comparable](a A) {}`, []string{"x.F: func[A any](A) (is now func[A comparable](A))"}, nil,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			broken, unlisted := Compare(GoNames(source(t, "x", tt.before)), GoNames(source(t, "x", tt.after)))
+			broken, unlisted := Compare(GoNames(source(t, "x", tt.before), nil), GoNames(source(t, "x", tt.after), nil))
 			if !slices.Equal(broken, tt.broken) || !slices.Equal(unlisted, tt.unlisted) {
 				t.Errorf("Compare =\n%q\n%q, want\n%q\n%q", broken, unlisted, tt.broken, tt.unlisted)
 			}
@@ -72,7 +108,7 @@ func TestChangesOfGoNames(t *testing.T) {
 
 func TestNamesOfInternalPackagesAreNotReleased(t *testing.T) {
 	for _, path := range []string{"internal/x", "server/internal/x"} {
-		if got := GoNames(source(t, path, `func F() {}`)); len(got) > 0 {
+		if got := GoNames(source(t, path, `func F() {}`), nil); len(got) > 0 {
 			t.Errorf("GoNames of %s = %q, want none", path, got)
 		}
 	}
@@ -109,7 +145,7 @@ x.answer raw: string
 x.answer took: number
 x.base name: string
 `
-	if got := string(JSONFields(source(t, "x", text)).Format()); got != want {
+	if got := string(JSONFields(source(t, "x", text), nil).Format()); got != want {
 		t.Errorf("JSONFields =\n%swant\n%s", got, want)
 	}
 }

@@ -14,10 +14,11 @@ func TestReleasedGoNamesStay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	released.Check(t, "../../../api/go.txt", released.GoNames(packages))
+	names := released.Read(t, "../../../api/go.txt")
+	released.Check(t, "../../../api/go.txt", released.GoNames(packages, names))
 	released.Check(t, "../../../api/environment.txt", released.Variables(packages))
 	fields := "../../../api/json.txt"
-	released.Check(t, fields, released.KeepRenamed(released.Read(t, fields), released.JSONFields(packages)))
+	released.Check(t, fields, released.KeepRenamed(released.Read(t, fields), released.JSONFields(packages, names)))
 }
 
 func TestReleasedDSNKeysStay(t *testing.T) {
