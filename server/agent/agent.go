@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -46,52 +45,36 @@ type Agent struct {
 	ordersChanged chan struct{}  // an element requests new orders for the guard
 	runEnded      chan struct{}  // closed when Run ends
 
-	loggedPlan failover.RejoinPlan // the last plan that was logged; guarded by serverLock
+	loggedPlan       failover.RejoinPlan // the last plan that was logged; guarded by serverLock
+	recovered        wal.LSN             // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
+	certificateLoads int                 // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
 
-	recovered wal.LSN // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
-	clones    cloneStatus
+	source relaySource
+	clones cloneStatus
 
-	certificateLoads int // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
-
-	sourceLock     sync.Mutex    // held while the relay's source changes
-	sourceName     string        // name of the current source; guarded by sourceLock
-	sourceEpoch    atomic.Uint64 // the epoch in which the source was set
-	upstreamResets atomic.Int64  // how often the walreceiver was sent back to this agent's relay
-
-	mu                 sync.Mutex
-	assignment         failover.Assignment
-	assigned           bool
-	state              failover.ServerState
-	reason             string
-	facts              facts
-	known              bool          // the running server has reported the facts
-	startedAt          time.Duration // when the running server was started or adopted
-	unseen             wal.Position  // end of the WAL in the files of a standby that accepts no connections yet; zero if the files were not read
-	configError        string        // lines of PostgreSQL's configuration files with errors; "" if there are none
-	boundSlots         []string      // see failover.Report.BoundSlots
-	diverged           bool
-	salvaged           wal.Position   // end of a crashed server's WAL, set when the relay has all of it; zero before
-	declinesLease      bool           // the agent requests no lease until the server is up again
-	downSince          time.Duration  // when the server ended
-	downSeq            uint64         // number of the last report before the server ended
-	isolation          string         // why a primary without a lease must be stopped; "" if it may run
-	isolationStop      string         // why an isolated primary was stopped; "" if none was stopped since the last start
-	replacedSince      time.Duration  // when assignments began to name another primary; 0 if the current assignment does not
-	refusesWrites      bool           // the server must refuse writes: it is a primary without a lease and may have been replaced
-	awayUntil          time.Duration  // end of this companion's announced absence; 0 if none is announced
-	stoppedEpoch       failover.Epoch // the last epoch in which Stop was called
-	primaryConninfo    string         // the last value that was written to the setting
-	otherUpstreamSince time.Duration  // when the walreceiver left this agent's relay for another upstream; 0 if it uses the relay
-	settingsLoaded     time.Time      // value of facts.Loaded when our settings were last compared with the server's own
-	gateCheck          gateCheck      // whether the commit gate can connect to the server
-	standing           standing
-	condition          condition // disks, logins and other observations for operators
-	requests           requests
-	rejoining          rejoining
-	archiving          chan struct{}           // closed when finishArchiving has ended; nil if it has never run
-	copyingFrom        string                  // the primary that the data directory is being copied from, or rewound to
-	stopCopying        context.CancelCauseFunc // ends the copying
-	changed            chan struct{}
+	mu             sync.Mutex
+	assignment     failover.Assignment
+	assigned       bool
+	state          failover.ServerState
+	reason         string
+	facts          facts
+	process        process
+	fence          fence
+	upstream       upstream
+	copying        copying
+	configError    string         // lines of PostgreSQL's configuration files with errors; "" if there are none
+	boundSlots     []string       // see failover.Report.BoundSlots
+	declinesLease  bool           // the agent requests no lease until the server is up again
+	downSince      time.Duration  // when the server ended
+	downSeq        uint64         // number of the last report before the server ended
+	stoppedEpoch   failover.Epoch // the last epoch in which Stop was called
+	settingsLoaded time.Time      // value of facts.Loaded when our settings were last compared with the server's own
+	standing       standing
+	condition      condition // disks, logins and other observations for operators
+	requests       requests
+	rejoining      rejoining
+	archiving      chan struct{} // closed when finishArchiving has ended; nil if it has never run
+	changed        chan struct{}
 }
 
 // New returns an agent that is not running yet. It reads the promises of earlier runs.

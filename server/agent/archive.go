@@ -34,7 +34,7 @@ func (a *Agent) archiveNode() walarchive.Node {
 	defer a.mu.Unlock()
 	f, as := a.facts, a.assignment
 	return walarchive.Node{
-		Up:        running && a.known && a.state == failover.ServerUp && a.otherCluster(f.SystemID) == "",
+		Up:        running && a.process.known && a.state == failover.ServerUp && a.otherCluster(f.SystemID) == "",
 		StartedAt: f.StartedAt, SystemID: f.SystemID, Timeline: f.Timeline, Standby: f.Recovery,
 		Serving: as.Phase == failover.PhaseReady && as.Primary.Name == a.cfg.Name && as.Timeline == f.Timeline,
 		Planned: len(history) > 0 && history[len(history)-1].Planned,

@@ -148,7 +148,7 @@ func (a *Agent) forgetFailure() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch c, now := &a.condition, a.clock(); {
-	case c.failure == "" || !a.known:
+	case c.failure == "" || !a.process.known:
 	case c.upSince == 0:
 		c.upSince = now
 	case now-c.upSince >= failureMemory:

@@ -49,7 +49,7 @@ func (a *Agent) checkData(ctx context.Context) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.facts, a.diverged = facts{}, false // reports must not name a position that the node has lost
+	a.facts, a.process.diverged = facts{}, false // reports must not name a position that the node has lost
 	return nil
 }
 

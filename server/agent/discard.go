@@ -46,6 +46,6 @@ func (a *Agent) Discard(ctx context.Context) error {
 	syscall.Rmdir(a.cfg.DataDir) //nolint:errcheck // a mount point or a link stays
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.facts, a.known = facts{}, false
+	a.facts, a.process.known = facts{}, false
 	return err
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,11 +20,18 @@ import (
 
 var errSealed = errors.New("agent: the epoch is sealed")
 
+// A relaySource is the server or relay from which this agent's relay takes WAL.
+type relaySource struct {
+	mu    sync.Mutex // also held while an epoch is promised, so that no older epoch sets a source afterwards
+	name  string
+	epoch atomic.Uint64 // the epoch in which the source was set; may be read without mu
+}
+
 // setSource sets the source from which the relay takes WAL in epoch. It fails if this agent knows a
 // newer epoch.
 func (a *Agent) setSource(epoch failover.Epoch, name string, source []*pgconn.Config) error {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
 	if epoch < a.promises.get().newest() {
 		return errSealed
 	}
@@ -32,35 +41,35 @@ func (a *Agent) setSource(epoch failover.Epoch, name string, source []*pgconn.Co
 	if err := a.setSourceLocked(name, source); err != nil {
 		return err
 	}
-	a.sourceEpoch.Store(uint64(epoch))
+	a.source.epoch.Store(uint64(epoch))
 	return nil
 }
 
 // isSourced reports whether the relay already has that source in epoch.
 func (a *Agent) isSourced(epoch failover.Epoch, name string) bool {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
-	return name == a.sourceName && failover.Epoch(a.sourceEpoch.Load()) == epoch && epoch >= a.promises.get().newest()
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
+	return name == a.source.name && failover.Epoch(a.source.epoch.Load()) == epoch && epoch >= a.promises.get().newest()
 }
 
 func (a *Agent) setSourceLocked(name string, source []*pgconn.Config) error {
-	if name == a.sourceName {
+	if name == a.source.name {
 		return nil
 	}
 	if err := a.relay.SetSource(source); err != nil {
 		return err
 	}
-	a.sourceName = name
+	a.source.name = name
 	return nil
 }
 
 // retrySource makes the next step set the relay's source again if the relay has lost its
 // connection.
 func (a *Agent) retrySource() {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
 	if !a.relay.Status().Connected {
-		a.sourceName = ""
+		a.source.name = ""
 	}
 }
 
@@ -103,7 +112,7 @@ func (a *Agent) sourceFrom(epoch failover.Epoch, m failover.Member) error {
 // follow keeps a standby connected to the primary.
 func (a *Agent) follow(ctx context.Context, as failover.Assignment) error {
 	a.mu.Lock()
-	at, known := a.facts.position(), a.known
+	at, known := a.facts.position(), a.process.known
 	a.mu.Unlock()
 	if !known {
 		var err error
@@ -145,7 +154,7 @@ func (a *Agent) standbyConninfo(m failover.Member) string {
 	// not detect a frozen relay, because its kernel answers them: see Upstream in guard.Orders.
 	// Their count alternates between 2 and 3 to reconnect the walreceiver: see restoreUpstream.
 	return a.conninfo(a.cfg.RelayAddr, m.Postgres) + " application_name=" + dsn.QuoteValue(a.cfg.Name) +
-		fmt.Sprintf(" connect_timeout=3 keepalives_idle=5 keepalives_interval=2 keepalives_count=%d", 2+a.upstreamResets.Load()%2) + database
+		fmt.Sprintf(" connect_timeout=3 keepalives_idle=5 keepalives_interval=2 keepalives_count=%d", 2+a.upstream.resets.Load()%2) + database
 }
 
 // directConninfo returns the primary_conninfo of a standby of m that does not use this agent's
@@ -175,7 +184,7 @@ func (a *Agent) conninfo(addresses ...string) string {
 // setPrimaryConninfo writes primary_conninfo if it has changed, and reloads the configuration.
 func (a *Agent) setPrimaryConninfo(ctx context.Context, conninfo string) error {
 	a.mu.Lock()
-	same := a.primaryConninfo == conninfo
+	same := a.upstream.conninfo == conninfo
 	a.mu.Unlock()
 	if same {
 		return nil
@@ -193,7 +202,7 @@ func (a *Agent) setPrimaryConninfo(ctx context.Context, conninfo string) error {
 		return err
 	}
 	a.mu.Lock()
-	a.primaryConninfo = conninfo
+	a.upstream.conninfo = conninfo
 	a.mu.Unlock()
 	notify(a.probeNow)
 	return nil
@@ -203,26 +212,39 @@ func (a *Agent) setPrimaryConninfo(ctx context.Context, conninfo string) error {
 // connects to another upstream if the relay does not answer.
 const otherUpstreamLimit = 500 * time.Millisecond
 
+// An upstream describes where the walreceiver of a standby gets WAL. Agent.mu guards it, except resets.
+type upstream struct {
+	conninfo   string        // the last value that was written to primary_conninfo
+	otherSince time.Duration // when the walreceiver left this agent's relay; 0 if it uses the relay
+	resets     atomic.Int64  // how often the walreceiver was sent back to the relay
+}
+
+// observe notes whether the walreceiver uses another upstream than the relay. After each
+// otherUpstreamLimit of that, it counts a reset and returns true.
+func (u *upstream) observe(astray bool, now time.Duration) (reset bool) {
+	switch {
+	case !astray:
+		u.otherSince = 0
+	case u.otherSince == 0:
+		u.otherSince = now
+	case now-u.otherSince >= otherUpstreamLimit:
+		u.otherSince = now
+		u.resets.Add(1)
+		return true
+	}
+	return false
+}
+
 // restoreUpstream sends a walreceiver back to this agent's relay, because only this relay reports
 // the standby's position to the primary's commit gate. pg_terminate_backend does not end a
 // walreceiver. But a walreceiver connects again, to the first host that answers, when
-// primary_conninfo changes. So restoreUpstream changes upstreamResets, and with it a keepalive
+// primary_conninfo changes. So restoreUpstream changes upstream.resets, and with it a keepalive
 // parameter in standbyConninfo.
 func (a *Agent) restoreUpstream(ctx context.Context) {
 	now, connected := a.clock(), a.relay.Status().Connected
 	a.mu.Lock()
 	astray := a.facts.Receiver && net.JoinHostPort(a.facts.Host, fmt.Sprint(a.facts.Port)) != a.cfg.RelayAddr && connected
-	switch {
-	case !astray:
-		a.otherUpstreamSince = 0
-	case a.otherUpstreamSince == 0:
-		a.otherUpstreamSince = now
-	}
-	long := astray && now-a.otherUpstreamSince >= otherUpstreamLimit
-	if long {
-		a.otherUpstreamSince = now // begin the time limit again
-		a.upstreamResets.Add(1)
-	}
+	long := a.upstream.observe(astray, now)
 	a.mu.Unlock()
 	if long {
 		a.log.InfoContext(ctx, "the standby streams from another upstream: reconnecting it to its own relay")
@@ -233,9 +255,9 @@ func (a *Agent) restoreUpstream(ctx context.Context) {
 // so once for each source of the relay, since it may have to read much WAL.
 func (a *Agent) readUnseen(ctx context.Context, as failover.Assignment) (wal.Position, error) {
 	a.mu.Lock()
-	at := a.unseen
+	at := a.process.unseen
 	a.mu.Unlock()
-	if at != (wal.Position{}) && failover.Epoch(a.sourceEpoch.Load()) == as.Epoch {
+	if at != (wal.Position{}) && failover.Epoch(a.source.epoch.Load()) == as.Epoch {
 		return at, nil
 	}
 	at, err := a.pg.ReceivedWAL(ctx)
@@ -244,7 +266,7 @@ func (a *Agent) readUnseen(ctx context.Context, as failover.Assignment) (wal.Pos
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.unseen = at
+	a.process.unseen = at
 	return at, nil
 }
 
@@ -252,9 +274,9 @@ func (a *Agent) readUnseen(ctx context.Context, as failover.Assignment) (wal.Pos
 // timeline.
 func (a *Agent) isDiverged(as failover.Assignment) bool {
 	a.mu.Lock()
-	at, known := a.facts.position(), a.known && a.facts.Recovery
-	if !a.known {
-		at, known = a.unseen, true
+	at, known := a.facts.position(), a.process.known && a.facts.Recovery
+	if !a.process.known {
+		at, known = a.process.unseen, true
 	}
 	a.mu.Unlock()
 	if !known || as.Phase != failover.PhaseReady || at.Timeline >= as.Timeline {
@@ -272,10 +294,10 @@ func (a *Agent) noteDiverged(ctx context.Context, as failover.Assignment) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	at := a.facts.position()
-	if !a.known {
-		at = a.unseen
+	if !a.process.known {
+		at = a.process.unseen
 	}
-	a.diverged, a.state = true, failover.ServerDiverged
+	a.process.diverged, a.state = true, failover.ServerDiverged
 	a.reason = fmt.Sprintf("it is at %s, but timeline %s began at %s", at, as.Timeline, as.SwitchLSN)
 	a.log.WarnContext(ctx, "the standby has WAL past the fork and must be rewound", "at", at, "timeline", as.Timeline, "fork", as.SwitchLSN)
 	a.notifyLeaderLocked()

@@ -41,7 +41,7 @@ func (a *Agent) checkGate(ctx context.Context) {
 	connected := a.isGateConnected()
 	a.mu.Lock()
 	loaded := a.facts.Loaded
-	due := a.known && a.gateCheck.due(a.clock(), loaded, !a.facts.Recovery && !connected)
+	due := a.process.known && a.process.gateCheck.due(a.clock(), loaded, !a.facts.Recovery && !connected)
 	a.mu.Unlock()
 	if due {
 		a.checkGateNow(ctx, loaded)
@@ -65,11 +65,11 @@ func (a *Agent) checkGateNow(ctx context.Context, loaded time.Time) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.known {
+	if !a.process.known {
 		return // another server was started meanwhile
 	}
-	was := a.gateCheck.problem
-	a.gateCheck = gateCheck{done: true, at: a.clock(), loaded: loaded, problem: problem}
+	was := a.process.gateCheck.problem
+	a.process.gateCheck = gateCheck{done: true, at: a.clock(), loaded: loaded, problem: problem}
 	if problem == was {
 		return
 	}
@@ -83,9 +83,9 @@ func (a *Agent) checkGateNow(ctx context.Context, loaded time.Time) {
 
 // isGateConnected reports whether the relay receives WAL from the local server.
 func (a *Agent) isGateConnected() bool {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
-	return a.sourceName == a.localSource() && a.relay.Status().Connected
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
+	return a.source.name == a.localSource() && a.relay.Status().Connected
 }
 
 // gateError returns an error if the commit gate cannot connect or the server refuses every session,
@@ -93,14 +93,14 @@ func (a *Agent) isGateConnected() bool {
 // has failed, so that an election does not wait.
 func (a *Agent) gateError(ctx context.Context) error {
 	a.mu.Lock()
-	problem, loaded := a.gateCheck.problem, a.facts.Loaded
+	problem, loaded := a.process.gateCheck.problem, a.facts.Loaded
 	a.mu.Unlock()
 	if problem != "" {
 		a.checkGateNow(ctx, loaded)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return errorOf(cmp.Or(a.gateCheck.problem, a.refusalLocked()))
+	return errorOf(cmp.Or(a.process.gateCheck.problem, a.refusalLocked()))
 }
 
 // errorOf returns an error with the text of a problem; nil for "".

@@ -74,9 +74,9 @@ func (a *Agent) orders() guard.Orders {
 	o := guard.Orders{Now: a.clock(), Silence: a.orderInterval() * 5 / 2}
 	to := a.assignment.Primary
 	switch {
-	case epoch != 0, promised.PrimaryEpoch != 0 && a.known && !a.facts.Recovery:
+	case epoch != 0, promised.PrimaryEpoch != 0 && a.process.known && !a.facts.Recovery:
 		// 1 is a time in the past: without a lease, another node may be the primary already.
-		o.WritesUntil, o.RefuseWrites = max(until, a.awayUntil, 1), a.refusesWrites
+		o.WritesUntil, o.RefuseWrites = max(until, a.fence.awayUntil, 1), a.fence.refusesWrites
 		a.addOthersLocked(&o)
 	case to.Name != "" && to.Name != a.cfg.Name && a.assignment.Phase != failover.PhaseFenced && a.assignment.Epoch >= promised.newest():
 		o.Upstream, o.Silence = a.directConninfo(to), standbySilence
@@ -104,7 +104,7 @@ func (a *Agent) addOthersLocked(o *guard.Orders) {
 			o.Others = append(o.Others, m.Companion)
 		}
 	}
-	o.Stop = candidates > 0 && s.Settings.AutoFailover && !s.Paused && a.awayUntil == 0 && a.cfg.Fencing == FencingStrict
+	o.Stop = candidates > 0 && s.Settings.AutoFailover && !s.Paused && a.fence.awayUntil == 0 && a.cfg.Fencing == FencingStrict
 }
 
 // Away tells the agent that this process ends, and that the leader will not replace the primary
@@ -112,7 +112,7 @@ func (a *Agent) addOthersLocked(o *guard.Orders) {
 func (a *Agent) Away(until time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.awayUntil = until
+	a.fence.awayUntil = until
 }
 
 // setRefusesWrites sets whether the server must refuse writes, as a primary without a lease. The
@@ -121,10 +121,10 @@ func (a *Agent) Away(until time.Duration) {
 func (a *Agent) setRefusesWrites(on bool) (changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.refusesWrites == on {
+	if a.fence.refusesWrites == on {
 		return false
 	}
-	a.refusesWrites = on
+	a.fence.refusesWrites = on
 	notify(a.ordersChanged)
 	notify(a.wake)
 	return true
@@ -133,5 +133,5 @@ func (a *Agent) setRefusesWrites(on bool) (changed bool) {
 func (a *Agent) isRefusingWrites() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.refusesWrites
+	return a.fence.refusesWrites
 }

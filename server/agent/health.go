@@ -34,11 +34,22 @@ func (a *Agent) watchEnd(ctx context.Context) {
 	}
 }
 
+// A process contains what the agent has learned about one postmaster. Each start or adoption replaces
+// all of it.
+type process struct {
+	startedAt time.Duration // when it was started or adopted
+	known     bool          // it runs, and has reported the facts
+	diverged  bool
+	unseen    wal.Position // end of the WAL in the files of a standby that accepts no connections yet; zero if the files were not read
+	salvaged  wal.Position // end of its WAL after a crash, set when the relay has all of it; zero before
+	gateCheck gateCheck    // whether the commit gate can connect to it
+}
+
 // noteRunning records that a server was started or adopted.
 func (a *Agent) noteRunning() {
 	a.mu.Lock()
-	a.state, a.reason, a.known, a.diverged, a.isolationStop = failover.ServerStarting, "", false, false, ""
-	a.salvaged, a.gateCheck, a.unseen, a.startedAt = wal.Position{}, gateCheck{}, wal.Position{}, a.clock()
+	a.state, a.reason, a.fence.stopped = failover.ServerStarting, "", ""
+	a.process = process{startedAt: a.clock()}
 	a.condition.admission, a.condition.replay, a.condition.config.version = admission{}, "", ""
 	a.mu.Unlock()
 	notify(a.serverStarted)
@@ -54,7 +65,7 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	now := a.clock()
 	a.lease.GiveBack(now)
 	a.mu.Lock()
-	a.downSince, a.downSeq, a.salvaged = now, a.requests.seq, wal.Position{}
+	a.downSince, a.downSeq, a.process.salvaged = now, a.requests.seq, wal.Position{}
 	a.mu.Unlock()
 	end := pglog.EndOf(a.cfg.DataDir, a.pg.Log())
 	a.salvage(ctx)
@@ -64,8 +75,8 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	a.lease.GiveBack(a.clock()) // in case the lease was granted again
 	a.mu.Lock()
 	switch {
-	case a.isolationStop != "":
-		a.reason = a.isolationStop // a probe may have changed the reason meanwhile
+	case a.fence.stopped != "":
+		a.reason = a.fence.stopped // a probe may have changed the reason meanwhile
 	case a.state == failover.ServerHung:
 	case end.Cause == "":
 		a.reason = "the postmaster has ended"
@@ -77,8 +88,8 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	}
 	// A primary that was stopped because it was isolated still requests its lease: if no other node
 	// has taken over, it can continue.
-	a.state, a.known, a.declinesLease = failover.ServerDown, false, a.isolationStop == ""
-	a.downSeq, a.isolation = a.requests.seq, ""
+	a.state, a.process.known, a.declinesLease = failover.ServerDown, false, a.fence.stopped == ""
+	a.downSeq, a.fence.mustStop = a.requests.seq, ""
 	a.notifyLeaderLocked()
 	a.mu.Unlock()
 	a.probeConn.close()
@@ -94,9 +105,9 @@ const salvageBudget = 500 * time.Millisecond
 // standbys can then get it, so no acknowledged commit is lost even in async mode. It does nothing
 // if the epoch is sealed.
 func (a *Agent) salvage(ctx context.Context) {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
-	if a.sourceName != a.localSource() || failover.Epoch(a.sourceEpoch.Load()) < a.promises.get().newest() {
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
+	if a.source.name != a.localSource() || failover.Epoch(a.source.epoch.Load()) < a.promises.get().newest() {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, salvageBudget, fmt.Errorf("not done within %v", salvageBudget))
@@ -108,8 +119,8 @@ func (a *Agent) salvage(ctx context.Context) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.pg.Running() { // noteRunning has cleared a.salvaged if the server runs again
-		a.salvaged = end
+	if !a.pg.Running() { // noteRunning has cleared a.process.salvaged if the server runs again
+		a.process.salvaged = end
 	}
 }
 
@@ -199,14 +210,14 @@ func (g *startupGrace) ended(answered bool, now time.Duration) bool {
 func (a *Agent) hasAnswered() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.known
+	return a.process.known
 }
 
 // isAnswering reports whether the server has answered since it was started, and accepts sessions.
 func (a *Agent) isAnswering() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.known && a.refusalLocked() == ""
+	return a.process.known && a.refusalLocked() == ""
 }
 
 // A hangDetector decides from failed probes whether a server hangs.
@@ -306,16 +317,16 @@ func (a *Agent) noteFacts(f facts) {
 		return
 	}
 	state := failover.ServerUp
-	if a.diverged && f.Recovery {
+	if a.process.diverged && f.Recovery {
 		state = failover.ServerDiverged
 	}
-	news := !a.known || a.state != state ||
+	news := !a.process.known || a.state != state ||
 		f.Recovery != a.facts.Recovery || f.Timeline != a.facts.Timeline || f.Receiver != a.facts.Receiver ||
 		f.Host != a.facts.Host || f.Port != a.facts.Port
 	if state == failover.ServerUp {
 		a.reason, a.declinesLease = "", false
 	}
-	a.state, a.facts, a.known = state, f, true
+	a.state, a.facts, a.process.known = state, f, true
 	if news {
 		a.notifyLeaderLocked()
 	}

@@ -39,5 +39,5 @@ const raiseLimit = 10 * time.Second
 func (a *Agent) isPaused() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.known && a.facts.Recovery && a.facts.Paused
+	return a.process.known && a.facts.Recovery && a.facts.Paused
 }

@@ -107,7 +107,7 @@ func (k *slotKeeper) reset() {
 func (k *slotKeeper) step(ctx context.Context) error {
 	a := k.a
 	a.mu.Lock()
-	answers, standby, as, started := a.known && a.state == failover.ServerUp, a.facts.Recovery, a.assignment, a.facts.StartedAt
+	answers, standby, as, started := a.process.known && a.state == failover.ServerUp, a.facts.Recovery, a.assignment, a.facts.StartedAt
 	a.mu.Unlock()
 	if !answers || !a.pg.Running() || as.Phase != failover.PhaseReady {
 		k.reset()

@@ -36,7 +36,7 @@ func (a *Agent) watchLogins(ctx context.Context) {
 	tested := "" // configCondition.version at the last test
 	for wait.For(ctx, wait.Next(checkupInterval)) == nil {
 		a.mu.Lock()
-		version, known := a.condition.config.version, a.known
+		version, known := a.condition.config.version, a.process.known
 		a.mu.Unlock()
 		if !known || version == tested && a.clock()-last < every {
 			continue

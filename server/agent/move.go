@@ -62,7 +62,7 @@ var errNotOurs = errors.New("agent: no server of the cluster is running")
 // hasMoved reports whether a restart would change the address of the running server.
 func (a *Agent) hasMoved(ctx context.Context) (bool, error) {
 	a.mu.Lock()
-	ours := a.assigned && a.known && a.otherCluster(a.facts.SystemID) == ""
+	ours := a.assigned && a.process.known && a.otherCluster(a.facts.SystemID) == ""
 	a.mu.Unlock()
 	if !ours {
 		return false, errNotOurs

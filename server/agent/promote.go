@@ -73,7 +73,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 		return took, err
 	}
 	a.mu.Lock()
-	a.primaryConninfo = "" // a primary has none
+	a.upstream.conninfo = "" // a primary has none
 	a.standing.served, a.standing.ahead = a.standing.served || recovery, ""
 	a.mu.Unlock()
 	a.awaitGate(ctx, took.Timeline)
@@ -163,8 +163,8 @@ func (a *Agent) inRecovery(ctx context.Context) (bool, error) {
 
 // promisePrimary promises that this node is the primary of epoch, unless a newer epoch is known.
 func (a *Agent) promisePrimary(epoch failover.Epoch) error {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
 	if newest := a.promises.get().newest(); epoch < newest {
 		return fmt.Errorf("agent: epoch %d is already known, and %d is older", newest, epoch)
 	}
@@ -177,7 +177,7 @@ func (a *Agent) promisePrimary(epoch failover.Epoch) error {
 	a.gate.setEpoch(epoch)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.refusesWrites = false
+	a.fence.refusesWrites = false
 	notify(a.ordersChanged)
 	if a.assignment.Epoch == epoch && a.assignment.Primary.Name == a.cfg.Name {
 		a.gate.setSyncSet(epoch, a.assignment.Gate)

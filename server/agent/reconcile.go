@@ -152,15 +152,15 @@ func (a *Agent) view() view {
 	defer a.mu.Unlock()
 	v := view{
 		self: a.cfg.Name, promise: promised, assigned: a.assigned, assignment: as, data: data,
-		standby: signal, running: running, known: a.known, diverged: a.diverged, unproven: unproven, logBehind: behind,
-		cloneWanted: a.promises.get().CloneWanted, isolated: a.isolation != "", stoppedIsolated: a.isolationStop != "",
+		standby: signal, running: running, known: a.process.known, diverged: a.process.diverged, unproven: unproven, logBehind: behind,
+		cloneWanted: a.promises.get().CloneWanted, isolated: a.fence.mustStop != "", stoppedIsolated: a.fence.stopped != "",
 		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, leaderKnowsDown: as.Run == a.run && as.Seq > a.downSeq,
 		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", unchecked: !a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
 	}
 	now := a.clock()
 	receives := false
-	v.foreign = (a.known || !running) && a.otherCluster(a.facts.SystemID) != ""
-	if running && a.known {
+	v.foreign = (a.process.known || !running) && a.otherCluster(a.facts.SystemID) != ""
+	if running && a.process.known {
 		v.standby, v.replaying, receives = a.facts.Recovery, a.facts.Replaying, a.facts.Receiver
 	}
 	if running {
@@ -168,13 +168,13 @@ func (a *Agent) view() view {
 		v.walRemoved = v.standby && !receives && long >= a.cfg.strandedFor
 	}
 	switch {
-	case !running && !a.known: // while a.known is still set, a.downSince belongs to an earlier server
+	case !running && !a.process.known: // while a.process.known is still set, a.downSince belongs to an earlier server
 		v.downFor = now - a.downSince
-	case running && !a.known:
-		v.startingFor = now - a.startedAt
+	case running && !a.process.known:
+		v.startingFor = now - a.process.startedAt
 	}
-	if a.replacedSince != 0 {
-		v.replacedFor = now - a.replacedSince
+	if a.fence.replacedSince != 0 {
+		v.replacedFor = now - a.fence.replacedSince
 	}
 	return v
 }
@@ -278,7 +278,7 @@ func (a *Agent) forgetPrimary(ctx context.Context) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.primaryConninfo = conninfo
+	a.upstream.conninfo = conninfo
 	return nil
 }
 
@@ -286,9 +286,9 @@ func (a *Agent) forgetPrimary(ctx context.Context) error {
 func (a *Agent) noteStarting(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.salvaged = wal.Position{}
+	a.process.salvaged = wal.Position{}
 	if a.state != failover.ServerStarting || a.reason != why {
-		a.state, a.reason, a.known = failover.ServerStarting, why, false
+		a.state, a.reason, a.process.known = failover.ServerStarting, why, false
 		a.notifyLeaderLocked()
 	}
 }

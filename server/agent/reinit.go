@@ -26,7 +26,7 @@ func (a *Agent) orderClone(ctx context.Context, force bool) error {
 		return errors.New("the server is the primary")
 	}
 	a.mu.Lock()
-	as, copying := a.assignment, a.copyingFrom != ""
+	as, copying := a.assignment, a.copying.from != ""
 	a.mu.Unlock()
 	// A copy that is in progress uses the space that the check would ask for.
 	if as.Primary.Name != "" && !copying {

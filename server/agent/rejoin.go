@@ -56,7 +56,7 @@ func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from 
 		return a.noteStartResult(err)
 	}
 	a.mu.Lock()
-	a.primaryConninfo, a.diverged = opt.Primary, false
+	a.upstream.conninfo, a.process.diverged = opt.Primary, false
 	a.rejoining = rejoining{string(done.Rung), began}
 	a.mu.Unlock()
 	a.log.InfoContext(ctx, "the server is now a standby", "of", as.Primary.Name, "by", string(done.Rung), "was", done.Was.Position,
@@ -64,18 +64,31 @@ func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from 
 	return a.noteStartResult(nil)
 }
 
-// copyFrom makes the server a standby. pg_basebackup and pg_rewind would wait for ever for a frozen
-// primary, so they are ended when another node is the primary.
+// A copying is a clone or a rewind in progress. The zero value means none.
+type copying struct {
+	from string // name of the primary
+	stop context.CancelCauseFunc
+}
+
+// noteAssignment ends the copying if another node is the primary: pg_basebackup and pg_rewind would
+// wait for ever for a frozen one.
+func (c copying) noteAssignment(as failover.Assignment) {
+	if c.from != "" && as.Phase == failover.PhaseReady && as.Primary.Name != c.from {
+		c.stop(fmt.Errorf("%s is no longer the primary", c.from))
+	}
+}
+
+// copyFrom makes the server a standby of m.
 func (a *Agent) copyFrom(ctx context.Context, m failover.Member, opt pgctl.RejoinOptions) (pgctl.Rejoined, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	a.mu.Lock()
-	a.copyingFrom, a.stopCopying = m.Name, cancel
+	a.copying = copying{m.Name, cancel}
 	a.mu.Unlock()
 	defer func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.copyingFrom, a.stopCopying = "", nil
+		a.copying = copying{}
 	}()
 	return a.rejoinFiles(ctx, opt)
 }

@@ -40,7 +40,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 		Node: a.cfg.Name, Run: a.run, Epoch: max(promised.newest(), a.assignment.Epoch), Term: a.assignment.Term, Number: a.assignment.Number,
 		Postgres: a.state, Reason: a.reason, SystemID: f.SystemID, Primary: f.SystemID != 0 && !f.Recovery, Timeline: f.Timeline,
 		LSN: f.LSN, ReplayLSN: f.Replay, StartedAt: f.StartedAt, Reign: promised.WALEpoch,
-		GivesBack: a.declinesLease, WantsLease: reign != 0 && reign >= promised.newest() && !a.declinesLease && runs && a.known, Gate: gated,
+		GivesBack: a.declinesLease, WantsLease: reign != 0 && reign >= promised.newest() && !a.declinesLease && runs && a.process.known, Gate: gated,
 	}
 	r.Archive = a.archive.State()
 	switch {
@@ -52,7 +52,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	if other := a.otherCluster(f.SystemID); other != "" && r.Postgres == failover.ServerUp {
 		r.Postgres, r.Reason = failover.ServerDiverged, other // the server must get no reads of this cluster
 	}
-	if r.GateError = a.gateCheck.problem; r.GateError != "" && r.Reason == "" {
+	if r.GateError = a.process.gateCheck.problem; r.GateError != "" && r.Reason == "" {
 		r.Reason = r.GateError
 	}
 	if r.Reason == "" && r.Postgres == failover.ServerUp {
@@ -93,7 +93,7 @@ func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
 	if r.Paused = a.facts.Paused; r.Paused && r.Reason == "" {
 		r.Reason = "replay is paused"
 	}
-	follows := failover.Epoch(a.sourceEpoch.Load())
+	follows := failover.Epoch(a.source.epoch.Load())
 	r.Source = status.Source
 	for _, s := range status.Subscribers {
 		if s.Name == a.cfg.Name && s.Via == "" && s.Timeline != 0 && s.Timeline == r.Timeline {
@@ -104,7 +104,7 @@ func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
 	if at, _ := a.relay.Stranded(a.cfg.Name); at != 0 && !r.Streaming && r.Reason == "" {
 		r.Reason = fmt.Sprintf("it needs WAL from %s on, which was removed at %s", at, cmp.Or(a.assignment.Primary.Name, "the primary"))
 	}
-	if !r.Streaming && a.facts.Receiver && r.Postgres == failover.ServerUp && a.otherUpstreamSince != 0 && follows == r.Epoch {
+	if !r.Streaming && a.facts.Receiver && r.Postgres == failover.ServerUp && a.upstream.otherSince != 0 && follows == r.Epoch {
 		r.Streaming = true // directly from the primary
 		r.Source = a.facts.Host
 	}
@@ -201,18 +201,12 @@ func (a *Agent) accept(as failover.Assignment) bool {
 		a.log.Error("could not accept an assignment", "epoch", as.Epoch, "error", err)
 		return false
 	}
-	if as.Primary.Name == "" || as.Primary.Name == a.cfg.Name || as.Phase == failover.PhaseFenced {
-		a.replacedSince = 0
-	} else if a.replacedSince == 0 {
-		a.replacedSince = a.clock()
-	}
 	if as.Primary.Name != a.assignment.Primary.Name || as.Phase != a.assignment.Phase {
 		notify(a.ordersChanged)
 	}
 	a.assignment, a.assigned = as, true
-	if a.copyingFrom != "" && as.Phase == failover.PhaseReady && as.Primary.Name != a.copyingFrom {
-		a.stopCopying(fmt.Errorf("%s is no longer the primary", a.copyingFrom))
-	}
+	a.fence.noteAssignment(as, a.cfg.Name, a.clock())
+	a.copying.noteAssignment(as)
 	return true
 }
 

@@ -48,8 +48,8 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 
 // promiseEpoch closes all epochs before the given one. It fails if the node knows a newer epoch.
 func (a *Agent) promiseEpoch(epoch failover.Epoch) error {
-	a.sourceLock.Lock()
-	defer a.sourceLock.Unlock()
+	a.source.mu.Lock()
+	defer a.source.mu.Unlock()
 	newest := a.promises.get().newest()
 	if epoch < newest {
 		return fmt.Errorf("agent: epoch %d is already known, and %d is older", newest, epoch)
@@ -78,7 +78,7 @@ func (a *Agent) readPosition(ctx context.Context, s *failover.Sealed) error {
 		return a.readStoppedPosition(ctx, s)
 	}
 	a.mu.Lock()
-	diverged := a.diverged
+	diverged := a.process.diverged
 	a.mu.Unlock()
 	var f facts
 	err := a.actionConn.do(ctx, func(conn *pgx.Conn) (err error) {
@@ -185,7 +185,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 		return errors.New("the server is being started, rewound or cloned")
 	}
 	a.mu.Lock()
-	end, system := a.salvaged, a.facts.SystemID
+	end, system := a.process.salvaged, a.facts.SystemID
 	a.mu.Unlock()
 	if other := a.otherCluster(system); other != "" {
 		return errors.New(other)

@@ -51,11 +51,11 @@ func (a *Agent) noteAdmission(result admission) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	was := a.condition.admission
-	if result.began < max(was.began, a.startedAt) {
+	if result.began < max(was.began, a.process.startedAt) {
 		return
 	}
 	a.condition.admission = result
-	if a.known && (result.refusal != was.refusal || result.denial != was.denial) {
+	if a.process.known && (result.refusal != was.refusal || result.denial != was.denial) {
 		a.notifyLeaderLocked()
 	}
 }
@@ -72,7 +72,7 @@ const sessionPatience = 5
 func (a *Agent) watchSessions(ctx context.Context) {
 	for wait.For(ctx, wait.Next(checkupInterval)) == nil {
 		a.mu.Lock()
-		last, known := a.condition.admission, a.known
+		last, known := a.condition.admission, a.process.known
 		a.mu.Unlock()
 		if known && (last.refusal != "" || last.denial != "" || a.clock()-last.began >= sessionInterval) {
 			a.testSession(ctx)

@@ -18,8 +18,8 @@ func (a *Agent) ensureSettings(ctx context.Context) error {
 		same = same && ok && now == value
 	}
 	a.mu.Lock()
-	gated := !a.known || a.facts.Gate == gateName // false: another source, such as ALTER SYSTEM, overrides our setting
-	loaded, reloaded := a.facts.Loaded, a.known && !a.facts.Loaded.Equal(a.settingsLoaded)
+	gated := !a.process.known || a.facts.Gate == gateName // false: another source, such as ALTER SYSTEM, overrides our setting
+	loaded, reloaded := a.facts.Loaded, a.process.known && !a.facts.Loaded.Equal(a.settingsLoaded)
 	a.mu.Unlock()
 	if same && reloaded { // an operator may have raised a setting, and our value must not be lower
 		outdated, err := a.pg.Outdated()

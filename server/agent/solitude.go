@@ -42,6 +42,25 @@ const (
 	minSilences = 2
 )
 
+// A fence contains the reasons to stop a primary, or to make it refuse writes, because another node
+// may be the primary.
+type fence struct {
+	mustStop      string        // why a primary without a lease must be stopped; "" if it may run
+	stopped       string        // why an isolated primary was stopped; "" if none was stopped since the last start
+	refusesWrites bool          // the server must refuse writes: it has no lease and may have been replaced
+	replacedSince time.Duration // when assignments began to name another primary; 0 if the current one does not
+	awayUntil     time.Duration // end of this companion's announced absence; 0 if none is announced
+}
+
+// noteAssignment measures for how long assignments have named another primary than self.
+func (f *fence) noteAssignment(as failover.Assignment, self string, now time.Duration) {
+	if as.Primary.Name == "" || as.Primary.Name == self || as.Phase == failover.PhaseFenced {
+		f.replacedSince = 0
+	} else if f.replacedSince == 0 {
+		f.replacedSince = now
+	}
+}
+
 // isolationRules are the rules for judging an isolation.
 type isolationRules struct {
 	self    string
@@ -119,7 +138,7 @@ func (a *Agent) lacksLease() bool {
 	wasPrimary := a.cfg.Guard != nil && a.promises.get().PrimaryEpoch != 0
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return (a.assigned || wasPrimary) && a.known && !a.facts.Recovery
+	return (a.assigned || wasPrimary) && a.process.known && !a.facts.Recovery
 }
 
 // quickAnswer is the first time limit for the answers of the other companions. If too few answer in
@@ -182,7 +201,7 @@ func (a *Agent) noteIsolation(why string, asked time.Duration) bool {
 	if !a.assigned {
 		why = "" // nothing is stopped before the first assignment
 	}
-	if a.isolation = why; why != "" {
+	if a.fence.mustStop = why; why != "" {
 		notify(a.wake)
 	}
 	return true
@@ -192,13 +211,13 @@ func (a *Agent) noteIsolation(why string, asked time.Duration) bool {
 // old data. The server is started again when the leader can be reached.
 func (a *Agent) stopIsolated(ctx context.Context) error {
 	a.mu.Lock()
-	why := a.isolation
+	why := a.fence.mustStop
 	if why == "" || a.LeaseRemaining() > 0 {
 		a.mu.Unlock()
 		return nil // the reason is gone, or a lease arrived
 	}
-	a.isolationStop = "stopped until the cluster is reachable: " + why
-	a.reason = a.isolationStop
+	a.fence.stopped = "stopped until the cluster is reachable: " + why
+	a.reason = a.fence.stopped
 	a.mu.Unlock()
 	a.lease.GiveBack(a.clock())
 	a.log.WarnContext(ctx, "the primary is isolated: stopping PostgreSQL until the cluster is reachable", "because", why)

@@ -107,7 +107,7 @@ func isUnconfirmedPrimary(ctx context.Context, client *replication.Client) bool 
 // startSettings returns the settings for a start of the server.
 func (a *Agent) startSettings() map[string]string {
 	a.mu.Lock()
-	end := a.salvaged.LSN
+	end := a.process.salvaged.LSN
 	a.mu.Unlock()
 	a.recovered = 0
 	return a.markedSettings(!a.isReplica() && a.syncSet().K > 0 && (end == 0 || !a.isConfirmed(end)))
@@ -116,7 +116,7 @@ func (a *Agent) startSettings() map[string]string {
 // runningSettings returns the settings for the running server.
 func (a *Agent) runningSettings() map[string]string {
 	a.mu.Lock()
-	known, f := a.known, a.facts
+	known, f := a.process.known, a.facts
 	a.mu.Unlock()
 	marked := a.isMarked()
 	if marked && known {
