@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/openapi"
+	"github.com/heliosdb/helios/server/internal/openapi"
 )
 
 // ask sends a request to the companion of a member, as if from the member's own machine.

@@ -11,10 +11,10 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/testkit/openapi"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
+	"github.com/heliosdb/helios/server/internal/openapi"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"

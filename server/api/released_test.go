@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/testkit/openapi"
 	"github.com/heliosdb/helios/internal/testkit/released"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
+	"github.com/heliosdb/helios/server/internal/openapi"
 )
 
 // bodyText returns the media types of a body with the names of their schemas.

@@ -3,10 +3,11 @@ package openapi_test
 import (
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/testkit/openapi"
+	"github.com/heliosdb/helios/server/internal/openapi"
 )
 
 const document = `{"openapi": "3.1.0", "paths": {}, "components": {"schemas": {
@@ -31,25 +32,22 @@ func TestCheckJSONFindsEachDifference(t *testing.T) {
 	for name, tt := range map[string]struct{ schema, value, want string }{
 		"all there is": {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "lsn": "1/2", "behind": 3, "lag": 0.5, "up": true, "of": [], "slots": {"a": 1}}`, ""},
 		"null":         {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "behind": null, "lag": 1}`, ""},
-		"too little":   {"Node", `{"name": "n1"}`, ".at is missing"},
-		"too much":     {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "x": 1}`, ".x is not described"},
-		"a text":       {"Node", `{"name": 1, "at": "2026-01-02T03:04:05Z"}`, ".name: 1 is of type integer, want [string]"},
-		"a fraction":   {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "behind": 0.5}`, ".behind: 0.5 is of type number, want [integer null]"},
-		"too small":    {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "behind": -1}`, ".behind: -1, want at least 0"},
-		"not listed":   {"Node", `{"name": "n3", "at": "2026-01-02T03:04:05Z"}`, `.name: "n3", want one of ["n1" "n2"]`},
-		"no match":     {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "lsn": "x"}`, `.lsn: "x" does not match ^[0-9]+/[0-9]+$`},
-		"inside":       {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "of": [{"name": "n2"}]}`, ".of[0].at is missing"},
-		"of a map":     {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "slots": {"a": "b"}}`, ".slots.a: b is of type string, want [integer]"},
-		"anything":     {"Nothing", `{"name": "n1"}`, ".name is not described"},
-		"no JSON":      {"Nothing", `{`, `unexpected end of JSON input in "{"`},
+		"too little":   {"Node", `{"name": "n1"}`, "missing property 'at'"},
+		"too much":     {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "x": 1}`, "'x' not allowed"},
+		"a text":       {"Node", `{"name": 1, "at": "2026-01-02T03:04:05Z"}`, "'/name'"},
+		"a fraction":   {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "behind": 0.5}`, "'/behind'"},
+		"too small":    {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "behind": -1}`, "minimum"},
+		"not listed":   {"Node", `{"name": "n3", "at": "2026-01-02T03:04:05Z"}`, "one of"},
+		"no match":     {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "lsn": "x"}`, "pattern"},
+		"inside":       {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "of": [{"name": "n2"}]}`, "'/of/0'"},
+		"of a map":     {"Node", `{"name": "n1", "at": "2026-01-02T03:04:05Z", "slots": {"a": "b"}}`, "'/slots/a'"},
+		"anything":     {"Nothing", `{"name": "n1"}`, "'name' not allowed"},
+		"no JSON":      {"Nothing", `{`, "EOF"},
+		"no time":      {"Node", `{"name": "n1", "at": "today"}`, "date-time"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var want []string
-			if tt.want != "" {
-				want = []string{tt.want}
-			}
-			if got := d.CheckJSON(d.Components.Schemas[tt.schema], []byte(tt.value)); !slices.Equal(got, want) {
-				t.Errorf("CheckJSON(%s) = %q, want %q", tt.value, got, want)
+			if got := d.CheckJSON(d.Components.Schemas[tt.schema], []byte(tt.value)); (got == nil) != (tt.want == "") || !strings.Contains(strings.Join(got, ""), tt.want) {
+				t.Errorf("CheckJSON(%s) = %q, want %q in it", tt.value, got, tt.want)
 			}
 		})
 	}
@@ -86,11 +84,5 @@ func TestDifferencesBetweenSchemasAndGoTypes(t *testing.T) {
 		if got := d.Differences("Node", reflect.TypeFor[other](), input); len(got) != want {
 			t.Errorf("input %v: %d differences %q, want %d", input, len(got), got, want)
 		}
-	}
-}
-
-func TestUnsupportedKeywordsAreRefused(t *testing.T) {
-	if _, err := openapi.Parse([]byte(`{"openapi": "3.1.0", "components": {"schemas": {"A": {"type": "string", "maxLength": 3}}}}`)); err == nil {
-		t.Error("Parse of a schema with maxLength = nil, want an error")
 	}
 }

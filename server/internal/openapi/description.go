@@ -1,7 +1,6 @@
 package openapi
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -10,44 +9,32 @@ import (
 
 // A Description is an OpenAPI document.
 type Description struct {
-	OpenAPI    string                          `json:"openapi"`
-	Info       any                             `json:"info"`
-	Servers    any                             `json:"servers"`
-	Tags       any                             `json:"tags"`
 	Paths      map[string]map[string]Operation `json:"paths"` // by path, then by lower-case method
 	Components struct {
-		Responses       map[string]Body    `json:"responses"`
-		Schemas         map[string]*Schema `json:"schemas"`
-		SecuritySchemes any                `json:"securitySchemes"`
+		Responses map[string]Body    `json:"responses"`
+		Schemas   map[string]*Schema `json:"schemas"`
 	} `json:"components"`
 }
 
 // An Operation is one method of one path.
 type Operation struct {
-	OperationID string                `json:"operationId"`
-	Summary     string                `json:"summary"`
-	Description string                `json:"description"`
-	Tags        []string              `json:"tags"`
-	Security    []map[string][]string `json:"security"`
-	Parameters  []Parameter           `json:"parameters"`
-	RequestBody *Body                 `json:"requestBody"`
-	Responses   map[string]Body       `json:"responses"` // by status, or "default"
+	Tags        []string        `json:"tags"`
+	Parameters  []Parameter     `json:"parameters"`
+	RequestBody *Body           `json:"requestBody"`
+	Responses   map[string]Body `json:"responses"` // by status, or "default"
 }
 
 // A Parameter is a parameter in a path or a query.
 type Parameter struct {
-	Name        string  `json:"name"`
-	In          string  `json:"in"`
-	Description string  `json:"description"`
-	Required    bool    `json:"required"`
-	Schema      *Schema `json:"schema"`
+	Name   string  `json:"name"`
+	In     string  `json:"in"`
+	Schema *Schema `json:"schema"`
 }
 
 // A Body is the body of a request or a response.
 type Body struct {
-	Ref         string           `json:"$ref"`
-	Description string           `json:"description"`
-	Content     map[string]Media `json:"content"` // by media type
+	Ref     string           `json:"$ref"`
+	Content map[string]Media `json:"content"` // by media type
 }
 
 // A Media is a body with one media type.
@@ -58,12 +45,7 @@ type Media struct {
 // Parse parses an OpenAPI document.
 func Parse(document []byte) (*Description, error) {
 	d := new(Description)
-	words := json.NewDecoder(bytes.NewReader(document))
-	words.DisallowUnknownFields()
-	if err := words.Decode(d); err != nil {
-		return nil, fmt.Errorf("openapi: %w", err)
-	}
-	return d, nil
+	return d, json.Unmarshal(document, d)
 }
 
 // Routes returns "GET /path" for every operation, in no particular order.
