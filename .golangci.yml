@@ -15,7 +15,6 @@ linters:
     - bodyclose
     - containedctx     # contexts are arguments, not fields
     - copyloopvar
-    - depguard         # allowed imports of each package; internal/testkit/lint checks the indirect ones
     - durationcheck
     - errcheck
     - errname
@@ -23,9 +22,11 @@ linters:
     - exhaustive       # every switch must handle a new State or Role
     - fatcontext
     - forbidigo
+    - funlen
     - gochecknoinits
     - godoclint
     - godot
+    - godox            # no notes to do something later
     - govet
     - iface
     - ineffassign
@@ -54,103 +55,6 @@ linters:
     - wastedassign
 
   settings:
-    depguard:
-      rules:
-        wal-is-standard-library-only:
-          list-mode: strict
-          files: ["**/wal/*.go", "!$test"]
-          allow: [$gostd]
-        topology-does-no-io:
-          list-mode: strict
-          files: ["**/topology/*.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/heliosdb/helios/lag$
-            - github.com/heliosdb/helios/wal$
-        router-decides-without-io:
-          list-mode: strict
-          files: ["**/router/*.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/heliosdb/helios/topology$
-            - github.com/heliosdb/helios/wal$
-        lag-decides-without-io:
-          list-mode: strict
-          files: ["**/lag/*.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/heliosdb/helios/wal$
-        failover-decides-without-io:
-          list-mode: strict
-          files: ["**/failover/*.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/heliosdb/helios/topology$
-            - github.com/heliosdb/helios/wal$
-        pool-knows-one-node:
-          list-mode: strict
-          files: ["**/pool/*.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/heliosdb/helios/internal/safecancel$
-            - github.com/heliosdb/helios/topology$
-            - github.com/heliosdb/helios/wal$
-            - github.com/jackc/pgx/v5
-            - github.com/sony/gobreaker/v2
-            - golang.org/x/sync
-            - golang.org/x/sys
-        watch-reports-to-topology:
-          list-mode: strict
-          files: ["**/topology/watch/*.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/heliosdb/helios/internal/wait$
-            - github.com/heliosdb/helios/topology$
-            - github.com/heliosdb/helios/wal$
-            - github.com/jackc/pgx/v5
-            - golang.org/x/sync
-        driver-stays-small:
-          list-mode: lax
-          files:
-            - "**/*.go"
-            - "!**/server/**"
-            - "!**/failover/**"
-            - "!**/wal/relay/**"
-            - "!**/heliosprom/**"
-            - "!**/cmd/**"
-            - "!**/internal/**"
-            - "!$test"
-          deny:
-            - pkg: github.com/hashicorp/raft
-              desc: consensus belongs to the companion server
-            - pkg: github.com/prometheus
-              desc: metrics export belongs to the companion server
-            - pkg: github.com/pierrec/lz4
-              desc: compression belongs to the WAL relay
-            - pkg: github.com/heliosdb/helios/server
-              desc: the driver must not import the server
-            - pkg: github.com/heliosdb/helios/failover
-              desc: the driver follows failovers, but does not decide them
-            - pkg: github.com/heliosdb/helios/wal/relay
-              desc: the driver reads WAL positions, but transfers no WAL
-            - pkg: github.com/heliosdb/helios/internal/testkit/pgtest
-              desc: only tests and the demo start clusters
-            - pkg: github.com/heliosdb/helios/internal/testkit/pgcanned
-              desc: only benchmarks use the server in memory
-            - pkg: github.com/jackc/pgx/v5/pgxpool
-              desc: helios has its own pools, see docs/adr/0003
-            - pkg: github.com/jackc/pgx/v5/stdlib
-              desc: helios implements the protocol loop itself, see docs/adr/0003
-        containers-live-in-one-place:
-          list-mode: lax
-          files: ["**/*.go", "!**/integration_test/internal/container/**"]
-          deny:
-            - pkg: github.com/testcontainers
-              desc: only integration_test/internal/container may use containers
-            - pkg: github.com/docker
-              desc: only integration_test/internal/container may use containers
-            - pkg: github.com/moby
-              desc: only integration_test/internal/container may use containers
     errcheck:
       exclude-functions:
         - fmt.Fprint
@@ -171,6 +75,12 @@ linters:
         - pattern: ^(fmt\.Print.*|print|println)$
           msg: write to an io.Writer that the caller has passed
       analyze-types: true
+    funlen:
+      lines: 80
+      statements: -1
+      ignore-comments: false
+    godox:
+      keywords: [TODO, FIXME, XXX]
     govet:
       enable-all: true
       disable: [fieldalignment, shadow]
@@ -182,8 +92,13 @@ linters:
         - name: context-as-argument
           arguments:
             - allow-types-before: "*testing.T,*testing.B,testing.TB"
+        - name: deep-exit
         - name: error-strings
         - name: exported
+        - name: package-naming
+          arguments:
+            - skip-collision-with-common-std: true
+              user-defined-bad-names: [base, helper, helpers, shared]
         - name: receiver-naming
         - name: unexported-return
         - name: var-naming
@@ -213,7 +128,10 @@ linters:
       # Tests may ignore the error of Close, dial without a context, print, handle only one state in
       # a switch, and always pass the same argument to a helper.
       - path: _test\.go$
-        linters: [bodyclose, containedctx, errcheck, exhaustive, forbidigo, noctx, revive, rowserrcheck, sqlclosecheck, unparam]
+        linters: [bodyclose, containedctx, errcheck, exhaustive, forbidigo, funlen, noctx, rowserrcheck, sqlclosecheck, unparam]
+      - path: _test\.go$
+        linters: [revive]
+        text: ^(context-as-argument|error-strings|exported|receiver-naming|unexported-return|var-naming)
 
 formatters:
   enable: [gofumpt, goimports]

@@ -60,9 +60,9 @@ type Edge struct {
 }
 
 // Edges returns the forbidden imports.
-func Edges() []Edge {
+func Edges() []Edge { //nolint:funlen // a table
 	driver := []string{".", "./router", "./pool", "./topology", "./topology/watch", "./lag", "./wal"}
-	application := append([]string{"./heliospgx"}, driver...)
+	application := append([]string{"./heliospgx", "./httpsession"}, driver...)
 	return []Edge{
 		{
 			From: application,
@@ -84,10 +84,9 @@ func Edges() []Edge {
 			Why:    "internal/testkit is for tests, benchmarks and the demo: the driver and the companion must not depend on it",
 		},
 		{
-			From:   driver,
-			Direct: true,
-			Never:  []string{"github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib"},
-			Why:    "the driver has its own pools and its own loop over the protocol (docs/adr/0003)",
+			From:  append([]string{"./heliosotel", "./httpsession"}, driver...),
+			Never: []string{"github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib"},
+			Why:   "the driver has its own pools and its own loop over the protocol (docs/adr/0003)",
 		},
 		{
 			From: []string{"./..."}, Except: []string{"./integration_test/internal/container"},
@@ -137,12 +136,21 @@ func Edges() []Edge {
 			Why: "lag/stats only calculates too, but with a library for quantiles that the driver does not need",
 		},
 		{
+			From: []string{"./topology/watch"}, Only: []string{"./topology", "./internal/wait", "github.com/jackc/pgx/v5/...", "golang.org/x/sync/..."},
+			Why: "watch reports what it sees to a topology.Board: the packages above it act on that",
+		},
+		{
+			From: []string{"./..."}, Never: []string{"./server/internal/openapi"},
+			Why: "only tests may compile the library for JSON Schema",
+		},
+		{
 			From: []string{"./internal/dsn"}, Only: []string{"./internal/spelling"},
 			Why: "internal/dsn only reads and writes text: the root package decides what the parameters mean",
 		},
 		{
 			From:  []string{"./pool"},
 			Never: []string{".", "./router/...", "./topology/watch/...", "./lag/...", "./server/..."},
+			Only:  []string{"./wal", "./internal/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
 			Why:   "a pool manages connections to one node: the packages above it classify and route statements",
 		},
 		{

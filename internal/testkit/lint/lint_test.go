@@ -44,15 +44,10 @@ func report(t *testing.T, findings []Finding) {
 
 func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 	for dir, check := range map[string]func(*Tree) []Finding{
-		"goroutines":   GoroutinesHaveAnOwner,
-		"exits":        OnlyMainExits,
-		"sleeps":       TestsDoNotSleep,
-		"lengths":      FunctionsAreShort,
-		"documented":   PackagesSayWhatTheyAreFor,
-		"names":        PackagesAreNamedForWhatTheyHold,
-		"later":        NothingIsLeftForLater,
-		"runbook":      TheRunbookExplainsWarnings,
-		"architecture": TheArchitecturePageNamesExistingCode,
+		"goroutines": GoroutinesHaveAnOwner,
+		"sleeps":     TestsDoNotSleep,
+		"documented": PackagesSayWhatTheyAreFor,
+		"runbook":    TheRunbookExplainsWarnings,
 	} {
 		t.Run(dir, func(t *testing.T) {
 			tree, err := Load(filepath.Join("testdata", dir))

@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"go/ast"
@@ -59,8 +58,6 @@ func (f *File) find(node ast.Node, text string) Finding {
 // A Tree contains all source and text files on disk, including uncommitted files.
 type Tree struct {
 	Files []*File
-
-	root string // the directory that was loaded
 }
 
 // notSource are directories with generated files, or with fixtures that break rules on purpose.
@@ -70,7 +67,7 @@ var notSource = map[string]bool{
 
 // Load reads the tree below root. It returns an error for a Go file that does not parse.
 func Load(root string) (*Tree, error) {
-	tree := &Tree{root: root}
+	tree := &Tree{}
 	set := token.NewFileSet()
 	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
@@ -110,17 +107,6 @@ func (t *Tree) Go() []*File {
 	var files []*File
 	for _, f := range t.Files {
 		if f.Syntax != nil && !ast.IsGenerated(f.Syntax) {
-			files = append(files, f)
-		}
-	}
-	return files
-}
-
-// Text returns the files that are text.
-func (t *Tree) Text() []*File {
-	var files []*File
-	for _, f := range t.Files {
-		if !bytes.ContainsRune(f.Data[:min(len(f.Data), 8000)], 0) {
 			files = append(files, f)
 		}
 	}

@@ -1,7 +1,0 @@
-package library
-
-import "os"
-
-func main() {
-	os.Exit(1)
-}

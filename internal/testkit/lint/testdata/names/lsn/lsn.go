@@ -1,3 +1,0 @@
-package lsn
-
-var util, types, helper int

@@ -1,1 +1,0 @@
-package util_test
