@@ -1,5 +1,7 @@
 // Package failover decides which node is the primary of a cluster, and when that changes.
 //
+// This package is for helios itself, not for applications.
+//
 // It has two parts, and neither does I/O. [State] is what all companions agree on: the
 // result of a replicated log of [Command]s, which every companion applies in the same order.
 // [Engine] runs at the companion that leads the log. Its inputs are the reports of the nodes

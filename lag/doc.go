@@ -1,5 +1,7 @@
 // Package lag computes the age of the data that a replica shows.
 //
+// This package is for helios itself, not for applications.
+//
 // It never compares the clocks of two machines. One observer records the WAL positions of the
 // primary in a [History], with the times of its own clock. The replay position of a replica is then
 // looked up there. So the lag of a disconnected replica grows, and the lag of a replica that has

@@ -1,6 +1,8 @@
 // Package pool manages the connections to one node: a [Pool] lends them, a [Conn]
 // implements the protocol, and a [Breaker] remembers whether the node answers.
 //
+// Applications need only the types that package helios refers to. The rest is for helios itself.
+//
 // # Invariants
 //
 //   - A connection has one holder at a time: the session that acquired it, or a

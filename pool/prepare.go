@@ -24,6 +24,8 @@ type Prepared struct {
 }
 
 // ParamCount returns how many parameters the statement takes.
+//
+// Deprecated: nothing needs the count. Executing the statement checks the number of arguments.
 func (p *Prepared) ParamCount() int { return len(p.desc.ParamOIDs) }
 
 // Prepare returns sql as a prepared statement of this connection. It comes from the connection's

@@ -1,6 +1,8 @@
 // Package router classifies SQL statements and chooses a node for them. It does no I/O and
 // starts no goroutine.
 //
+// Applications need only the types that package helios refers to. The rest is for helios itself.
+//
 // # Classification
 //
 // [Classify] reads an SQL text once, with a lexer for PostgreSQL's tokens, and finds its [Class]. A

@@ -1,6 +1,8 @@
 // Package server implements the companion, the process that runs beside each PostgreSQL
 // server and replaces the primary when it fails.
 //
+// This package is for helios itself, not for applications.
+//
 // It connects four parts. The Raft log (failover/consensus) holds the state that all
 // companions agree on. The engine (failover) runs on the companion that leads the log,
 // and decides what to do. The conductor carries out these decisions by calls to the other

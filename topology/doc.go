@@ -1,6 +1,8 @@
 // Package topology describes a cluster at one moment, and merges evidence from
 // many sources into that description.
 //
+// Applications need only [Bulletin] and its parts, for server/client. The rest is for helios itself.
+//
 // A [Board] holds the newest [View]. Probes, companions and failed statements add
 // evidence with [Board.Observe], [Board.Announce] and [Board.Doubt]. Statements read
 // the view with [Board.Peek]. The board locks and publishes; pure functions compute the

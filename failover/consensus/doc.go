@@ -1,6 +1,8 @@
 // Package consensus replicates the log of [failover.Command]s to all companions of a cluster and
 // elects its leader. It uses hashicorp/raft with a store on disk; docs/adr/0013 gives the reasons.
 //
+// This package is for helios itself, not for applications.
+//
 // A [Node] is one companion's part of the Raft cluster. Its Raft ID is the name of its
 // [failover.Member] and never changes. Its address may change when it joins again. Applying the log
 // gives a [failover.State].

@@ -260,9 +260,7 @@ func (i *Instance) Remove() error {
 	return i.failed(errors.Join(err, os.RemoveAll(i.cfg.Dir)))
 }
 
-var (
-	errRunning = errors.New("is running")
-)
+var errRunning = errors.New("is running")
 
 // failed adds the name of the server to err. It returns nil for nil.
 func (i *Instance) failed(err error) error {

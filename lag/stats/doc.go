@@ -1,6 +1,8 @@
 // Package stats records the lag of each replica: the newest value, its history, its trend
 // and its quantiles.
 //
+// This package is for helios itself, not for applications.
+//
 // A [Monitor] gets the WAL positions of the primary and the replicas at a fixed interval. One such
 // update is called a round. The monitor computes the lag with a [lag.History], which never compares the
 // clocks of two machines.

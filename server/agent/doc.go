@@ -2,6 +2,8 @@
 // it: as the primary of an epoch, or as a standby of that primary. Package failover defines the
 // terms.
 //
+// This package is for helios itself, not for applications.
+//
 // Three decisions are made without I/O: the next step for the server (decide), whether the lease is
 // valid ([Lease]), and how much WAL the commit gate may confirm (gate).
 //

@@ -1,5 +1,7 @@
 // Package config reads the settings of a companion.
 //
+// This package is for helios itself, not for applications.
+//
 // Each setting is declared once, in [Config.keys], with its field, its default and its
 // help text. The flags, the HELIOS_* environment variables, the configuration file, the
 // output of `helios config` and the tables in docs/companion.md are all derived from that

@@ -1,6 +1,8 @@
 // Package doctor checks a cluster from outside. For each problem it returns why it matters, and the
 // command that solves it.
 //
+// This package is for helios itself, not for applications.
+//
 // [Look] implements the command `helios doctor`. It queries the companions over HTTP and,
 // if configured, the PostgreSQL servers over SQL, and it reads files on this machine. The
 // answers form a picture, and the findings are computed from the picture alone. Tests can

@@ -13,9 +13,9 @@ import (
 
 	"github.com/heliosdb/helios/internal/certs"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/space"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
-	"github.com/heliosdb/helios/internal/space"
 )
 
 // A Request configures a check.

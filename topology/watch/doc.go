@@ -4,6 +4,8 @@
 // companions, if there are any. A bulletin arrives as soon as something changes. The
 // prober runs in any case.
 //
+// This package is for helios itself, not for applications.
+//
 // # Invariants
 //
 //   - A node that hangs does not delay the probes of others: every node has its own

@@ -2,6 +2,8 @@
 // standbys. To a standby, a [Relay] looks like a walsender of the primary. Between two relays
 // the WAL is sent in frames with a checksum, optionally compressed with LZ4.
 //
+// This package is for helios itself, not for applications.
+//
 // The server or relay that WAL comes from is the source. The standbys and relays that stream from
 // the relay are its subscribers. The newest WAL is in memory, in a [Buffer]; older WAL may be on
 // disk, in the spool. A [Replicator] keeps track of what the subscribers have confirmed. A program
