@@ -60,9 +60,9 @@ type Edge struct {
 }
 
 // Edges returns the forbidden imports.
-func Edges() []Edge {
+func Edges() []Edge { //nolint:funlen // a table
 	driver := []string{".", "./router", "./pool", "./topology", "./topology/watch", "./lag", "./wal"}
-	application := append([]string{"./heliospgx"}, driver...)
+	application := append([]string{"./heliospgx", "./httpsession"}, driver...)
 	return []Edge{
 		{
 			From: application,
@@ -91,10 +91,9 @@ func Edges() []Edge {
 			Why:    "internal/lab is for tests, benchmarks and the demo: the driver and the companion must not depend on it",
 		},
 		{
-			From:   driver,
-			Direct: true,
-			Never:  []string{"github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib"},
-			Why:    "the driver has its own pools and its own loop over the protocol (docs/design.md)",
+			From:  append([]string{"./heliosotel", "./httpsession"}, driver...),
+			Never: []string{"github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib"},
+			Why:   "the driver has its own pools and its own loop over the protocol (docs/design.md)",
 		},
 		{
 			From: []string{"./..."}, Except: []string{"./integration_test/internal/container"},
@@ -132,7 +131,7 @@ func Edges() []Edge {
 			Why: "topology has the types that driver and companion share: it may import only the standard library, wal and lag",
 		},
 		{
-			From: []string{"./router", "./failover"}, Only: []string{"./topology", "./wal"},
+			From: []string{"./router", "./failover"}, Only: []string{"./topology", "./wal", "./internal/wait"},
 			Why: "decisions are functions from values to values: code that needs a connection belongs in another package",
 		},
 		{
@@ -144,12 +143,21 @@ func Edges() []Edge {
 			Why: "lag/stats only calculates too, but with a library for quantiles that the driver does not need",
 		},
 		{
+			From: []string{"./topology/watch"}, Only: []string{"./topology", "./internal/wait", "github.com/jackc/pgx/v5/...", "golang.org/x/sync/..."},
+			Why: "watch reports what it sees to a topology.Board: the packages above it act on that",
+		},
+		{
+			From: []string{"./..."}, Never: []string{"./server/internal/openapi"},
+			Why: "only tests may compile the library for JSON Schema",
+		},
+		{
 			From: []string{"./internal/dsn"}, Only: []string{"./internal/spelling"},
 			Why: "internal/dsn only reads and writes text: the root package decides what the parameters mean",
 		},
 		{
 			From:  []string{"./pool"},
 			Never: []string{".", "./router/...", "./topology/watch/...", "./lag/...", "./server/..."},
+			Only:  []string{"./wal", "./internal/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
 			Why:   "a pool manages connections to one node: the packages above it classify and route statements",
 		},
 		{
