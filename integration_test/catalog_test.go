@@ -53,7 +53,7 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 	db := open(t, c)
 	pgtest.OK(t, db.PingContext(ctx))
 	awaitRoles(t, clusterOf(t, db), c.Primary(), 1)
-	for _, tt := range []struct{ query, role, reason string }{
+	tests := []struct{ query, role, reason string }{
 		{"SELECT app.price(1)", "replica", ""},
 		{"SELECT app.total()", "replica", ""},
 		{`SELECT app."Mixed Case"()`, "replica", ""},
@@ -74,7 +74,12 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 		{"SELECT * FROM app.sessions", "primary", "relation sessions uses pg_stat_activity"},
 		{"SELECT * FROM app.secret", "primary", "relation secret uses audit"},
 		{"SELECT * FROM app.counter", "primary", "relation counter: a standby is up to 32 values ahead"},
-	} {
+	}
+	for _, tt := range tests { // so that the driver looks up all names together, not one each second
+		_, err := clusterOf(t, db).Explain(ctx, tt.query)
+		pgtest.OK(t, err)
+	}
+	for _, tt := range tests {
 		awaitRoute(t, ctx, db, tt.query, tt.role, tt.reason)
 		_, err := db.ExecContext(ctx, tt.query)
 		pgtest.OK(t, err)
