@@ -10,7 +10,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // plainVar is the environment variable with the path of a second test binary, built without the
@@ -40,6 +43,8 @@ func build(ctx context.Context, dir string, o options) ([]program, error) {
 		return nil, err
 	}
 	var programs []program
+	var compilers errgroup.Group
+	compilers.SetLimit(runtime.NumCPU())
 	for line := range strings.Lines(listed) {
 		pkg, source, ok := strings.Cut(strings.TrimSpace(line), " ")
 		if !ok {
@@ -51,22 +56,18 @@ func build(ctx context.Context, dir string, o options) ([]program, error) {
 			flags = append(flags, "-race")
 			if readsPlain(source) {
 				p.plain = p.path + ".plain"
-				if err := compile(ctx, pkg, p.plain); err != nil {
-					return nil, err
-				}
+				compilers.Go(func() error { return compile(ctx, pkg, p.plain) })
 			}
 		}
-		if err := compile(ctx, pkg, p.path, flags...); err != nil {
-			return nil, err
-		}
+		compilers.Go(func() error { return compile(ctx, pkg, p.path, flags...) })
 		programs = append(programs, p)
 	}
-	return programs, nil
+	return programs, compilers.Wait()
 }
 
-// compile compiles the tests of pkg to path.
+// compile compiles the tests of pkg to path. It saves the time for go vet and debug information.
 func compile(ctx context.Context, pkg, path string, flags ...string) error {
-	_, err := output(exec.CommandContext(ctx, "go", append(append([]string{"test", "-c", "-o", path}, flags...), pkg)...))
+	_, err := output(exec.CommandContext(ctx, "go", append(append([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", path}, flags...), pkg)...))
 	return err
 }
 

@@ -45,7 +45,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	fs.BoolVar(&o.short, "short", false, "run long tests with less work, like go test -short")
 	fs.StringVar(&o.run, "run", "", "run only tests that match `REGEXP`; add /REGEXP to select subtests")
 	fs.StringVar(&o.skip, "skip", "", "skip tests that match `REGEXP`")
-	fs.IntVar(&o.workers, "workers", 2*runtime.NumCPU(), "number of tests that run at the same time")
+	fs.IntVar(&o.workers, "workers", 5*runtime.NumCPU()/2, "number of tests that run at the same time")
 	fs.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit for each test")
 	fs.StringVar(&o.repeats, "repeats", "", "`FILE` with the names of the tests that earlier runs repeated; they count for the limit")
 	if err := fs.Parse(args); err != nil {
