@@ -41,13 +41,17 @@ demo: ## start a cluster on this machine and break it under load
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" go run ./cmd/helios demo
 
 .PHONY: test
-test: ## run all tests (PKG=, RUN=, SKIP=; RACE=yes uses the race detector, SHORT=no runs long tests in full)
+test: ## run all tests except the slow ones (PKG= and RUN= select among all; SKIP=, RACE=yes, SHORT=no)
 	@scripts/test
+
+.PHONY: test-slow
+test-slow: ## run the slow tests: companions, relays and releases
+	@scripts/test slow
 
 .PHONY: examples
 examples: ## run all programs in examples/ against a primary and a replica that is behind
 	@scripts/setup
-	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" go -C examples test -count=1 .
+	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" go -C examples test -vet=off -count=1 .
 
 .PHONY: test-versions
 test-versions: ## run the tests that depend on the server with PostgreSQL 13, 17, 18 and 19, and with TLS (VERSIONS=, RUN=, RACE=yes; SHORT=no runs all)
@@ -74,7 +78,7 @@ campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with P
 check: fmt-check tidy lint house released ## check format, go.mod files, lint, the project's own rules and released interfaces; change no file
 
 .PHONY: ci
-ci: ## run check, test, test-versions and, if CI=true, test-containers; continue after a failure
+ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test-containers; continue after a failure
 	@scripts/ci
 
 .PHONY: bench
@@ -112,11 +116,11 @@ tidy:
 
 .PHONY: house
 house:
-	@go test -count=1 ./internal/testkit/lint/...
+	@go test -vet=off -count=1 ./internal/testkit/lint/...
 
 # Packages whose tests compare the interfaces in the code with the lists of released ones in api/.
 RELEASED := ./internal/testkit/released ./server/config ./server/api ./cmd/helios ./heliosprom
 
 .PHONY: released
 released:
-	@go test -count=1 -run='^TestReleased' $(RELEASED)
+	@go test -vet=off -count=1 -run='^TestReleased' $(RELEASED)

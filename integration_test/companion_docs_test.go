@@ -35,10 +35,7 @@ func TestDocsCompanion(t *testing.T) {
 		t.Skip("companions take a PostgreSQL on this machine:", err)
 	}
 	programs := t.TempDir()
-	build := osexec.CommandContext(t.Context(), "go", "build", "-o", programs, modulePath+"/cmd/helios")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v\n%s", build, err, out)
-	}
+	buildGo(t, filepath.Join(programs, "helios"), modulePath+"/cmd/helios")
 	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs)) })
 	t.Run("three machines", func(t *testing.T) { followThreeMachines(newOperatorOfDocs(t, programs)) })
 }
