@@ -155,6 +155,14 @@ func Edges() []Edge { //nolint:funlen // a table
 			Why: "internal/dsn only reads and writes text: the root package decides what the parameters mean",
 		},
 		{
+			From: []string{"./internal/fault", "./internal/session", "./internal/snapshot"}, Never: []string{"./internal/nodes"},
+			Why: "errors and the positions of a session are values: they know no servers",
+		},
+		{
+			From: []string{"./internal/nodes"}, Never: []string{"./internal/session", "./internal/catalog"},
+			Why: "the state of the servers does not depend on sessions or statements: the packages above it connect them",
+		},
+		{
 			From:  []string{"./pool"},
 			Never: []string{".", "./router/...", "./topology/watch/...", "./lag/...", "./server/..."},
 			Only:  []string{"./wal", "./internal/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
