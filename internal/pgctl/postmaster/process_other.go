@@ -32,7 +32,7 @@ func Tree(root int) ([]Stat, error) {
 		below[q.Parent] = append(below[q.Parent], q)
 	}
 	for i := 0; i < len(tree); i++ {
-		tree = append(tree, below[tree[i].pid]...)
+		tree = append(tree, below[tree[i].PID]...)
 	}
 	return tree, nil
 }
