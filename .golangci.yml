@@ -76,7 +76,7 @@ linters:
           msg: write to an io.Writer that the caller has passed
       analyze-types: true
     funlen:
-      lines: 80
+      lines: 78 # of the body, so 80 in all
       statements: -1
       ignore-comments: false
     godox:
@@ -123,8 +123,8 @@ linters:
       - path: ^examples/ # programs that print, and end soon
         linters: [forbidigo]
       - path: ^examples/
-        linters: [errcheck, noctx]
-        text: \.Close` is not checked|net/http
+        linters: [errcheck, noctx, revive]
+        text: \.Close` is not checked|net/http|log\.Panic
       # Tests may ignore the error of Close, dial without a context, print, handle only one state in
       # a switch, and always pass the same argument to a helper.
       - path: _test\.go$
