@@ -29,7 +29,7 @@ var (
 	// ErrWriteLost means that a failover lost an acknowledged write. This session has made
 	// the write, or may have read its data. The new primary's timeline began before the
 	// write. The session's next statement returns this error once and is not executed. Later
-	// statements run normally. The text names the position of the loss, and says whether the
+	// statements run normally. A write returns it if a replaced primary has committed it. The text names the position of the loss, and says whether the
 	// write may be the session's own.
 	ErrWriteLost = fault.ErrWriteLost
 	// ErrSplitBrain means that two nodes are primaries on the same timeline. The driver

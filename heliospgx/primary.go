@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/multitracer"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool" //nolint:depguard // the only purpose of this file is to make such a pool
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/heliosdb/helios/internal/engine"
 )

@@ -2,7 +2,6 @@ package pool
 
 import (
 	"encoding/binary"
-	"fmt"
 	"math"
 
 	"github.com/jackc/pgx/v5"
@@ -12,81 +11,8 @@ import (
 // maxParams is the maximum number of parameters of a Bind message.
 const maxParams = 65535
 
-// Bind encodes args for p. The next call with p as its Main sends them. The parameter formats has
-// the application's formats for the result columns. If it is nil, the driver chooses them. An error
-// means that the arguments are invalid, and that nothing was sent.
-func (c *Conn) Bind(p *Prepared, args []any, formats []int16) error {
-	if cap(c.bound) > keptOutbox {
-		c.bound = nil
-	}
-	var err error
-	c.bound, err = c.appendBound(c.bound[:0], p, args, formats)
-	return err
-}
-
-// appendBound appends the messages that execute p with args.
-func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) ([]byte, error) {
-	switch {
-	case len(args) > maxParams:
-		return b, fmt.Errorf("%d arguments: PostgreSQL takes %d at most", len(args), maxParams)
-	case p.text == "" && len(args) != len(p.desc.ParamOIDs):
-		return b, fmt.Errorf("expected %d arguments, got %d", len(p.desc.ParamOIDs), len(args))
-	}
-	if size := sizeOf(args); size > longestMessage {
-		return b, tooLong(size)
-	}
-	if p.head == nil {
-		c.planBind(p)
-	}
-	start := len(b)
-	b = append(b, p.head...)
-	withArgs, simple := appendSimple(b, p.params, args)
-	if !simple {
-		var err error
-		if withArgs, err = c.appendEncoded(b, p, args); err != nil {
-			return b, err
-		}
-	}
-	if formats == nil {
-		formats = p.formats
-	}
-	b = appendFormats(withArgs, formats)
-	if err := endMessage(b[start:]); err != nil {
-		return b, err
-	}
-	if p.text != "" {
-		b = append(b, describePortal...)
-	}
-	return append(b, executeMessage...), nil
-}
-
-// planBind does the work of appendBound that is the same for all executions of p.
-func (c *Conn) planBind(p *Prepared) {
-	if p.text != "" {
-		p.head = unnamedHead
-		return
-	}
-	p.head = beginBind(nil, p.desc.Name)
-	p.params = paramKinds(c.TypeMap(), p.desc.ParamOIDs)
-}
-
 // unnamedHead is the beginning of a Bind message for the unnamed statement.
 var unnamedHead = beginBind(nil, "")
-
-// appendEncoded lets pgx encode the arguments, and appends them.
-func (c *Conn) appendEncoded(b []byte, p *Prepared, args []any) ([]byte, error) {
-	desc := &p.desc
-	if p.text != "" {
-		desc = nil // the server has not described the parameters
-	}
-	if err := c.builder.Build(c.TypeMap(), desc, args); err != nil {
-		return b, err
-	}
-	if b = appendBuilt(b, &c.builder); len(b) > keptOutbox {
-		c.builder = pgx.ExtendedQueryBuilder{} // it would keep the large arguments until its next use
-	}
-	return b, nil
-}
 
 // sizeOf returns the total length of the strings and byte slices in args.
 func sizeOf(args []any) int {

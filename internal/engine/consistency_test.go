@@ -660,9 +660,9 @@ func TestWriteWaitsForTheTimelineOfItsTokenAtAnyConsistency(t *testing.T) {
 func TestTokenTextRoundTrip(t *testing.T) {
 	for text, token := range map[string]helios.Token{
 		"":                                    {},
-		"7412983712346789012.2.16-B374D848":   {7412983712346789012, 2, 0x16B374D848},
-		"1.1.0-1":                             {1, 1, 1},
-		"18446744073709551615.4294967295.0-0": {1<<64 - 1, 1<<32 - 1, 0},
+		"7412983712346789012.2.16-B374D848":   {SystemID: 7412983712346789012, Timeline: 2, LSN: 0x16B374D848},
+		"1.1.0-1":                             {SystemID: 1, Timeline: 1, LSN: 1},
+		"18446744073709551615.4294967295.0-0": {SystemID: 1<<64 - 1, Timeline: 1<<32 - 1, LSN: 0},
 	} {
 		got, err := helios.ParseToken(text)
 		if err != nil || got != token {

@@ -377,7 +377,7 @@ func TestAConnectionWithItsOwnSettingsDoesNotCoverTheTail(t *testing.T) {
 		s.pass(time.Second)
 		justAsked(s.cluster)
 		s.exec(s.Context(), s.db, insert) // does not ask
-		time.Sleep(askInterval)
+		s.pass(askInterval)
 		s.exec(s.Context(), conn, "NOTIFY news") // asks
 		if got := s.node(s.Context(), s.db); got != "n1" {
 			s.Errorf("the write was not flushed, but a read went to %s, want n1; log:\n%s", got, s.told())
