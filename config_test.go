@@ -318,7 +318,7 @@ func TestCheckRefusesInvalidFields(t *testing.T) {
 }
 
 func TestInvalidValuesHaveNoName(t *testing.T) {
-	if got := Fallback(9).String() + LSNMode(9).String() + RetryMode(9).String() + ResolveMode(9).String() + MembersMode(9).String() + SessionAttrs(9).String(); got != "" {
+	if got := Fallback(9).String() + LSNMode(9).String() + RetryMode(9).String() + ResolveMode(9).String() + MembersMode(9).String() + ShareMode(9).String() + SessionAttrs(9).String(); got != "" {
 		t.Errorf("invalid values are written as %q, want no text", got)
 	}
 	if got := Bounded(-time.Second); got != Bounded(0) || got.String() != "bounded:0s" {

@@ -153,6 +153,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
 		Target: cfg.TargetSessionAttrs.String(), PrimaryOnly: cfg.primaryOnly(), NoFallback: cfg.ReplicaFallback == FallbackError, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
+		ShareReads: cfg.ShareReads == ShareOn,
 	}
 	if s.tracer != nil {
 		e.Tracer = func(ctx context.Context, x engine.Execution) { s.tracer(ctx, Execution(x)) }

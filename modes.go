@@ -131,6 +131,27 @@ func (m RetryMode) MarshalText() ([]byte, error) { return []byte(m.String()), ni
 // UnmarshalText implements [encoding.TextUnmarshaler].
 func (m *RetryMode) UnmarshalText(text []byte) error { return byName(retryNames, text, m) }
 
+// ShareMode determines whether concurrent reads share round trips.
+type ShareMode uint8
+
+const (
+	// ShareOn sends small reads together if they would otherwise wait for a connection.
+	ShareOn ShareMode = iota
+	// ShareOff gives each read its own round trip.
+	ShareOff
+)
+
+var shareNames = []string{"on", "off"}
+
+// String returns the mode as written in a DSN.
+func (m ShareMode) String() string { return nameOf(shareNames, m) }
+
+// MarshalText implements [encoding.TextMarshaler].
+func (m ShareMode) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (m *ShareMode) UnmarshalText(text []byte) error { return byName(shareNames, text, m) }
+
 // MembersMode determines whether the driver uses nodes that only the companions name.
 type MembersMode uint8
 

@@ -18,12 +18,22 @@ type Bound struct {
 // Encode encodes args for p. The parameter formats has the formats of the result columns. If it is
 // nil, the driver chooses them. An error means that the arguments are invalid.
 func (c *Conn) Encode(p *Prepared, args []any, formats []int16) (*Bound, error) {
+	b := new(Bound)
+	return b, b.Encode(c, p, args, formats)
+}
+
+// Encode is like [Conn.Encode], but reuses the memory of b.
+func (b *Bound) Encode(c *Conn, p *Prepared, args []any, formats []int16) (err error) {
 	if formats == nil {
 		formats = p.formats
 	}
-	messages, err := c.appendBound(nil, p, args, formats)
-	return &Bound{p, formats, messages}, err
+	b.Prepared, b.formats = p, formats
+	b.messages, err = c.appendBound(b.messages[:0], p, args, formats)
+	return err
 }
+
+// Size returns the number of bytes that are sent for b.
+func (b *Bound) Size() int { return len(b.messages) }
 
 // Fields describes the result columns, with the format in which they are sent.
 func (b *Bound) Fields() []pgconn.FieldDescription {

@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/internal/share"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
@@ -33,6 +34,7 @@ type Config struct {
 	PrimaryOnly            bool   // whether target_session_attrs excludes replicas
 	NoFallback             bool   // replica_fallback=error
 	RetryOff               bool
+	ShareReads             bool
 	ResolveAll, ResolveOff bool
 
 	Tracer    func(context.Context, Execution) // may be nil
@@ -52,6 +54,7 @@ type Cluster struct {
 	chooser chooser
 	strong  *strong.Checker
 	lost    *lostcall.Resolver
+	sharing sharing
 
 	database string            // name of the database
 	execMode pgx.QueryExecMode // how pgx executes statements whose arguments name no mode
@@ -85,6 +88,9 @@ func New(cfg *Config) *Cluster {
 	c.ledger = ledger.New(book, c.nodes, c.catalog)
 	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes)}
 	c.strong = strong.New(c.nodes, cfg.Pool.MaxConns)
+	if cfg.ShareReads && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
+		c.sharing.Sharer = share.New(c.nodes, cfg.Pool.MaxConns, c.catalog.Version)
+	}
 	c.lost = lostcall.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
 	return c
 }

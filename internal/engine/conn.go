@@ -83,6 +83,7 @@ func (u uncounted) RowsAffected() (int64, error) { return 0, u.err }
 // QueryContext implements driver.QueryerContext.
 func (dc *Conn) QueryContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Rows, error) {
 	c := dc.newCursor(ctx)
+	c.run.q.forRows = true
 	if err := dc.newQuery(ctx, &c.run.q, sql, dc.values(args)); err != nil {
 		c.release()
 		return nil, err

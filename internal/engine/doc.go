@@ -6,6 +6,7 @@
 //	query.go   its text is classified, and its options are applied
 //	run.go     attempts follow each other until one succeeds or must not be repeated
 //	route.go   the chooser names a node for each attempt
+//	shared.go  on a crowded node, a read first tries to share a round trip with others
 //	send.go    the statement and the driver's own queries are sent through a pool.Conn
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows

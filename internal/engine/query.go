@@ -25,6 +25,7 @@ type query struct {
 	batch        *batch                      // the statements of a batch, which stmt describes together; nil for a single statement
 	formats      pgx.QueryResultFormats      // result formats by column that the caller has chosen; only used if raw is true
 	raw          bool                        // whether the caller decodes the rows with pgx, see raw.go
+	forRows      bool                        // whether a cursor reads the result of this single statement
 	options      Options                     // routing options of the context and of the arguments
 	session      *session.State              // the session whose writes the statement must see
 	level        Level

@@ -37,7 +37,7 @@ func (dc *Conn) Exec(ctx context.Context, sql string, args []any) (pgconn.Comman
 // Query executes sql. The caller must close the rows before it uses the connection again.
 func (dc *Conn) Query(ctx context.Context, sql string, args []any) (*RawRows, error) {
 	cur := dc.newCursor(ctx)
-	cur.run.q.raw = true
+	cur.run.q.raw, cur.run.q.forRows = true, true
 	if err := dc.newQuery(ctx, &cur.run.q, sql, args); err != nil {
 		cur.release()
 		return nil, err
@@ -46,6 +46,9 @@ func (dc *Conn) Query(ctx context.Context, sql string, args []any) (*RawRows, er
 	if err != nil {
 		cur.release()
 		return nil, err
+	}
+	if a := cur.takeAnswer(); a != nil {
+		return &RawRows{cursor: cur, fields: a.fields, types: a.types}, nil
 	}
 	r := &RawRows{cursor: cur, fields: cur.described(), types: cur.run.conn.TypeMap()}
 	cur.start(event)
@@ -64,6 +67,10 @@ type RawRows struct {
 // Next returns the next row, which is valid until the next call. It returns nil after the last row
 // and after an error.
 func (r *RawRows) Next() [][]byte {
+	if r.cursor != nil && r.cursor.answer != nil {
+		row, _ := nextOf(r.cursor.answer, r.cursor.answer.cells)
+		return row
+	}
 	if r.cursor == nil || r.cursor.advance() != pool.EventRow {
 		return nil
 	}

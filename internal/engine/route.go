@@ -48,6 +48,7 @@ type tries struct {
 	repeated         int           // how often the statement was repeated on the same node
 	readOnlyRefusals int           // how often a primary refused a write as read-only, but said afterwards that it accepts writes
 	attempts         int
+	alone            bool         // whether the read has tried to join a group
 	resent           int          // how often the statement was repeated after a part of it had been sent
 	hidden           int          // number of waits until the primary shows what the session has read on replicas
 	sees             wal.Position // position that the statement must see, fixed when it begins to wait for a replica

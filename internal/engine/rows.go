@@ -46,9 +46,10 @@ type cursor struct {
 	run     run
 	ctx     context.Context //nolint:containedctx // it is the context of the statement, whose rows are still being read
 	columns *columns
-	pending pool.Event // event that was read but not yet returned; EventEnd if there is none
-	ended   bool       // whether the result was read to its end and the connection was given back
-	err     error      // error with which the result ended; nil if it ended normally
+	answer  *sharedRead // has the rows if a group has answered the read; nil otherwise
+	pending pool.Event  // event that was read but not yet returned; EventEnd if there is none
+	ended   bool        // whether the result was read to its end and the connection was given back
+	err     error       // error with which the result ended; nil if it ended normally
 }
 
 // newRows returns a driver.Rows for c.
@@ -72,23 +73,43 @@ func (dc *Conn) newCursor(ctx context.Context) *cursor {
 // release empties the cursor and keeps it in the Conn for reuse.
 func (r *cursor) release() {
 	dc := r.run.dc
+	if r.run.shared != nil {
+		dc.cluster.sharing.recycle(r.run.shared)
+	}
 	*r = cursor{}
 	dc.freeCursor = r
 }
 
 // begin prepares the cursor for reading. event is the first event of the statement.
 func (r *cursor) begin(event pool.Event) {
-	if p := r.run.prepared; p != nil && r.run.q.usesDefaultFormats() {
-		var ok bool
-		if r.columns, ok = p.Plan.(*columns); !ok && p.Fields != nil {
-			r.columns = newColumns(p.Fields, r.run.conn.TypeMap())
-			p.Plan = r.columns
-		}
+	if a := r.takeAnswer(); a != nil {
+		r.columns = a.columns
+		return
 	}
-	if r.columns == nil {
+	if p := r.run.prepared; p != nil && p.Fields != nil && r.run.q.usesDefaultFormats() {
+		r.columns = columnsOf(p, r.run.conn.TypeMap())
+	} else {
 		r.columns = newColumns(r.described(), r.run.conn.TypeMap())
 	}
 	r.start(event)
+}
+
+// takeAnswer makes the cursor return the rows of a group. It returns nil if no group has answered the read.
+func (r *cursor) takeAnswer() *sharedRead {
+	if a := r.run.shared; a != nil && a.answered {
+		r.answer, r.ended = a, true
+	}
+	return r.answer
+}
+
+// columnsOf returns the decoder for p in the driver's formats. The types are those of its connection.
+func columnsOf(p *pool.Prepared, types *pgtype.Map) *columns {
+	c, ok := p.Plan.(*columns)
+	if !ok {
+		c = newColumns(p.Fields, types)
+		p.Plan = c
+	}
+	return c
 }
 
 // start notes the first event of the statement.
@@ -135,6 +156,12 @@ func (r *cursor) Columns() []string {
 
 // Next implements driver.Rows. When it returns io.EOF, a write is committed.
 func (r *cursor) Next(dest []driver.Value) error {
+	if r.answer != nil {
+		if row, ok := nextOf(r.answer, r.answer.values); ok {
+			copy(dest, row)
+			return nil
+		}
+	}
 	switch r.advance() {
 	case pool.EventRow:
 		return r.columns.next(r.run.conn.Row(), dest)
@@ -210,6 +237,7 @@ func (r *cursor) NextResultSet() error {
 		}
 	}
 	if r.ended {
+		r.answer = nil // the remaining rows are skipped
 		return r.end()
 	}
 	r.pending = pool.EventEnd

@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/share"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
@@ -31,6 +32,7 @@ type run struct {
 	inBlock       bool            // whether a transaction block was open before this statement
 	trace         *trace          // for WithTracer and the log; nil if neither needs it
 	watchdog      *nodes.Watchdog // watches conn if the node is down; nil if the node is up
+	shared        *sharedRead     // nil unless the read has tried to join a group
 
 	tag        string            // the command tag, for heliospgx and the tracers; set by finish
 	committed  bool              // whether the statement has committed although its answer was lost
@@ -79,12 +81,24 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			return pool.EventEnd, fault.Unknown(n.Name(), lostcall.ErrOtherHistory)
 		}
 		r.q.placed(r.place.replica)
+		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r) {
+			outcome := s.try(ctx, r)
+			if outcome == share.Answered {
+				return pool.EventEnd, nil
+			}
+			if t.alone = true; outcome != share.Declined {
+				continue // the cluster may have changed meanwhile
+			}
+		}
 		if t.strong != nil {
 			event, err = r.attemptStrong(ctx, t)
 		} else {
 			event, err = r.attempt(ctx, t)
 		}
 		if err == nil {
+			if r.shared != nil {
+				r.shared.read.Alone.Answered()
+			}
 			dc.hold(r)
 			return event, nil
 		}
@@ -200,6 +214,9 @@ func (r *run) release() {
 	}
 	r.released = true
 	r.watchdog.End()
+	if r.shared != nil {
+		r.shared.read.Alone.Stop(r.place.node, r.conn)
+	}
 	var took time.Duration
 	if r.sentAt != 0 {
 		took = time.Duration(time.Now().UnixNano() - r.sentAt)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/lostcall"
@@ -188,6 +189,9 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	}
 	switch {
 	case err == nil:
+		if r.shared != nil {
+			r.shared.read.Alone.Start(r.conn)
+		}
 		return r.encode(func() error { return r.conn.Bind(r.prepared, q.args, r.resultFormats(r.prepared)) })
 	case errors.Is(err, pool.ErrUnwanted):
 		return errBehind
@@ -341,11 +345,16 @@ func (r *run) chosenFormats(p *pool.Prepared) []int16 {
 	if !r.q.pgxFormats() {
 		return r.q.resultFormats(p.Fields, r.conn.TypeMap())
 	}
+	return rawPlanOf(p, &r.q, r.conn.TypeMap()).formats
+}
+
+// rawPlanOf returns the choice of pgx for p. The types are those of its connection.
+func rawPlanOf(p *pool.Prepared, q *query, types *pgtype.Map) *rawPlan {
 	plan, ok := p.Plan.(*rawPlan)
 	if !ok {
-		formats := r.q.resultFormats(p.Fields, r.conn.TypeMap())
+		formats := q.resultFormats(p.Fields, types)
 		plan = &rawPlan{formats, withFormats(p.Fields, formats)}
 		p.Plan = plan
 	}
-	return plan.formats
+	return plan
 }

@@ -1,0 +1,116 @@
+package integration_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/heliospgx"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+)
+
+// mixedRead has one text for all cases: its arguments are a row, a divisor, a time to sleep and the size of a value.
+const mixedRead = `SELECT id / $2, n, now(), repeat('x', $4) FROM counters, pg_sleep($3) WHERE id = $1`
+
+// A groupReader is a client that has its own row and its own session.
+type groupReader struct {
+	id      int
+	db      *sql.DB
+	query   func(ctx context.Context, sql string, args ...any) pgx.Row
+	written int
+	began   *sync.Map // the results of now() so far
+}
+
+// read checks the answer to mixedRead. It reports whether another read was in the same transaction.
+func (r *groupReader) read(ctx context.Context, divisor int, sleep float64, size int) (together bool, err error) {
+	var id, n int
+	var now time.Time
+	var text string
+	begun := time.Now().Truncate(time.Microsecond)
+	if err := r.query(ctx, mixedRead, r.id, divisor, sleep, size).Scan(&id, &n, &now, &text); err != nil {
+		return false, err
+	}
+	if id != r.id || n != r.written || len(text) != size || now.Before(begun) {
+		return false, fmt.Errorf("got row %d with %d and %d bytes at %v, want row %d with %d and %d bytes after %v", id, n, len(text), now, r.id, r.written, size, begun)
+	}
+	_, together = r.began.LoadOrStore(now.UnixMicro(), true)
+	return together, nil
+}
+
+// disturb does one of the things that the other clients must not notice.
+func (r *groupReader) disturb(ctx context.Context, kind int) (err error) {
+	switch kind {
+	case 0:
+		_, err = r.read(ctx, 0, 0, 1)
+		if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "22012" {
+			return fmt.Errorf("division by zero: %w", err)
+		}
+		return nil
+	case 1:
+		limited, cancel := context.WithTimeout(ctx, time.Duration(r.id)*100*time.Microsecond)
+		defer cancel()
+		if _, err = r.read(limited, 1, 60, 1); !errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Errorf("a read whose context ends: %w", err)
+		}
+		return nil
+	case 2:
+		_, err = r.read(ctx, 1, 0, 4<<20)
+	case 3:
+		_, err = r.read(ctx, 1, 0.05, 1)
+	}
+	return err
+}
+
+// Many clients read through few connections, in sessions that also write. Each time when reads share round trips
+// again, one read fails, is cancelled, is huge or sleeps. Every other read must get its own, fresh row.
+func TestReadsThatShareRoundTripsDoNotNoticeEachOther(t *testing.T) {
+	const clients, disturbances, togetherBetween = 32, 8, 200
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	db := open(t, c, "pool_max_conns=3")
+	pool, err := heliospgx.FromDB(db)
+	pgtest.OK(t, err)
+	ctx := pgtest.Context(t)
+	exec(t, ctx, db, "CREATE TABLE counters (id int PRIMARY KEY, n int)")
+	exec(t, ctx, db, "INSERT INTO counters SELECT i, 0 FROM generate_series(1, $1::int) i", clients)
+	await(t, "the table on the replica", func() bool { return value[bool](t, ctx, db, "SELECT pg_is_in_recovery() FROM counters LIMIT 1") })
+
+	var together atomic.Int64
+	var began sync.Map
+	var all sync.WaitGroup
+	for id := 1; id <= clients; id++ {
+		r := &groupReader{id: id, db: db, query: pool.QueryRow, began: &began}
+		if id%2 == 0 {
+			r.query = func(ctx context.Context, sql string, args ...any) pgx.Row {
+				return db.QueryRowContext(ctx, sql, args...)
+			}
+		}
+		all.Go(func() {
+			ctx := helios.WithSession(ctx, helios.NewSession())
+			for i := id; together.Load() <= (disturbances+1)*togetherBetween && !t.Failed(); i++ {
+				if i%100 == 0 {
+					r.written++
+					exec(t, ctx, r.db, "UPDATE counters SET n = $1 WHERE id = $2", r.written, id)
+				}
+				shared, err := r.read(ctx, 1, 0, 1)
+				if shared {
+					if n := int(together.Add(1)); n%togetherBetween == 0 {
+						err = r.disturb(ctx, n/togetherBetween%4)
+					}
+				}
+				if err != nil {
+					t.Errorf("client %d, after %d reads in groups: %v", id, together.Load(), err)
+				}
+			}
+		})
+	}
+	all.Wait()
+}

@@ -1,0 +1,22 @@
+// Package share lets concurrent reads share round trips.
+//
+// A node is crowded if it has more statements than connections. Reads for such a node form a group. The
+// first read is the leader: its caller waits for a connection, and then sends all reads that have joined,
+// with one Sync. There is no central sender, and several groups run at the same time.
+//
+//	sharer.go   Sharer.Do, which a caller of a read calls
+//	texts.go    which texts have been fast and small
+//	line.go     the groups of one node
+//	pace.go     their size, number and time limit
+//	group.go    the round trip of one group
+//
+// # Invariants
+//
+//   - A group is closed before it is sent. So its transaction, and with it now() and every snapshot, begins
+//     after each of its calls has begun.
+//   - A read gets an answer only if the whole transaction has succeeded. Otherwise its caller executes it
+//     alone. This package returns no error and repeats nothing.
+//   - The arguments of a read are not used after Sharer.Do has returned.
+//
+// Everything is safe for concurrent use, except a Read, which belongs to its caller.
+package share

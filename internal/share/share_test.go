@@ -1,0 +1,69 @@
+package share
+
+import (
+	"testing"
+	"time"
+)
+
+func TestTextsDifferOnlyOutsideComments(t *testing.T) {
+	for name, tt := range map[string]struct {
+		a, b string
+		same bool
+	}{
+		"a comment at the end":   {"SELECT 1", "SELECT 1 /*traceparent='00-ab'*/", true},
+		"a line in front":        {"-- it's 7\nSELECT 1", "/* 8 */ SELECT 1", true},
+		"comments in the middle": {"SELECT /* a */ 1", "SELECT /* b */ 1", true},
+		"a comment without end":  {"SELECT 1 /*", "SELECT 1 --", true},
+		"other constants":        {"SELECT pg_sleep(0) /* a */", "SELECT pg_sleep(9) /* a */", false},
+		"a comment in a string":  {"SELECT '/* a */'", "SELECT '/* b */'", false},
+	} {
+		if got := hashWithoutComments(tt.a) == hashWithoutComments(tt.b); got != tt.same {
+			t.Errorf("%s: %q and %q have the same hash: %t, want %t", name, tt.a, tt.b, got, tt.same)
+		}
+	}
+}
+
+func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
+	text := new(texts).of("SELECT 1")
+	runs := func() (n int) {
+		for ; !text.trusted(); n++ {
+			text.owe(-1)
+		}
+		return n
+	}
+	for _, step := range []struct {
+		name   string
+		change func()
+		want   int
+	}{
+		{"new", func() {}, owedAtFirst},
+		{"fast once more", func() { text.owe(-1) }, 0},
+		{"doubted twice", func() { text.doubt(); text.doubt() }, owedAtFirst},
+		{"harmful, then doubted", func() { text.owe(owedForHarm); text.doubt() }, owedForHarm},
+		{"harmful for a long time", func() { text.owe(1 << 20) }, mostOwed},
+	} {
+		if step.change(); runs() != step.want {
+			t.Errorf("%s: not trusted after exactly %d fast runs", step.name, step.want)
+		}
+	}
+}
+
+func TestGroupsOfCostlyReadsAreSmallAndMany(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cost               time.Duration
+		minWidth, maxWidth int
+		minLanes, maxLanes int
+	}{
+		"by primary key":     {10 * time.Microsecond, largestGroup, largestGroup, fewestLanes, fewestLanes},
+		"half a millisecond": {500 * time.Microsecond, 2, 5, 64, 100},
+	} {
+		var p pace
+		p.sawTrips(time.Millisecond, time.Millisecond)
+		for range 1000 {
+			p.sawGroup(p.trip+time.Duration(p.width())*tt.cost, p.width())
+		}
+		if w, l := p.width(), p.lanes(2); w < tt.minWidth || w > tt.maxWidth || l < tt.minLanes || l > tt.maxLanes {
+			t.Errorf("%s: %d reads in a group and %d lanes, want %+v", name, w, l, tt)
+		}
+	}
+}
