@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -15,16 +16,22 @@ const Schema = "helios_bench"
 
 // The IDs in the table are the numbers from 1 on.
 const (
-	readSQL  = `SELECT id, name FROM helios_bench.users WHERE id = $1`
-	listSQL  = `SELECT id, name FROM helios_bench.users ORDER BY id LIMIT 100`
-	listRows = 100
-	writeSQL = `UPDATE helios_bench.users SET name = $1 WHERE id = $2`
+	readSQL   = `SELECT id, name FROM helios_bench.users WHERE id = $1`
+	listSQL   = `SELECT id, name FROM helios_bench.users ORDER BY id LIMIT 100`
+	listRows  = 100
+	sleepSQL  = `SELECT id, name FROM helios_bench.users, pg_sleep($2) WHERE id = $1`
+	lockedSQL = `SELECT $1::int, name FROM helios_bench.locked`
+	writeSQL  = `UPDATE helios_bench.users SET name = $1 WHERE id = $2`
 
 	// CreateSQL creates the table. FillSQL inserts as many rows as its argument says. TouchSQL
 	// writes a row without changing it.
 	CreateSQL = `CREATE TABLE helios_bench.users (id int PRIMARY KEY, name text NOT NULL) WITH (fillfactor = 50)`
 	FillSQL   = `INSERT INTO helios_bench.users SELECT i, 'Ada Lovelace' FROM generate_series(1, $1::int) i`
 	TouchSQL  = `UPDATE helios_bench.users SET name = name WHERE id = $1`
+
+	// CreateLockedSQL creates a second table with one row. LockSQL makes its readers wait.
+	CreateLockedSQL = `CREATE TABLE helios_bench.locked AS SELECT 'Ada Lovelace'::text AS name`
+	LockSQL         = `LOCK helios_bench.locked`
 )
 
 // An Operation executes one operation. The number i determines the row, in the same way for all
@@ -37,6 +44,28 @@ type Operations struct {
 	List        Operation // a hundred rows
 	Write       Operation // updates one row by its id
 	Transaction Operation // an update between BEGIN and COMMIT
+	ReadLocked  Operation // the row of the second table
+
+	Sleep func(time.Duration) Operation // like Read, but the server sleeps first
+}
+
+// withSlow adds the reads that may be slow. The function row executes a query.
+func (o Operations) withSlow(row func(context.Context, string, ...any) pgx.Row, rows ids) Operations {
+	check := func(asked int, r pgx.Row) error {
+		var id int
+		var name string
+		if err := r.Scan(&id, &name); err != nil {
+			return err
+		}
+		return checkRow(asked, id, name)
+	}
+	o.ReadLocked = func(ctx context.Context, i int) error { return check(rows.of(i), row(ctx, lockedSQL, rows.of(i))) }
+	o.Sleep = func(d time.Duration) Operation {
+		return func(ctx context.Context, i int) error {
+			return check(rows.of(i), row(ctx, sleepSQL, rows.of(i), d.Seconds()))
+		}
+	}
+	return o
 }
 
 // ids is the number of rows. Its method of() spreads the operations over the rows, so that
@@ -71,7 +100,11 @@ type onDB struct {
 }
 
 func (o onDB) operations() Operations {
-	return Operations{Read: o.read, List: o.list, Write: o.write, Transaction: o.transaction}
+	return Operations{Read: o.read, List: o.list, Write: o.write, Transaction: o.transaction}.withSlow(o.row, o.ids)
+}
+
+func (o onDB) row(ctx context.Context, sql string, args ...any) pgx.Row {
+	return o.db.QueryRowContext(ctx, sql, args...)
 }
 
 func (o onDB) read(ctx context.Context, i int) error {
@@ -141,7 +174,11 @@ type onPool struct {
 }
 
 func (o onPool) operations() Operations {
-	return Operations{Read: o.read, List: o.list, Write: o.write, Transaction: o.transaction}
+	return Operations{Read: o.read, List: o.list, Write: o.write, Transaction: o.transaction}.withSlow(o.row, o.ids)
+}
+
+func (o onPool) row(ctx context.Context, sql string, args ...any) pgx.Row {
+	return o.pool.QueryRow(ctx, sql, args...)
 }
 
 func (o onPool) read(ctx context.Context, i int) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,8 @@ type Contestant struct {
 	// Before is called before each operation, unless it is nil. Its time counts for all figures
 	// except the latency.
 	Before func(ctx context.Context, i int) error
+	// Untimed reports whether the latency of an operation is left out. It may be nil.
+	Untimed func(i int) bool
 }
 
 // A Race is a comparison of contestants, for example of drivers.
@@ -138,6 +141,9 @@ func (r *runner) slice(ctx context.Context, n int) (Slice, error) {
 	}
 	objectsAfter, bytesAfter := r.meter.Allocated()
 	s.Objects, s.Bytes = objectsAfter-objects, bytesAfter-bytes
+	if r.Untimed != nil {
+		r.took = slices.DeleteFunc(r.took, func(took int64) bool { return took == untimed })
+	}
 	s.P50, s.P99 = percentiles(r.took)
 	r.done += n
 	return s, nil
@@ -190,5 +196,11 @@ func (r *runner) one(ctx context.Context, i int) error {
 	begun := r.meter.Now()
 	err := r.Do(ctx, r.done+i)
 	r.took[i] = int64(r.meter.Now().Sub(begun))
+	if r.Untimed != nil && r.Untimed(r.done+i) {
+		r.took[i] = untimed
+	}
 	return err
 }
+
+// untimed is the duration of an operation whose latency is left out.
+const untimed = -1

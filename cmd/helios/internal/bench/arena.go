@@ -66,12 +66,13 @@ func memoryTarget(conns int) (*benchTarget, error) {
 	}, nil
 }
 
-// localTarget starts a primary and a replica on this machine. close stops them.
-func localTarget(ctx context.Context, conns int, says io.Writer) (*benchTarget, error) {
-	const drivers, spare = 4, 20
+// localTarget starts a primary and a replica on this machine. close stops them. Each round trip takes
+// longer by link.
+func localTarget(ctx context.Context, conns int, link time.Duration, says io.Writer) (*benchTarget, error) {
+	const drivers, spare = 5, 20
 	fmt.Fprintln(says, "bench: starting a primary and a replica in a temporary directory")
 	cluster, err := pgtest.Start(ctx, pgtest.Options{
-		Replicas: 1, Settings: map[string]string{"max_connections": strconv.Itoa(drivers*conns + spare)},
+		Replicas: 1, Proxied: link > 0, Settings: map[string]string{"max_connections": strconv.Itoa(drivers*conns + spare)},
 	})
 	if err != nil {
 		return nil, err
@@ -85,6 +86,12 @@ func localTarget(ctx context.Context, conns int, says io.Writer) (*benchTarget, 
 		return a, errors.Join(err, cluster.Close())
 	}
 	a.local = cluster
+	if link > 0 {
+		a.server += fmt.Sprintf(", %v more for each round trip", link)
+		for _, n := range cluster.Nodes {
+			n.Proxy.Delay(link / 2)
+		}
+	}
 	return a, nil
 }
 
@@ -143,6 +150,9 @@ func (a *benchTarget) setUp(ctx context.Context, says io.Writer) error {
 		return err
 	}
 	if _, err := a.db.ExecContext(ctx, rivals.FillSQL, benchRows); err != nil {
+		return err
+	}
+	if _, err := a.db.ExecContext(ctx, rivals.CreateLockedSQL); err != nil {
 		return err
 	}
 	if _, err := a.db.ExecContext(ctx, "VACUUM ANALYZE "+Schema+".users"); err != nil {

@@ -43,6 +43,16 @@ affects all of them. pgx uses the primary; helios reads from the nodes that the 
   crowd        concurrent reads by --goroutines, all on the primary; takes
                three times --duration
 
+These run only if --workload names them, and compare with pgxpool. Use them with
+more clients than connections, as in --concurrency 64,512:
+
+  share        a row by its id: helios, helios with sessions, heliospgx, and helios
+               with share_reads=off
+  sleep        on the primary, and one read in a hundred sleeps for 10ms; P50 and
+               P99 are those of the other reads
+  sleep-alike  the same, but all reads have one text and differ in an argument
+  lock         the same, but that read uses a table that is locked for 10ms of 50ms
+
 The figures are the cost on an idle machine (the lower decile of all turns). They
 are followed by the ratio to the first driver in the same round (the median of all
 rounds). A ratio below 1 is better; for OPS/S, one above 1.
@@ -62,6 +72,7 @@ the time of database/sql itself.
 			fs.StringVar(&b.workload, "workload", "all", "`LIST` of workloads, separated by commas")
 			fs.Var(&b.concurrency, "concurrency", "`LIST` of numbers of concurrent goroutines")
 			fs.DurationVar(&b.duration, "duration", 5*time.Second, "`DURATION` of each measurement, for all its drivers together")
+			fs.DurationVar(&b.link, "link", 0, "add `DURATION` to each round trip, with a proxy in this process (driver --local)")
 			fs.IntVar(&b.conns, "conns", 20, "at most `N` connections to a node, for each driver")
 			fs.IntVar(&b.goroutines, "goroutines", 10_000, "`N` goroutines for crowd")
 			fs.Var(&b.subscribers, "subscribers", "`LIST` of numbers of concurrent subscribers (wal)")
@@ -80,7 +91,7 @@ type bench struct {
 	workload, laps        string
 	concurrency           numbers
 	subscribers           numbers
-	duration              time.Duration
+	duration, link        time.Duration
 	conns, goroutines     int
 
 	workloads []workload
@@ -156,6 +167,8 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 		return nil, refuse("want one DSN, or --local, or --canned")
 	case b.duration <= 0:
 		return nil, refuse("--duration must be more than 0")
+	case b.link < 0 || b.link > 0 && !b.local:
+		return nil, refuse("--link needs --local, and must not be negative")
 	case b.conns < 1 || b.conns > maxConns:
 		return nil, refuse("--conns must be from 1 to %d", maxConns)
 	case b.goroutines < 1 || b.goroutines > maxGoroutines:
@@ -205,7 +218,7 @@ func (b *bench) openTarget(ctx context.Context, s cli.Streams, cfg *helios.Confi
 	case b.canned:
 		b.target, err = memoryTarget(b.conns)
 	case b.local:
-		b.target, err = localTarget(ctx, b.conns, s.Err)
+		b.target, err = localTarget(ctx, b.conns, b.link, s.Err)
 	default:
 		b.target, err = dsnTarget(ctx, cfg, b.conns, s.Err)
 	}
@@ -247,6 +260,8 @@ func (b *bench) slice(w workload) time.Duration {
 	switch {
 	case b.canned:
 		return 5 * time.Millisecond
+	case w.named:
+		return min(max(b.duration/50, least), 5*least)
 	case w.crowded:
 		return min(max(b.duration/5, least), 5*time.Second)
 	default:

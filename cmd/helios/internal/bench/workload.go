@@ -19,6 +19,7 @@ type workload struct {
 	crowded bool // the number of clients is --goroutines, not --concurrency
 	alone   bool // with a server, only one client runs, because preparing the reads of other clients would disturb it
 	apart   bool // with a server, only the latencies are reported, because the other figures include the preparation
+	named   bool // it needs a server, and runs only if --workload names it
 	open    func(ctx context.Context, a *benchTarget, clients int) (*driverSet, error)
 }
 
@@ -34,6 +35,10 @@ func workloads() []workload {
 		{name: "strong", open: strongReads},
 		{name: "check", alone: true, apart: true, open: checks},
 		{name: "crowd", crowded: true, open: crowd},
+		{name: "share", named: true, open: sharing},
+		{name: "sleep", named: true, open: withSlowReads(sleeping)},
+		{name: "sleep-alike", named: true, open: withSlowReads(sleepingAlike)},
+		{name: "lock", named: true, open: locking},
 	}
 }
 
@@ -42,7 +47,7 @@ func workloads() []workload {
 func chosen(list string, canned bool) ([]workload, error) {
 	all := workloads()
 	if list == "all" {
-		return slices.DeleteFunc(all, func(w workload) bool { return w.crowded && canned }), nil
+		return slices.DeleteFunc(all, func(w workload) bool { return w.named || w.crowded && canned }), nil
 	}
 	var found []workload
 	for name := range strings.SplitSeq(list, ",") {
@@ -53,6 +58,9 @@ func chosen(list string, canned bool) ([]workload, error) {
 				names[i] = all[i].name
 			}
 			return nil, fmt.Errorf("--workload %q is not one of %s, all", name, strings.Join(names, ", "))
+		}
+		if all[i].named && canned {
+			return nil, fmt.Errorf("--workload %s needs a server: use --local or a DSN", all[i].name)
 		}
 		found = append(found, all[i])
 	}
@@ -75,6 +83,7 @@ func (w *workload) clients(b *bench) []int {
 type driverSet struct {
 	contestants []sidebyside.Contestant
 	open        []*rivals.Driver
+	stop        func() error // ends the background work of the workload; nil if there is none
 }
 
 // add adds a driver, unless it could not be opened.
@@ -93,6 +102,9 @@ func (f *driverSet) close() error {
 		return nil
 	}
 	var err error
+	if f.stop != nil {
+		err = f.stop()
+	}
 	for _, d := range f.open {
 		err = errors.Join(err, d.Close())
 	}
