@@ -3,6 +3,7 @@ package share
 import (
 	"context"
 	"errors"
+	"runtime"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -73,6 +74,7 @@ func (g *group) acquire(ctx context.Context) (err error) {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+	runtime.Gosched() // callers that are ready to run join first, such as those that the last group has woken
 	g.conn, err = g.line.node.Borrow(ctx)
 	return err
 }

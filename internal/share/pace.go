@@ -50,11 +50,11 @@ func (p *pace) sawAlone(took time.Duration) (slow bool) {
 func (p *pace) sawGroup(took time.Duration, n int) {
 	excess := max(min(took, p.limit())-p.trip, 0)
 	p.excess += (excess - p.excess) / 16
-	// Waiting for a processor makes many measurements too high, and none too low.
-	if cost := excess / time.Duration(n); cost < p.cost {
-		p.cost -= (p.cost - cost) / 4
+	// Waiting for a processor makes many measurements too high, above all those of small groups, and none too low.
+	if size := time.Duration(n); excess < size*p.cost {
+		p.cost -= (p.cost - excess/size) * min(size, 8) / 8
 	} else {
-		p.cost += (min(cost, 2*p.cost+costPerLane) - p.cost) / 32
+		p.cost += (min(excess/size, 2*p.cost+costPerLane) - p.cost) * size / 1024
 	}
 }
 
