@@ -35,6 +35,7 @@ type Config struct {
 
 	Consistency         Consistency    // which commits a read must see
 	LSN                 LSNMode        // when the driver learns the WAL position of a write
+	Track               TrackMode      // which writes a read without a session must see
 	Balance             router.Balance // how reads are distributed over replicas
 	Zone                string         // zone of this program; "" for none
 	Zones               []string       // zone of each of Hosts, "" for none; nil if no host has a zone
@@ -131,6 +132,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs := flag.NewFlagSet("dsn", flag.ContinueOnError)
 	fs.TextVar(&c.Consistency, "consistency", c.Consistency, "which commits a read must see: `eventual | bounded:200ms | session | strong`")
 	fs.TextVar(&c.LSN, "lsn", c.LSN, "when the driver learns the WAL position of a write: with the write, with the session's next read, or never: `eager | lazy | off`")
+	fs.TextVar(&c.Track, "track", c.Track, "which writes a replica must have for a read without a session: those that can affect its tables, or all: `tables | all`")
 	fs.TextVar(&c.Balance, "balance", c.Balance, "how reads are distributed over replicas: `round_robin | least_conns | latency | random`")
 	fs.StringVar(&c.Zone, "zone", c.Zone, "zone of this program; reads prefer replicas in the same zone")
 	fs.Var((*nameList)(&c.Zones), "zones", "zone of each host, in the order of the hosts: `eu1a,eu1b,`")

@@ -151,7 +151,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		},
 		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, SessionTimeout: cfg.SessionTimeout,
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
-		Target: cfg.TargetSessionAttrs.String(), PrimaryOnly: cfg.primaryOnly(), NoFallback: cfg.ReplicaFallback == FallbackError, RetryOff: cfg.Retry == RetryOff,
+		Target: cfg.TargetSessionAttrs.String(), PrimaryOnly: cfg.primaryOnly(), NoFallback: cfg.ReplicaFallback == FallbackError, TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
 	}
 	if s.tracer != nil {

@@ -109,6 +109,7 @@ func TestEveryKeySetsItsField(t *testing.T) {
 		set   func(*Config)
 	}{
 		"consistency":                   {"bounded:200ms", func(c *Config) { c.Consistency = Bounded(200 * time.Millisecond) }},
+		"track":                         {"all", func(c *Config) { c.Track = TrackAll }},
 		"lsn":                           {"lazy", func(c *Config) { c.LSN = LSNLazy }},
 		"balance":                       {"latency", func(c *Config) { c.Balance = router.Latency }},
 		"zone":                          {"eu1a", func(c *Config) { c.Zone = "eu1a" }},

@@ -88,6 +88,27 @@ func (m LSNMode) MarshalText() ([]byte, error) { return []byte(m.String()), nil 
 // UnmarshalText implements [encoding.TextUnmarshaler].
 func (m *LSNMode) UnmarshalText(text []byte) error { return byName(lsnNames, text, m) }
 
+// TrackMode determines which writes of the program a replica must have replayed for a read without a session.
+type TrackMode uint8
+
+const (
+	// TrackTables requires the writes that can affect the tables of the read.
+	TrackTables TrackMode = iota
+	// TrackAll requires all writes.
+	TrackAll
+)
+
+var trackNames = []string{"tables", "all"}
+
+// String returns the mode as written in a DSN.
+func (m TrackMode) String() string { return nameOf(trackNames, m) }
+
+// MarshalText implements [encoding.TextMarshaler].
+func (m TrackMode) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (m *TrackMode) UnmarshalText(text []byte) error { return byName(trackNames, text, m) }
+
 // Fallback determines what happens to a read that no replica may answer.
 type Fallback uint8
 

@@ -59,25 +59,21 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 		{`SELECT app."Mixed Case"()`, "replica", ""},
 		{"SELECT app.audit()", "primary", "function audit is volatile"},
 		{"SELECT app.cost(1)", "replica", ""},
-		{"SELECT cost('a')", "primary", "function cost is volatile"}, // it depends on the search_path which one it is
-		{"SELECT app.hidden()", "primary", "function hidden uses pg_advisory_xact_lock"},
+		{"SELECT cost('a')", "primary", "function cost is volatile"},
+		{"SELECT app.hidden()", "primary", "function hidden uses EXECUTE"},
 		{"SELECT app.deep()", "primary", "function deep uses hidden"},
 		{"SELECT app.gather(id) FROM app.t", "primary", "function gather uses step"},
 		{"SELECT app.add_up(id) FROM app.t", "replica", ""},
 		{"SELECT 1 === 1", "primary", "operator === uses same"},
 		{"SELECT 1 ==== 1", "replica", ""},
-		{"SELECT 1::app.checked", "primary", "relation checked uses audit"},
-		{"SELECT CAST(1 AS app.checked)", "primary", "relation checked uses audit"},
+		{"SELECT 1::app.checked", "primary", "type checked uses audit"},
+		{"SELECT CAST(1 AS app.checked)", "primary", "type checked uses audit"},
 		{"SELECT * FROM app.logged", "primary", "relation logged uses audit"},
 		{"SELECT * FROM app.t, app.outermost", "primary", "relation outermost uses logged"},
 		{"SELECT * FROM app.plain", "replica", ""},
 		{"SELECT * FROM app.sessions", "primary", "relation sessions uses pg_stat_activity"},
 		{"SELECT * FROM app.secret", "primary", "relation secret uses audit"},
 		{"SELECT * FROM app.counter", "primary", "relation counter: a standby is up to 32 values ahead"},
-	}
-	for _, tt := range tests { // so that the driver looks up all names together, not one each second
-		_, err := clusterOf(t, db).Explain(ctx, tt.query)
-		pgtest.OK(t, err)
 	}
 	for _, tt := range tests {
 		awaitRoute(t, ctx, db, tt.query, tt.role, tt.reason)

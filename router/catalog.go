@@ -47,10 +47,13 @@ type verdict struct {
 // has looked them up. A Catalog does not change: an Inquiry makes a new one.
 //
 // A name may mean several objects, because functions can be overloaded and the search_path is not
-// known. The Catalog keeps the worst of them.
+// known. The Catalog keeps the worst of them. The driver uses [Catalog.With] instead of an Inquiry.
 type Catalog struct {
 	reads, writes map[string]bool               // names from the configuration, in lower case, with or without a schema
 	known         [nameKinds]map[string]verdict // by name, and by schema.name
+
+	generation uint64
+	facts      func(Reference) (Fact, bool) // replaces known; nil unless the catalog is a result of With
 }
 
 // NewCatalog returns a catalog that knows only the given functions. Functions in reads count as
@@ -96,6 +99,10 @@ func (c *Catalog) find(kind NameKind, schema, name string) (verdict, bool) {
 		if v, found := c.configured(schema, name); found {
 			return v, true
 		}
+	}
+	if c.facts != nil {
+		f, _ := c.facts(Reference{Name{kind, name}, schema})
+		return f.verdict(), true // applyFacts notes unknown names
 	}
 	v, asked := c.known[kind][name]
 	if schema != "" && asked {

@@ -32,6 +32,9 @@ func (c *Catalog) Classify(sql string) *Statement {
 	reader.next = reader.scan.next()
 	for reader.statement() {
 	}
+	if c != nil && c.facts != nil {
+		reader.applyFacts()
+	}
 	reader.finish()
 	return reader.s
 }
@@ -73,6 +76,7 @@ type classifier struct {
 	lead  token // the token before the name
 	head  token // the first part of the name
 
+	hadQuery  bool  // a statement of the text has expressions
 	class     Class // the highest class so far
 	reason    string
 	lasting   bool   // something in the text outlives the transaction, or must not run on a replica
@@ -140,6 +144,7 @@ func (c *classifier) statement() bool {
 
 // endStatement makes the checks that need the whole statement.
 func (c *classifier) endStatement() {
+	c.hadQuery = c.hadQuery || c.query
 	switch {
 	case c.index < 0:
 		return

@@ -11,7 +11,7 @@
 // parser would take about a hundred times as long.
 //
 // A [Catalog] contains what functions, views and operators of the application do. The text alone
-// does not show that. An [Inquiry] decides which names to look up in the database for the catalog.
+// does not show that. With a [Fact] for each name, a statement also gets its [Footprint].
 //
 // # Invariants
 //

@@ -19,6 +19,8 @@ type Object struct {
 // for the names that Next returns, and passes the answer to Add, until Next returns no names. An
 // Inquiry also follows the names in definitions, because a function declared as STABLE may call one
 // that takes an advisory lock. A standby would execute it without an error.
+//
+// The driver does not use it, because it reads definitions as text. See [Catalog.With].
 type Inquiry struct {
 	base    *Catalog // only its configured functions are used
 	asked   map[Name]bool

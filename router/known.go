@@ -7,8 +7,8 @@ func (c *classifier) find(kind NameKind) verdict {
 		return verdict{}
 	}
 	schema := ""
-	if c.parts == 2 { // with three parts, the first is the database
-		schema = catalogName(c.text(c.head))
+	if c.parts > 1 {
+		schema = catalogName(c.text(c.before))
 	}
 	return c.findNamed(kind, schema, catalogName(c.text(c.cur)))
 }
@@ -33,7 +33,7 @@ func (c *classifier) writesByConfiguration() bool {
 
 // relation handles the name of a table, view or type.
 func (c *classifier) relation() {
-	if c.class < Write {
+	if c.class < Write && c.catalog.facts == nil {
 		c.use(c.find(RelationName))
 	}
 }
@@ -41,7 +41,7 @@ func (c *classifier) relation() {
 // operator handles an operator.
 func (c *classifier) operator() {
 	name := operatorName(c.text(c.cur))
-	if c.class < Write && !operators[name] {
+	if c.class < Write && c.catalog.facts == nil && !operators[name] {
 		c.use(c.findNamed(OperatorName, "", name))
 	}
 }

@@ -101,9 +101,12 @@ type Statement struct {
 	// has another reason, if the text has several statements, or if there are more than eight such
 	// functions.
 	Functions []string
+	// Footprint has the tables of the text. Only a result of [Catalog.With] knows them.
+	Footprint Footprint
 
 	hash    uint64        // of SQL; set by a Cache
 	unknown *unknownNames // nil if there are none
+	pending bool          // a result of Catalog.With does not know all names yet
 	edition uint32        // number of the Cache's catalog that has determined the class
 	traits  atomic.Uint32 // of type Trait; 0 before the first call of Is
 	learned atomic.Bool   // a standby has refused it
@@ -135,7 +138,7 @@ func (s *Statement) TakeUnknown() []Name {
 }
 
 // HasUnknown reports whether the class may still change, because the [Catalog] does not know all names yet.
-func (s *Statement) HasUnknown() bool { return s.unknown != nil }
+func (s *Statement) HasUnknown() bool { return s.unknown != nil || s.pending }
 
 // wants records an unknown name.
 func (s *Statement) wants(name Name) {

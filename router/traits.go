@@ -50,6 +50,9 @@ const (
 	// NeedsLaterStatements means that the statement is useful only for later statements of its server
 	// session, such as SET. A statement that only uses or removes state does not have it.
 	NeedsLaterStatements
+	// MayChangeNames means that the same name may mean another object afterwards on this connection, for
+	// example because the text may set search_path or the role.
+	MayChangeNames
 
 	traitsKnown Trait = 1 << 31
 )
@@ -88,6 +91,7 @@ func (s *Statement) findTraits() uint32 {
 	set(NeedsLaterStatements, s.Count <= 1 && (s.UsesState || s.TxControl) &&
 		(s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET") ||
 			s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary "))))
+	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || s.SetsLocal && s.setsBuiltInParameter())
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }
@@ -137,6 +141,18 @@ func (s *Statement) isOpaque() bool {
 	default:
 		return s.Verb != "SELECT" || s.Count > 1 || s.without("set_config").SetsLocal
 	}
+}
+
+// setsBuiltInParameter reports whether set_config may be called for a parameter that is not the application's.
+func (s *Statement) setsBuiltInParameter() bool {
+	var before, prev token
+	for t := range s.tokens() {
+		if s.isOneOf(before, "set_config") && (!t.isText(s.SQL) || !strings.Contains(s.SQL[t.start:t.end], ".")) {
+			return true
+		}
+		before, prev = prev, t
+	}
+	return false
 }
 
 func (s *Statement) endsWithCommit() bool {

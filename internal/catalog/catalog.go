@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -11,110 +10,111 @@ import (
 
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
-)
-
-const (
-	// catalogRefresh is the time after which the driver reads the catalog again, because another
-	// program may have changed it.
-	catalogRefresh = time.Minute
-	// catalogPause is the shortest time between two reads of the catalog. Names from many statements
-	// are collected meanwhile.
-	catalogPause = time.Second
-	// catalogShare limits the time that reading the catalog takes to this part of all time.
-	catalogShare = 20
-	// catalogTimeout is the time limit for reading the catalog once.
-	catalogTimeout = 5 * time.Second
-	// maxCatalogNames is the maximum number of names of each kind. Others are not looked up.
-	maxCatalogNames = 4096
-	// maxCatalogSize is the maximum size of all definitions in one answer, in bytes.
-	maxCatalogSize = 64 << 20
 )
 
 // statementCacheSize is the number of classified statement texts in the cache. Each takes some
 // hundred bytes.
 const statementCacheSize = 16384
 
-// A Catalog classifies the statements of one cluster. It is safe for concurrent use.
-type Catalog struct {
-	nodes      *nodes.Set
-	log        *slog.Logger
-	statements *router.Cache
-	version    atomic.Uint64
-	wake       chan struct{} // has an element if the catalog is to be read
-	seen       session.State // position up to which a replica has the functions as they are known
+// maxNames is the maximum number of names that are in use at one time. Statements with further names run
+// on the primary.
+const maxNames = 8192
 
-	mu      sync.Mutex
-	current *router.Catalog         // guarded by mu; nil if the DSN allows only replicas or only the primary
-	names   map[router.Name]bool    // guarded by mu; names in statements
-	counts  map[router.NameKind]int // guarded by mu; number of names of each kind
+// A Config has the settings of a Catalog.
+type Config struct {
+	// Functions has the functions of the DSN. If it is nil, the database is never asked, and only the text decides.
+	Functions *router.Catalog
+	Tables    bool // whether the tables of statements are needed
+	Log       *slog.Logger
 }
 
-// New returns a catalog that begins with the knowledge in initial. If initial is nil, the database is
-// never asked, and only the text decides.
-func New(set *nodes.Set, initial *router.Catalog, log *slog.Logger) *Catalog {
+// A Catalog classifies the statements of one cluster. It is safe for concurrent use.
+type Catalog struct {
+	cfg        Config
+	nodes      *nodes.Set
+	statements *router.Cache
+	anywhere   *router.Cache // for connections with an unknown search_path
+	onChange   func()
+
+	version atomic.Uint64 // counts changes of the schema by this program
+	trusted atomic.Uint64 // the generation of the facts if they are known to be recent; otherwise 0
+	seen    session.State // position up to which a replica has the definitions as they are known
+	changed session.State // position of the last change of the schema by this program
+	wake    chan struct{} // has an element if the goroutine has something to do
+	begin   sync.Once
+
+	mu         sync.Mutex
+	names      map[name]*entry // guarded by mu
+	generation uint64          // guarded by mu; changes when a fact may have changed
+	doubts     uint64          // guarded by mu; counts events after which a check must confirm the facts
+	confirmed  uint64          // guarded by mu; the value of doubts when the last check began
+	outdated   bool            // guarded by mu; whether this program has changed the schema since the last check
+	failing    bool            // guarded by mu; whether the last look-up has failed or is late; statements then do not wait
+	roundEnded chan struct{}   // guarded by mu; closed after the running or next look-up
+}
+
+// A name is a reference in a statement.
+type name struct {
+	router.Reference
+	anywhere bool // whether it may mean an object in any schema
+}
+
+// An entry is what is known of a name.
+type entry struct {
+	fact  router.Fact
+	known bool
+	used  bool // whether a statement has needed it since the last call of dropUnused
+}
+
+// New returns a catalog that knows no names yet.
+func New(set *nodes.Set, cfg Config) *Catalog {
 	c := &Catalog{
-		nodes: set, log: log, statements: router.NewCache(statementCacheSize), wake: make(chan struct{}, 1),
-		current: initial, names: map[router.Name]bool{}, counts: map[router.NameKind]int{},
+		cfg: cfg, nodes: set, statements: router.NewCache(statementCacheSize), anywhere: router.NewCache(statementCacheSize / 8),
+		onChange: func() {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, generation: 1, roundEnded: make(chan struct{}),
 	}
-	if initial != nil {
-		c.statements.Use(initial)
-	}
+	c.reclassifyLocked()
 	return c
 }
 
-// Classify returns the class of sql. Names that are not known yet are looked up for later calls.
-func (c *Catalog) Classify(sql string) *router.Statement {
-	stmt := c.statements.Get(sql)
-	if names := stmt.TakeUnknown(); names != nil {
-		c.lookUp(names)
+// OnChange makes the catalog call f when the tables of earlier statements may have been wrong, before it
+// trusts its facts again. It must be called before the catalog is used.
+func (c *Catalog) OnChange(f func()) { c.onChange = f }
+
+// reclassifyLocked makes the caches classify each text again when it is needed.
+func (c *Catalog) reclassifyLocked() {
+	if c.cfg.Functions == nil {
+		return
 	}
-	return stmt
+	c.statements.Use(c.cfg.Functions.With(c.generation, func(r router.Reference) (router.Fact, bool) { return c.fact(name{r, false}) }))
+	// A connection with its own search_path may also have temporary objects, so its tables stay unknown.
+	c.anywhere.Use(c.cfg.Functions.With(0, func(r router.Reference) (router.Fact, bool) { return c.fact(name{r, r.Schema == ""}) }))
 }
 
-// ClassifyOnly is like Classify, but looks up no names.
-func (c *Catalog) ClassifyOnly(sql string) *router.Statement { return c.statements.Get(sql) }
-
-// Len returns the number of texts whose class is cached.
-func (c *Catalog) Len() int { return c.statements.Len() }
-
-// Version changes when prepared statements may have become invalid.
-func (c *Catalog) Version() uint64 { return c.version.Load() }
-
-// MinLSN returns the position that a replica must have replayed so that the functions in stmt are those
-// that the catalog knows. It is 0 if stmt calls no functions of the application.
-func (c *Catalog) MinLSN(view *topology.View, stmt *router.Statement) wal.LSN {
-	if !stmt.ByCatalog {
-		return 0
-	}
-	return c.seen.KeptLSN(view)
-}
-
-// lookUp adds names of a statement to those that are looked up in the catalog.
-func (c *Catalog) lookUp(names []router.Name) {
+// fact returns what is known of a name. An unknown name is looked up.
+func (c *Catalog) fact(n name) (fact router.Fact, known bool) {
+	c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c}).run) })
 	c.mu.Lock()
-	before := len(c.names)
-	for _, name := range names {
-		if !c.names[name] && c.counts[name.Kind] < maxCatalogNames {
-			name.Text = strings.Clone(name.Text) // else the map would keep the whole statement in memory
-			c.names[name] = true
-			c.counts[name.Kind]++
+	defer c.mu.Unlock()
+	e := c.names[n]
+	if e == nil {
+		if len(c.names) >= maxNames {
+			return fact, false
 		}
+		n.Text, n.Schema = strings.Clone(n.Text), strings.Clone(n.Schema) // else the map would keep the whole statement in memory
+		e = new(entry)
+		c.names[n] = e
 	}
-	first, more := before == 0 && len(c.names) > 0, len(c.names) > before
-	c.mu.Unlock()
-	if first {
-		c.nodes.Go(c.follow)
-	}
-	if more {
+	if e.used = true; !e.known || c.outdated {
 		c.request()
+		return fact, false
 	}
+	return e.fact, true
 }
 
-// request causes a read of the catalog.
+// request wakes the goroutine.
 func (c *Catalog) request() {
 	select {
 	case c.wake <- struct{}{}:
@@ -122,74 +122,106 @@ func (c *Catalog) request() {
 	}
 }
 
-// SchemaChanged is called after a change of the schema by this program. Until the catalog was read
-// again, functions of the application count as writing.
-func (c *Catalog) SchemaChanged() {
-	c.version.Add(1)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.names) > 0 {
-		c.current = c.current.Doubt()
-		c.statements.Use(c.current)
-		c.request()
+// Classify returns the class of sql with what is known now. ownPath means that the connection may have
+// another search_path than a new one.
+func (c *Catalog) Classify(sql string, ownPath bool) *router.Statement {
+	if ownPath {
+		return c.anywhere.Get(sql)
 	}
+	return c.statements.Get(sql)
 }
 
-// follow reads the catalog when there are new names, when this program has changed the schema,
-// and after catalogRefresh.
-func (c *Catalog) follow() {
-	for pause := catalogPause; ; {
-		select {
-		case <-c.wake:
-		case <-time.After(catalogRefresh):
-		case <-c.nodes.Context().Done():
-		}
-		if wait.For(c.nodes.Context(), pause) != nil {
-			return
-		}
-		begun := time.Now()
-		err := c.read()
-		pause = max(catalogPause, catalogShare*time.Since(begun))
-		if err != nil && !c.nodes.Closed() {
-			c.log.Info("catalog not read: functions of the application run on the primary", "error", err)
-			pause = catalogRefresh
-		}
-	}
-}
-
-// read asks the primary what the names in statements mean. Without replicas it does nothing.
-func (c *Catalog) read() error {
-	r := c.nodes.Routes()
-	if r.Primary == nil || len(r.Replicas) == 0 {
-		return nil
-	}
-	schema := c.version.Load()
-	c.mu.Lock()
-	names := make([]router.Name, 0, len(c.names))
-	for name := range c.names {
-		names = append(names, name)
-	}
-	inquiry := c.current.Inquire(names)
-	c.mu.Unlock()
-	ctx, cancel := context.WithTimeoutCause(c.nodes.Context(), catalogTimeout, errCatalogTimeout)
+// Await is like Classify, but waits for the look-up of unknown names: at most for probe_timeout, and for
+// half of the time that ctx has left. It does not wait if there is no replica, or if look-ups fail.
+func (c *Catalog) Await(ctx context.Context, sql string, ownPath bool) *router.Statement {
+	limit, cancel := c.nodes.ProbeContext()
 	defer cancel()
-	at, err := inquire(ctx, r.Primary, inquiry)
-	if err != nil {
-		return err
+	if deadline, ok := ctx.Deadline(); ok {
+		var stop context.CancelFunc
+		ctx, stop = context.WithTimeoutCause(ctx, time.Until(deadline)/2, errTimeout)
+		defer stop()
 	}
-	next := inquiry.Catalog()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case c.version.Load() != schema: // this program has changed the schema meanwhile
+	for r := c.nodes.Routes(); !c.nodes.IsKnown(r) && c.nodes.AwaitKnown(ctx, r) == nil; {
+		r = c.nodes.Routes()
+	}
+	for {
+		c.mu.Lock()
+		ended, useless := c.roundEnded, c.failing || len(c.names) >= maxNames && !c.outdated
+		c.mu.Unlock()
+		stmt := c.Classify(sql, ownPath)
+		if !stmt.HasUnknown() || useless || len(c.nodes.Routes().Replicas) == 0 {
+			return stmt
+		}
 		c.request()
-	case !next.Equal(c.current):
-		c.seen.Advance(session.Token{SystemID: r.View.SystemID, Timeline: at.Timeline, LSN: at.LSN})
-		c.current = next
-		c.statements.Use(next)
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return stmt
+		case <-limit.Done():
+			c.mu.Lock()
+			c.failing = true
+			c.mu.Unlock()
+			return stmt
+		}
 	}
-	return nil
 }
 
-// errCatalogTimeout ends a read of the catalog that takes too long.
-var errCatalogTimeout = fmt.Errorf("the catalog was not read within %v", catalogTimeout)
+// Full reports whether there are so many names in use that new ones are not looked up.
+func (c *Catalog) Full() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.names) >= maxNames
+}
+
+// Len returns the number of texts whose class is cached.
+func (c *Catalog) Len() int { return c.statements.Len() }
+
+// Version changes when prepared statements may have become invalid.
+func (c *Catalog) Version() uint64 { return c.version.Load() }
+
+// Trusts reports whether a set of tables is known, and was right less than a second ago.
+func (c *Catalog) Trusts(t router.Tables) bool {
+	return t.Generation != 0 && t.Generation == c.trusted.Load()
+}
+
+// Position returns the position that a replica must have replayed so that its functions, views and policies are
+// those that the catalog knows.
+func (c *Catalog) Position(view *topology.View) wal.LSN { return c.seen.KeptLSN(view) }
+
+// MinLSN is like Position, but returns 0 unless the class of stmt depends on functions of the application.
+func (c *Catalog) MinLSN(view *topology.View, stmt *router.Statement) wal.LSN {
+	if !stmt.ByCatalog {
+		return 0
+	}
+	return c.Position(view)
+}
+
+// Doubt is called after code of unknown effect, which may have changed the schema. No set of tables is
+// trusted until the next check.
+func (c *Catalog) Doubt() {
+	if c.cfg.Functions == nil || !c.cfg.Tables {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.doubtLocked()
+}
+
+func (c *Catalog) doubtLocked() {
+	c.trusted.Store(0)
+	if c.doubts++; c.doubts == c.confirmed+1 {
+		c.request()
+	}
+}
+
+// SchemaChanged is called after a change of the schema by this program, with its position if that is known.
+// No name counts as known until the next check.
+func (c *Catalog) SchemaChanged(at session.Token) {
+	c.changed.Advance(at)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.version.Add(1)
+	c.doubtLocked()
+	c.outdated = true
+	c.reclassifyLocked()
+}

@@ -2,155 +2,179 @@ package catalog
 
 import (
 	"context"
+	_ "embed"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/pool"
-	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
-// errCatalogSize ends a read of the catalog that takes too much memory.
-var errCatalogSize = fmt.Errorf("the definitions of functions and views have more than %d bytes", maxCatalogSize)
+// ApplicationName is the application_name of the connection on which the catalog is read.
+const ApplicationName = "helios catalog"
 
-// inquire asks n until the inquiry is complete. It returns a WAL position at or after all changes that
-// the answers contain.
-func inquire(ctx context.Context, n *nodes.Node, inquiry *router.Inquiry) (wal.Position, error) {
-	conn, err := n.Borrow(ctx)
-	if err != nil {
-		return wal.Position{}, err
-	}
-	defer n.GiveBack(conn, nil)
-	guard := n.Watch(conn)
-	defer guard.End()
-	call := n.NewCall(conn)
-	call.Begin = "BEGIN READ ONLY"
-	if err := askCatalog(ctx, conn, catalogSettings, nil, nil); err != nil {
-		return wal.Position{}, err
-	}
-	for names := inquiry.Next(); len(names) > 0; names = inquiry.Next() {
-		n.NewCall(conn)
-		if err := askCatalog(ctx, conn, catalogQuery, []any{joinNames(names)}, inquiry); err != nil {
-			return wal.Position{}, err
-		}
-	}
-	call = n.NewCall(conn)
-	call.End, call.Committed, call.Relaxed = pool.HelperCommit, true, true
-	if err = conn.Send(ctx); err == nil {
-		err = conn.Drain(ctx)
-	}
-	if err == nil && call.CommitLSN == 0 {
-		err = errors.New("the primary has returned no WAL position")
-	}
-	return wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}, err
+// Limits of one answer.
+const (
+	maxVariants   = 100      // objects with one name
+	maxDefinition = 4 << 20  // bytes of the definitions of one object
+	maxAnswer     = 64 << 20 // bytes in all
+)
+
+var errAnswerSize = fmt.Errorf("the definitions of functions and views have more than %d bytes", maxAnswer)
+
+// A link is the connection on which the catalog is read. It is not one of the pool, because the checks must
+// also be in time when statements wait for the pool.
+type link struct {
+	node     *nodes.Node
+	primary  bool
+	conn     *pool.Conn // nil if there is none
+	borrowed bool       // whether conn is one of the pool after all
+
+	at wal.Position // at or after all changes in the last answer; on a replica before them, and without timeline
 }
 
-// askCatalog executes a query in the call that was begun on conn. It adds the rows to inquiry, unless
-// that is nil.
-func askCatalog(ctx context.Context, conn *pool.Conn, query string, args []any, inquiry *router.Inquiry) error {
-	call := conn.Result()
-	call.Main = pool.OneShot(query)
-	if err := conn.Bind(call.Main, args, nil); err != nil {
+// open makes sure that there is a connection to n.
+func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error) {
+	if l.conn != nil && (l.node != n || !l.conn.Usable()) {
+		l.close()
+	}
+	l.node, l.primary = n, primary
+	if l.conn != nil {
+		return nil
+	}
+	if l.conn, err = n.DialExtra(ctx, ApplicationName); pool.NoRoom(err) {
+		l.conn, err = n.Borrow(ctx)
+		l.borrowed = err == nil
+	}
+	return err
+}
+
+// release ends a round.
+func (l *link) release() {
+	if l.borrowed {
+		l.node.GiveBack(l.conn, nil)
+		l.conn, l.borrowed = nil, false
+	}
+}
+
+func (l *link) close() {
+	if l.conn != nil {
+		l.conn.Close()
+		l.conn = nil
+	}
+}
+
+// query returns the object for each key. It is nil if there is none, or if it equals the one in known.
+func (l *link) query(ctx context.Context, keys []key, known map[key]*object) ([]*object, error) {
+	found := make([]*object, len(keys))
+	err := l.ask(ctx, argument(keys, known, found), found)
+	if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || !strings.HasPrefix(refused.Code, "22") {
+		return found, err
+	}
+	// A name is not valid in the encoding of the connection. It must not prevent the look-up of the others.
+	for i, k := range keys {
+		if known[k] == nil && strings.ContainsFunc(k.name.Schema+k.name.Text, func(r rune) bool { return r >= utf8.RuneSelf }) {
+			found[i] = unaskable
+		}
+	}
+	return found, l.ask(ctx, argument(keys, known, found), found)
+}
+
+// unaskable is the object for a name that cannot be sent to the server.
+var unaskable = &object{opaque: " cannot be looked up"}
+
+// argument returns the argument of the query. It leaves out the keys that are unaskable, and notes new ones in found.
+func argument(keys []key, known map[key]*object, found []*object) string {
+	var items []string
+	for i, k := range keys {
+		var stamp, anywhere string
+		if o := known[k]; o == unaskable {
+			continue
+		} else if o != nil {
+			stamp = o.stamp
+		}
+		if found[i] == unaskable || strings.ContainsAny(k.name.Schema+k.name.Text, "\x00\x01\x02") {
+			found[i] = unaskable
+			continue
+		}
+		if k.name.anywhere {
+			anywhere = "*"
+		}
+		items = append(items, fmt.Sprintf("%d\x02%c%s\x02%s\x02%s\x02%d\x02%s", i, k.kind, anywhere, k.name.Schema, k.name.Text, k.oid, stamp))
+	}
+	return strings.Join(items, "\x01")
+}
+
+// ask executes the query in one round trip, and stores its rows in found.
+func (l *link) ask(ctx context.Context, items string, found []*object) error {
+	if err := l.send(ctx, items); err != nil {
 		return err
 	}
-	if err := conn.Send(ctx); err != nil {
-		return err
-	}
+	call := l.conn.Result()
 	for size := 0; ; {
-		event, err := conn.Next(ctx)
+		event, err := l.conn.Next(ctx)
 		switch {
 		case err != nil:
 			return err
-		case event == pool.EventRow && inquiry != nil:
-			o := objectOf(conn.Row())
-			if size += len(o.Definition); size > maxCatalogSize {
-				return errCatalogSize
+		case event == pool.EventRow && len(l.conn.Row()) == columns:
+			row := l.conn.Row()
+			if size += len(row[5]) + len(row[6]) + len(row[8]); size > maxAnswer {
+				return errAnswerSize
 			}
-			inquiry.Add(o)
+			if i, err := strconv.Atoi(string(row[0])); err == nil && i >= 0 && i < len(found) {
+				found[i] = newObject(row[1:])
+			}
 		case event != pool.EventEnd:
 		case call.Err != nil:
 			return call.Err
+		case l.primary && call.CommitLSN == 0:
+			return errors.New("the primary has returned no WAL position")
 		default:
+			l.at = wal.Position{Timeline: call.CommitTimeline, LSN: max(call.CommitLSN, call.Position)}
 			return nil
 		}
 	}
 }
 
-// joinNames returns names in the form that catalogQuery expects.
-func joinNames(names []router.Name) string {
-	var b strings.Builder
-	for i, name := range names {
-		if i > 0 {
-			b.WriteString(nameSeparator)
-		}
-		b.WriteByte(nameKinds[name.Kind])
-		b.WriteString(strings.ToValidUTF8(strings.ReplaceAll(name.Text, "\x00", ""), ""))
+func (l *link) send(ctx context.Context, items string) error {
+	prepared, err := l.conn.PrepareAll(ctx, []string{settingsSQL, objectsSQL}, nil)
+	if err != nil {
+		return err
 	}
-	return b.String()
+	settings, err := l.conn.Encode(prepared[0], nil, nil)
+	if err != nil {
+		return err
+	}
+	objects, err := l.conn.Encode(prepared[1], []any{items}, nil)
+	if err != nil {
+		return err
+	}
+	call := l.node.NewCall(l.conn)
+	call.Batch, call.CommitsNothing = []*pool.Bound{settings, objects}, true
+	call.Check, call.CheckApart = !l.primary, true
+	call.Committed, call.Relaxed = l.primary, true
+	return l.conn.Send(ctx)
 }
 
-// nameKinds has the letter of each router.NameKind in catalogQuery.
-const nameKinds = "fro"
+// settingsSQL prepares the transaction for objectsSQL. It saves the schemas in which the connection looks for
+// names. With an empty search_path, all names and operators of the query are those of pg_catalog.
+const settingsSQL = `SELECT pg_catalog.set_config('helios.path', pg_catalog.current_schemas(true)::pg_catalog.text, true),` +
+	` pg_catalog.set_config('search_path', '', true), pg_catalog.set_config('statement_timeout', '5s', true),` +
+	` pg_catalog.set_config('jit', 'off', true), pg_catalog.set_config('enable_seqscan', 'off', true),` +
+	` pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', true)`
 
-// nameSeparator separates the names in the argument of catalogQuery. It occurs in no usual name.
-const nameSeparator = "\x01"
+// columns is the number of columns of objectsSQL.
+const columns = 9
 
-// objectOf reads a row of catalogQuery.
-func objectOf(row [][]byte) router.Object {
-	o := router.Object{Schema: string(row[1]), Volatile: string(row[3]) == "t", PerNode: string(row[4]) == "t", Definition: string(row[5])}
-	o.Name = router.Name{Kind: router.NameKind(strings.IndexByte(nameKinds, row[0][0])), Text: string(row[2])}
-	return o
-}
+//go:embed objects.sql
+var objectsTemplate string
 
-// catalogSettings prepares the transaction for catalogQuery. With an empty search_path, all names and
-// operators of the query are those of pg_catalog, and definitions contain complete names. Reading the
-// definition of a view locks its tables like a SELECT (AcquireRewriteLocks in rewriteHandler.c).
-const catalogSettings = `SELECT pg_catalog.set_config('search_path', '', true), pg_catalog.set_config('lock_timeout', '500ms', true),` +
-	` pg_catalog.set_config('statement_timeout', '5s', true)`
-
-// The limits of an inquiry as text.
-var maxDefinition, maxVariants = strconv.Itoa(router.MaxDefinition), strconv.Itoa(router.MaxVariants)
-
-// catalogQuery returns the objects that names mean in any schema, each with the code that it executes
-// when a query uses it. Only indexes on names are used, so that
-// the size of the catalog does not matter.
-//
-// The functions of pg_catalog that are not in the router's table count as volatile unless they are
-// immutable: a STABLE one may be about the server itself. Functions in C (language 13) and built-in
-// ones (12) have no definition.
-var catalogQuery = `SELECT pg_catalog.left(kind, 1), nspname, object, volatile, per_node, pg_catalog.left(coalesce(definition, ''), ` + maxDefinition + `)
-FROM (WITH asked AS (
- SELECT pg_catalog.left(item, 1) AS kind, pg_catalog.substr(item, 2)::pg_catalog.name AS name
- FROM pg_catalog.unnest(pg_catalog.string_to_array($1::pg_catalog.text, '` + nameSeparator + `')) AS item)
- SELECT kind, o.* FROM asked, LATERAL (
-  SELECT pronamespace AS schema, proname AS object,
-   provolatile = 'v' OR provolatile = 's' AND pronamespace = 'pg_catalog'::pg_catalog.regnamespace AS volatile, false AS per_node,
-   CASE WHEN prokind = 'a' THEN (SELECT pg_catalog.concat_ws('() ', aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn, '')
-     FROM pg_catalog.pg_aggregate WHERE aggfnoid = p.oid)
-    WHEN provolatile <> 'v' AND prolang NOT IN (12, 13)
-     THEN pg_catalog.regexp_replace(pg_catalog.pg_get_functiondef(p.oid), '^[^(]*', '') END AS definition
-  FROM pg_catalog.pg_proc p WHERE proname = asked.name AND prokind <> 'p' LIMIT ` + maxVariants + `) o WHERE kind = 'f'
- UNION ALL
- SELECT kind, o.* FROM asked, LATERAL (
-  SELECT relnamespace, relname, false, relkind = 'S',
-   pg_catalog.concat_ws(' ', CASE WHEN relkind = 'v' THEN pg_catalog.pg_get_viewdef(c.oid) END,
-    (SELECT pg_catalog.string_agg(pg_catalog.pg_get_expr(polqual, polrelid), ' ') FROM pg_catalog.pg_policy
-     WHERE polrelid = c.oid AND polcmd IN ('r', '*')))
-  FROM pg_catalog.pg_class c WHERE relname = asked.name AND (relkind IN ('v', 'S') OR relrowsecurity) LIMIT ` + maxVariants + `) o WHERE kind = 'r'
- UNION ALL
- SELECT kind, o.* FROM asked, LATERAL (
-  SELECT typnamespace, typname, false, false,
-   pg_catalog.concat_ws(' ', CASE WHEN typbasetype <> 0 THEN '::' || typbasetype::pg_catalog.regtype::pg_catalog.text END,
-    (SELECT pg_catalog.string_agg(pg_catalog.pg_get_constraintdef(oid), ' ') FROM pg_catalog.pg_constraint WHERE contypid = t.oid),
-    (SELECT pg_catalog.string_agg(castfunc::pg_catalog.text || '()', ' ') FROM pg_catalog.pg_cast
-     WHERE castfunc <> 0 AND t.oid IN (castsource, casttarget)))
-  FROM pg_catalog.pg_type t WHERE typname = asked.name LIMIT ` + maxVariants + `) o WHERE kind = 'r'
- UNION ALL
- SELECT kind, o.* FROM asked, LATERAL (
-  SELECT oprnamespace, oprname, false, false, oprcode::pg_catalog.text || '()'
-  FROM pg_catalog.pg_operator WHERE oprname = asked.name LIMIT ` + maxVariants + `) o WHERE kind = 'o') objects
-JOIN pg_catalog.pg_namespace n ON n.oid = schema
-WHERE kind = 'f' OR nspname NOT IN ('pg_catalog', 'information_schema') AND (per_node OR definition <> '')`
+var objectsSQL = strings.NewReplacer("MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_DEFINITION", strconv.Itoa(maxDefinition)).
+	Replace(regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(objectsTemplate, ""))

@@ -32,6 +32,7 @@ type Config struct {
 	Target                 string // the value of target_session_attrs
 	PrimaryOnly            bool   // whether target_session_attrs excludes replicas
 	NoFallback             bool   // replica_fallback=error
+	TrackAll               bool
 	RetryOff               bool
 	ResolveAll, ResolveOff bool
 
@@ -77,8 +78,9 @@ func New(cfg *Config) *Cluster {
 	if !cfg.PrimaryOnly && !cfg.ReplicasOnly {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
 	}
-	c.catalog = catalog.New(c.nodes, functions, cfg.Log)
-	book := ledger.Config{Mode: cfg.LSN, PrimaryReads: cfg.fallsBack(), SessionTimeout: cfg.SessionTimeout}
+	tables := !cfg.TrackAll && cfg.LSN != ledger.Off
+	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Tables: tables, Log: cfg.Log})
+	book := ledger.Config{Mode: cfg.LSN, Tables: tables, PrimaryReads: cfg.fallsBack(), SessionTimeout: cfg.SessionTimeout}
 	if cfg.BeforeConnect == nil { // this function can choose another database
 		book.Database = c.database
 	}
@@ -184,7 +186,7 @@ func (c *Cluster) AwaitPrimary(ctx context.Context) (*nodes.Node, error) {
 		return nil, err
 	}
 	// A strong read needs a node that accepts writes. Unlike a write, it ignores min_replicas.
-	q := query{stmt: c.catalog.Classify("SELECT"), session: new(session.State), level: Level{Kind: LevelStrong}, options: Options{Hint: router.HintPrimary}}
+	q := query{stmt: c.catalog.Classify("SELECT", false), session: new(session.State), level: Level{Kind: LevelStrong}, options: Options{Hint: router.HintPrimary}}
 	var p place
 	err := c.chooser.locate(ctx, &q, &tries{}, &p)
 	return p.node, err
@@ -193,7 +195,7 @@ func (c *Cluster) AwaitPrimary(ctx context.Context) (*nodes.Node, error) {
 // Executed notes that sql was executed on a connection that was made with [nodes.Node.OutsideConfig]. If sql
 // may have written, later reads see its commits: those without a session, and those of the session in ctx.
 func (c *Cluster) Executed(ctx context.Context, sql string) {
-	if stmt := c.catalog.ClassifyOnly(sql); stmt.Class != router.Read && !stmt.Is(router.EndsWithSession) {
+	if stmt := c.catalog.Classify(sql, false); (stmt.Class != router.Read || stmt.ByCatalog) && !stmt.Is(router.EndsWithSession) {
 		c.ledger.WroteOutside(c.sessionOf(OptionsOf(ctx)))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
 )
 
 // A Conn is a connection of database/sql or heliospgx. helios.Conn says when it keeps a physical connection.
@@ -42,6 +43,7 @@ type Conn struct {
 	hasState         bool             // whether there may be state that lasts until the Conn is released
 	sessionStatement string           // name of the first statement that only affects later ones, such as SET; "" if there is none
 	lentTo           []*session.State // sessions whose reads must see what the application writes through PgxConn
+	ownPath          bool             // whether names may mean other objects than on a new connection
 	lost             bool             // whether the connection has failed, so that its state is lost
 }
 
@@ -178,9 +180,10 @@ func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
 			return nil, fault.ErrSessionLost
 		}
 	}
-	dc.hasState = true
+	dc.hasState, dc.ownPath = true, true
 	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
 		t.wrote, t.unidentified, t.setsLocal = true, true, true
+		t.touched, t.footprint = true, router.Footprint{}
 	}
 	dc.held.DirtyStatements()
 	dc.held.DirtyOpaque()

@@ -5,13 +5,14 @@
 //	conn.go    Conn.QueryContext or ExecContext
 //	query.go   its text is classified, and its options are applied
 //	run.go     attempts follow each other until one succeeds or must not be repeated
-//	route.go   the chooser names a node for each attempt
+//	wait.go    the chooser names a node for each attempt, or waits for one
+//	route.go   its rules
 //	send.go    the statement and the driver's own queries are sent through a pool.Conn
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows
 //	finish.go  the ledger learns what was written or read
 //
-// hold.go and tx.go take the place of route.go while the Conn keeps a physical connection.
+// hold.go and tx.go take the place of the chooser and of retry.go while the Conn keeps a physical connection.
 //
 // Cluster and Conn must export no field, because package helios declares its types with them.
 package engine

@@ -61,7 +61,7 @@ func (r *run) outcome(call *pool.Call) error {
 		return nil // the transaction is still open
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
-			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn,
+			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint,
 			Relaxed: q.stmt.SetsLocal || r.conn.Touched() || call.Err != nil,
 		})
 	}

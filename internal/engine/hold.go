@@ -162,8 +162,8 @@ func (dc *Conn) unpin(call *pool.Call) {
 
 // releaseAll releases everything that dc holds, and resets it.
 func (dc *Conn) releaseAll() {
-	for _, session := range dc.lentTo {
-		session.TakeBack()
+	if dc.lentTo != nil {
+		dc.cluster.ledger.TakeBack(dc.lentTo)
 	}
 	conn, n := dc.held, dc.heldNode
 	dc.held, dc.heldNode, dc.tx = nil, nil, nil

@@ -301,7 +301,7 @@ func TestAnAnswerOfAFormerPrimaryCoversNoWrites(t *testing.T) {
 		s.nodes().ProbeAll()
 		s.pass(time.Second)
 		session := s.ledger().Shared()
-		session.WroteAtUnknownLSN(false) // on the new primary
+		session.WroteAtUnknownLSN(false, router.Tables{}) // on the new primary
 		n, _ := session.UnlocatedWrites()
 		if err := s.ledger().Located(former, session, call, n, s.ledger().Ask()); err != nil {
 			s.Errorf("Located = %v, want nil", err)

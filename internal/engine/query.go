@@ -52,7 +52,10 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 			return err
 		}
 	}
-	q.stmt = c.catalog.Classify(sql)
+	ownPath := dc.ownPath && dc.held != nil
+	if q.stmt = c.catalog.Classify(sql, ownPath); q.stmt.HasUnknown() && (!ownPath || dc.tx != nil && dc.tx.onReplica) {
+		q.stmt = c.catalog.Await(ctx, sql, ownPath)
+	}
 	q.treatAsWrite = q.stmt.Learned()
 	if dc.tx != nil {
 		if err := dc.tx.add(ctx, q); err != nil {
@@ -236,7 +239,7 @@ func (q *query) isShow() bool { return q.stmt.Verb == "SHOW" && q.stmt.Count == 
 // a hint for replicas, every statement can.
 func (q *query) beginsOnReplica() bool {
 	return q.readOnlyTx && (q.hint() == router.HintReplica ||
-		(q.stmt.Class == router.Read || q.stmt.EndsWithTx) && !q.treatAsWrite)
+		(q.stmt.Class == router.Read || q.stmt.EndsWithTx) && !q.treatAsWrite && !q.stmt.HasUnknown())
 }
 
 // wrongOnReplica reports whether a statement in a read-only transaction on a replica is about the
@@ -244,7 +247,7 @@ func (q *query) beginsOnReplica() bool {
 // returns false if the caller has asked for a replica, because the replica's own result is then
 // wanted.
 func (q *query) wrongOnReplica(c *Cluster) bool {
-	return q.onReplica && (q.stmt.PerServer || q.stmt.Verb == "LOCK") &&
+	return q.onReplica && (q.stmt.PerServer || q.stmt.Verb == "LOCK" || q.stmt.HasUnknown()) &&
 		q.options.Node == "" && q.hint() != router.HintReplica && !c.config.ReplicasOnly
 }
 

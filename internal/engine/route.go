@@ -91,8 +91,8 @@ var errWritesOnHold = errors.New("companions have writes on hold until the prima
 
 // decide chooses a node for q with the present information, and stores it in p. It considers the hint,
 // the class of the statement, the consistency level, and then the candidates, from which the balancer
-// chooses. It is not called for statements in transactions and on pinned connections, which already have a
-// connection.
+// chooses. It is not called while the Conn keeps a physical connection, as after the first statement of a
+// transaction.
 //
 // If the error wraps ErrNoPrimary, ErrNoReplica or ErrSplitBrain, a later call may succeed. After an
 // error, p has no node, but it has the position that the statement must see, if that is known.
@@ -132,6 +132,9 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 // reasonStrong is the result of needsPrimary if only the consistency level requires the primary.
 const reasonStrong = "consistency strong"
 
+// reasonUnknown is the result of needsPrimary for names that the catalog has not looked up.
+const reasonUnknown = "the catalog does not know all its names yet"
+
 // needsPrimary reports whether q must run on the primary, and why.
 func (c *chooser) needsPrimary(q *query, t *tries) (string, bool) {
 	switch {
@@ -145,6 +148,8 @@ func (c *chooser) needsPrimary(q *query, t *tries) (string, bool) {
 		return "sessions are serializable by default, which standbys refuse", true
 	case q.hint() == router.HintPrimary:
 		return "hint", true
+	case q.readOnlyTx && q.hint() != router.HintReplica && c.catalog.Full():
+		return reasonUnknown, true // a later statement could not be looked up
 	case q.beginsOnReplica():
 		return reasonStrong, q.level.Kind == LevelStrong
 	case q.writingTx:
@@ -155,6 +160,8 @@ func (c *chooser) needsPrimary(q *query, t *tries) (string, bool) {
 		return q.stmt.Reason, true
 	case q.treatAsWrite:
 		return "a replica has refused this text before", true
+	case q.stmt.HasUnknown():
+		return reasonUnknown, true
 	case q.level.Kind == LevelStrong:
 		return reasonStrong, true
 	default:
@@ -240,7 +247,7 @@ func (c *chooser) decideReplica(r *nodes.Routes, q *query, t *tries, p *place) (
 	case LevelSession, LevelStrong:
 		p.reason = "session read"
 		if !known {
-			lsn, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: t.located})
+			lsn, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx, Located: t.located})
 		}
 	}
 	if err != nil {

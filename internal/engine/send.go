@@ -162,6 +162,7 @@ func (r *run) markState() {
 			r.conn.DirtyLasting()
 		}
 	}
+	r.dc.ownPath = r.dc.ownPath && r.dc.held != nil || stmt.Is(router.MayChangeNames)
 	if stmt.Deallocates {
 		r.conn.DirtyStatements()
 	}

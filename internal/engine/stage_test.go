@@ -129,10 +129,9 @@ const where = "SELECT name FROM node"
 
 // answerReads registers the answers to the two queries above, visible and where. It also answers
 // the query that a reset sends after a function of unknown effect. The database has no dblink, and
-// the user must not set up a replication origin. The catalog has no functions and views.
+// the user must not set up a replication origin.
 func (s *stage) answerReads() {
 	s.Handle("SELECT pg_catalog.setseed(*", pgfake.Row("", nil, "f"))
-	s.Handle("SELECT pg_catalog.left(kind*", nothingInCatalog())
 	s.HandleFunc(func(n *pgfake.Node, sql string) (pgfake.Reply, bool) {
 		switch sql {
 		case visible:
@@ -267,7 +266,6 @@ func (s *stage) within(want time.Duration, what string, f func()) {
 // Times of the packages below the engine that the stories depend on.
 const (
 	answerLimit, quietLimit                  = 5 * time.Second, 10 * time.Second                             // listen
-	catalogPause, catalogRefresh             = time.Second, time.Minute                                      // catalog
 	askInterval, settleAfter, longestPending = time.Millisecond, 2 * time.Millisecond, 10 * time.Millisecond // ledger
 	holdOff, longestRest                     = 250 * time.Millisecond, 50 * time.Millisecond                 // nodes
 	companionDelay, recent                   = 8 * time.Second, 25 * time.Millisecond                        // nodes

@@ -32,7 +32,7 @@ func (s *stage) lookUpTables() {
 	s.node(s.Context(), s.db)
 	s.seen(s.Context(), s.db)
 	s.wantExecuted(where, "n1")
-	s.pass(3 * catalogPause)
+	s.pass(time.Second)
 	s.ResetLog()
 }
 

@@ -49,6 +49,9 @@ type tx struct {
 	setsSession    bool // changed a setting of the server session
 	stateOnReplica bool // changed a setting on a replica; the setting is lost after the COMMIT
 
+	footprint router.Footprint // of all statements so far; valid once touched is set
+	touched   bool
+
 	identity     pool.Identity // the transaction ID and a position after its last write; zero if they are not known
 	unidentified bool          // whether a statement may have written after that position
 }
@@ -175,6 +178,9 @@ func (t *tx) add(ctx context.Context, q *query) error {
 	}
 	q.onReplica = t.mayUseReplica && (dc.held == nil || t.runsOnReplica(dc.heldNode))
 	if t.onReplica && dc.held != nil && q.wrongOnReplica(dc.cluster) {
+		if q.stmt.HasUnknown() {
+			return fault.Unsent(dc.heldNode.Name(), errors.New("the read-only transaction runs on a replica, and the catalog has not told what the names in the statement mean: repeat the transaction, or begin it with helios.Primary(ctx)"))
+		}
 		return fault.Unsent(dc.heldNode.Name(), fmt.Errorf("the read-only transaction runs on a replica, and the statement belongs on the primary (%s): begin the transaction with helios.Primary(ctx)", q.stmt.Reason))
 	}
 	if t.mayUseReplica {
@@ -262,6 +268,19 @@ func (t *tx) beforeSend(q *query) {
 		t.unidentified = t.unidentified || q.writes() && !q.stmt.Is(router.Savepoint|router.PrecedesSnapshot)
 	}
 	t.session = q.session
+	t.addFootprint(q)
+}
+
+// addFootprint adds the tables that q writes to those of the transaction. A read shows what others have written.
+func (t *tx) addFootprint(q *query) {
+	f := q.stmt.Footprint
+	switch {
+	case q.stmt.Count == 0, q.stmt.Is(router.Savepoint | router.OnlySets):
+	case !t.touched:
+		t.touched, t.footprint = true, f
+	default:
+		t.footprint.Writes, t.footprint.Reveals = t.footprint.Writes.Union(f.Writes), t.footprint.Reveals || f.Reveals
+	}
 }
 
 // newTrace returns the trace of the end of the transaction. It returns nil if there is nothing to
@@ -346,7 +365,7 @@ func (t *tx) commit(ctx context.Context) error {
 	if !t.wrote {
 		return nil
 	}
-	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Relaxed: t.setsLocal, Asked: asked, DeferredOn: deferredOn})
+	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Relaxed: t.setsLocal, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})
 }
 
 // lostCommit returns the result of a COMMIT that ended with err, without its complete answer.

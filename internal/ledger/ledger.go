@@ -23,6 +23,7 @@ const (
 type Config struct {
 	Mode           Mode
 	PrimaryReads   bool   // whether reads may use the primary while no replica is fresh enough
+	Tables         bool   // whether a read without a session needs only the writes to its tables
 	Database       string // "" if each connection may choose another one
 	SessionTimeout time.Duration
 }
@@ -48,6 +49,10 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout), asking: make(chan struct{}, 1)}
 	l.pending.due = time.NewTimer(settleAfter)
 	l.pending.due.Stop()
+	if cfg.Tables {
+		l.shared.TrackTables()
+	}
+	cat.OnChange(l.forgetTables)
 	set.Observe(l)
 	return l
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -101,9 +102,9 @@ func (l *Ledger) coverPending(q Question, on wal.Timeline) {
 
 // addPending records a successful write that was sent to the primary of the given timeline without a
 // question.
-func (l *Ledger) addPending(on wal.Timeline, unflushed bool) {
+func (l *Ledger) addPending(on wal.Timeline, unflushed bool, tables router.Tables) {
 	l.notePendingTimeline(l.nodes.View())
-	session.Raise(&l.pending.last, l.shared.WroteAtUnknownLSN(unflushed))
+	session.Raise(&l.pending.last, l.shared.WroteAtUnknownLSN(unflushed, tables))
 	if l.pending.timeline.Load().number != on {
 		l.pending.left.Store(uint32(on)) // the cluster has left this timeline while the write was running
 	}

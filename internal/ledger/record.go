@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/snapshot"
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -22,10 +23,41 @@ type Write struct {
 	Relaxed    bool         // whether the commit may not have waited for its flush
 	Asked      Question     // for the position in Call
 	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
+	Footprint  router.Footprint
 }
 
 // Acknowledged records the position of a write in its session, and returns the result for the application.
 func (l *Ledger) Acknowledged(w *Write) error {
+	tables := w.Footprint.Writes
+	if tables.Generation == 0 {
+		l.doubtCatalogs(w.Node)
+	}
+	if w.Footprint.Reveals || !l.catalog.Trusts(tables) {
+		return l.record(w, router.Tables{})
+	}
+	err := l.record(w, tables)
+	if !l.catalog.Trusts(tables) { // the catalog has noticed a change meanwhile
+		l.forgetTables()
+	}
+	return err
+}
+
+// doubtCatalogs is called after code of unknown effect on n, which may have changed the schema.
+func (l *Ledger) doubtCatalogs(n *nodes.Node) {
+	l.catalog.Doubt()
+	l.relatives(n, func(o *Ledger) { o.catalog.Doubt() })
+}
+
+// forgetTables makes all writes so far count for every table. Their tables may have been wrong.
+func (l *Ledger) forgetTables() {
+	l.shared.ForgetTables()
+	if n := l.nodes.Routes().Primary; n != nil {
+		l.relatives(n, func(o *Ledger) { o.shared.ForgetTables() })
+	}
+}
+
+// record does the work of Acknowledged, for a write that affects the given tables.
+func (l *Ledger) record(w *Write, tables router.Tables) error {
 	switch n, asked := w.Node, w.Asked; {
 	case w.Call.Warned:
 		l.MayHaveWritten(n, w.Session)
@@ -36,14 +68,14 @@ func (l *Ledger) Acknowledged(w *Write) error {
 			// of other connections. The position then does not cover these writes.
 			asked.covers = 0
 		}
-		return l.Committed(n, w.Session, w.Call, asked)
+		return l.position(n, w.Session, w.Call, 0, asked, tables)
 	case w.DeferredOn != 0:
-		l.addPending(w.DeferredOn, w.Relaxed)
-		l.tellWrite(n, session.Token{}, w.Relaxed)
+		l.addPending(w.DeferredOn, w.Relaxed, tables)
+		l.tellWrite(n, session.Token{}, w.Relaxed, tables)
 	case l.cfg.Mode != Off:
-		l.WroteAtUnknownLSN(n, w.Session, w.Relaxed)
+		l.wroteAtUnknownLSN(n, w.Session, w.Relaxed, tables)
 	default:
-		l.tellWrite(n, session.Token{}, true) // other handles may have another lsn
+		l.tellWrite(n, session.Token{}, true, tables) // other handles may have another lsn
 	}
 	return nil
 }
@@ -57,22 +89,28 @@ var errNotReplicated = errors.New("the transaction committed locally, but may no
 func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
 	t := session.Token{SystemID: l.nodes.View().SystemID, Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 	changed := func(o *Ledger) {
-		o.catalog.SchemaChanged()
+		o.catalog.SchemaChanged(t)
 		o.baseline.Advance(t)
 	}
 	changed(l)
 	l.relatives(n, changed)
 }
 
-// Committed adds the position of a commit to what the session must see. It returns ErrWriteLost if the
+// Committed adds the position of a commit of unknown effect to what the session must see. It returns ErrWriteLost if the
 // commit is on a timeline that the cluster has left.
 func (l *Ledger) Committed(n *nodes.Node, s *session.State, call *pool.Call, asked Question) error {
-	return l.Located(n, s, call, 0, asked)
+	l.doubtCatalogs(n)
+	return l.position(n, s, call, 0, asked, router.Tables{})
 }
 
 // Located is like Committed, for a read on the primary that has asked for the position, to cover older
 // writes of the session. The parameter earlier is the number of the newest of these writes.
 func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question) error {
+	return l.position(n, s, call, earlier, asked, router.Tables{Generation: 1}) // the writes have named their tables
+}
+
+// position does the work of Committed and Located.
+func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question, tables router.Tables) error {
 	view := l.nodes.View()
 	at := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 	if at.Timeline != 0 && at.Timeline < view.Timeline && view.History.Holds(at, view.Timeline) != wal.Kept {
@@ -90,14 +128,14 @@ func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earli
 	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
 	if earlier != 0 {
 		if s.AdvanceUnlocated(token) && s == &l.shared {
-			l.tellWrite(n, token, false)
+			l.tellWrite(n, token, false, tables)
 		}
-	} else if s.Advance(token); s != &l.shared {
-		l.shared.Advance(token)
+	} else if s.Wrote(token, tables); s != &l.shared {
+		l.shared.Wrote(token, tables)
 	}
 	switch {
 	case earlier == 0:
-		l.tellWrite(n, token, false)
+		l.tellWrite(n, token, false, tables)
 		l.coverPending(asked, timeline)
 	case timeline != view.Timeline: // a former primary does not have the writes on the new one
 		l.nodes.ProbeAll()
@@ -145,15 +183,21 @@ func recordRead(view *topology.View, node string, s *session.State, sight *pool.
 // WroteAtUnknownLSN records a successful write on n whose position is not known. Reads without a
 // session of their own learn of it only if the write had none either.
 func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, unflushed bool) {
-	s.WroteAtUnknownLSN(unflushed)
+	l.doubtCatalogs(n)
+	l.wroteAtUnknownLSN(n, s, unflushed, router.Tables{})
+}
+
+func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, unflushed bool, tables router.Tables) {
+	s.WroteAtUnknownLSN(unflushed, tables)
 	if s == &l.shared {
-		l.tellWrite(n, session.Token{}, unflushed)
+		l.tellWrite(n, session.Token{}, unflushed, tables)
 	}
 }
 
 // MayHaveWritten records a write on n with an unknown outcome. Before the application repeats the
 // write, it may look for it without the session, or through another handle.
 func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
+	l.doubtCatalogs(n)
 	s.MayHaveWritten(true)
 	if s != &l.shared {
 		l.shared.ReadAtUnknownLSN()
@@ -164,18 +208,19 @@ func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
 // WroteOutside records a write of a session on a connection to the primary that the driver does not own.
 func (l *Ledger) WroteOutside(s *session.State) {
 	if n := l.nodes.Routes().Primary; n != nil {
-		l.tellWrite(n, session.Token{}, true)
+		l.doubtCatalogs(n)
+		l.tellWrite(n, session.Token{}, true, router.Tables{})
 	}
 	if l.cfg.Mode == Off {
 		return
 	}
 	for _, s := range l.withShared(s) {
-		s.WroteAtUnknownLSN(true)
+		s.WroteAtUnknownLSN(true, router.Tables{})
 	}
 }
 
 // Lend records that the application may write through pgx on a connection to n. It returns the sessions
-// whose reads must see these writes. The caller must call TakeBack of each.
+// whose reads must see these writes. The caller must pass them to TakeBack.
 func (l *Ledger) Lend(n *nodes.Node, s *session.State) []*session.State {
 	all := l.withShared(s)
 	l.relatives(n, func(o *Ledger) { all = append(all, &o.shared) })
@@ -183,6 +228,16 @@ func (l *Ledger) Lend(n *nodes.Node, s *session.State) []*session.State {
 		s.Lend()
 	}
 	return all
+}
+
+// TakeBack is the counterpart of Lend.
+func (l *Ledger) TakeBack(sessions []*session.State) {
+	if n := l.nodes.Routes().Primary; n != nil {
+		l.doubtCatalogs(n)
+	}
+	for _, s := range sessions {
+		s.TakeBack()
+	}
 }
 
 func (l *Ledger) withShared(s *session.State) []*session.State {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -83,13 +84,13 @@ func (l *Ledger) FirstView(view *topology.View, publish func()) {
 // tellWrite makes reads through the relatives see a successful write on n. t is its position; the
 // zero Token if that is not known. Then the next read asks the primary. With lsn=eager, l soon tells the
 // position too, so that reads need no primary. If a failover loses the write, only l reports that.
-func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool) {
+func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool, tables router.Tables) {
 	l.relatives(n, func(o *Ledger) {
 		if t.LSN == 0 {
-			o.shared.MustSee(unflushed, l.cfg.Mode != Eager)
+			o.shared.MustSee(unflushed, l.cfg.Mode != Eager, tables)
 			return
 		}
-		o.shared.Saw(t)
+		o.shared.SawWrite(t, tables)
 	})
 }
 

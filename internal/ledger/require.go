@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/heliosdb/helios/internal/fault"
@@ -31,6 +32,7 @@ type Reader struct {
 	Stmt       *router.Statement
 	Session    *session.State
 	OwnSession bool // whether Session belongs to the application
+	Alone      bool // whether no other statement will use its snapshot or node, as those of a transaction do
 	Located    bool // whether Locate has succeeded for this statement; writes after that do not count
 }
 
@@ -43,7 +45,8 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 			return 0, err
 		}
 	}
-	if _, some := s.UnlocatedWrites(); some && !read.Located && (r.Primary != nil || r.ReadablePrimary != nil || s.MustLocate()) {
+	enough, unlocated := l.affecting(r.View, read)
+	if unlocated && !read.Located && (r.Primary != nil || r.ReadablePrimary != nil || s.MustLocate()) {
 		return 0, errNoPosition
 	}
 	if s.Ahead(r.View) {
@@ -59,7 +62,25 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 		// programs, or other handles report them.
 		return 0, l.report(loss)
 	}
-	return max(lsn, l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
+	return max(min(lsn, enough), l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
+}
+
+// affecting returns an upper bound of the writes that can affect a read, and whether some have an unknown position.
+func (l *Ledger) affecting(view *topology.View, read Reader) (enough wal.LSN, unlocated bool) {
+	f := &read.Stmt.Footprint
+	if read.OwnSession || !read.Alone || !l.catalog.Trusts(f.Reads) {
+		_, unlocated = read.Session.UnlocatedWrites()
+		return math.MaxUint64, unlocated
+	}
+	enough, unlocated = read.Session.Affecting(f.Reads)
+	switch {
+	case unlocated && !read.Located:
+		return math.MaxUint64, true
+	case f.Derived:
+		return max(enough, l.catalog.Position(view)), unlocated
+	default:
+		return enough, unlocated
+	}
 }
 
 // Lost returns ErrWriteLost, once, if a failover has lost something that a session of the application

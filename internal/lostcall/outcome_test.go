@@ -23,7 +23,7 @@ func TestOutcomeOfACallWithoutACompleteAnswer(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	set := nodes.New(nodes.Config{Log: log, Addresses: []nodes.Address{{Name: "n1", Config: new(pgx.ConnConfig)}}}) // it is not started
 	defer set.Close()
-	resolver := NewResolver(set, ledger.New(ledger.Config{}, set, catalog.New(set, nil, log)), 0, log)
+	resolver := NewResolver(set, ledger.New(ledger.Config{}, set, catalog.New(set, catalog.Config{})), 0, log)
 	errLimit := errors.New("no answer in time")
 	deferred := &pgconn.PgError{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: "23505"}
 	timeout := &pgconn.PgError{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "25P04"}

@@ -13,7 +13,7 @@ import (
 	"github.com/heliosdb/helios/pool"
 )
 
-// This file makes connections to the primary that do not belong to the pool.
+// This file makes connections that do not belong to the pool.
 
 // OutsideConfig returns the configuration for one connection that pgx makes and owns. The connection
 // is closed when another node becomes the primary, and when the set is closed.
@@ -33,6 +33,17 @@ func (n *Node) OutsideConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	refuseUnconfirmed(&config.Config)
 	n.cancels.Install(&config.Config)
 	return config, nil
+}
+
+// DialExtra makes a connection like those of the pool, but with another application_name. The caller must close it.
+func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Conn, error) {
+	config, err := n.nextConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	config.OnNotice, config.OnNotification, config.Tracer = nil, nil, nil
+	config.RuntimeParams["application_name"] = applicationName
+	return pool.Dial(ctx, pool.DialOptions{Config: config, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
 }
 
 // DialListener makes a connection for LISTEN.

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/heliosdb/helios/internal/snapshot"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -32,6 +33,8 @@ type State struct {
 	// onReplica contains the newest data that the session has read on replicas. The primary may not show
 	// this data yet, because its commit still waits for standbys.
 	onReplica snapshot.Newest
+
+	byTable *ByTable // nil unless TrackTables was called
 }
 
 // A seenPosition is what a session has seen on one timeline.
@@ -57,10 +60,22 @@ func (s *State) Token() Token {
 
 // Advance makes later reads of the session see everything up to t. It never moves the session
 // back: the newest timeline counts, and on it the greatest position.
-func (s *State) Advance(t Token) { s.advance(t, uint64(t.LSN)) }
+func (s *State) Advance(t Token) { s.Wrote(t, router.Tables{}) }
+
+// Wrote is like Advance, for a write that affects only some tables.
+func (s *State) Wrote(t Token, tables router.Tables) {
+	s.advance(t, uint64(t.LSN))
+	s.byTable.wrote(tables, uint64(t.LSN))
+}
 
 // Saw is like Advance, for a position that the session has not written itself.
-func (s *State) Saw(t Token) { s.advance(t, 0) }
+func (s *State) Saw(t Token) { s.SawWrite(t, router.Tables{}) }
+
+// SawWrite is like Saw, for a write that affects only some tables.
+func (s *State) SawWrite(t Token, tables router.Tables) {
+	s.advance(t, 0)
+	s.byTable.wrote(tables, uint64(t.LSN))
+}
 
 // advance is like Advance. The parameter written is the end of the session's own writes, or 0 after
 // a read.
@@ -89,26 +104,28 @@ func (s *State) advance(t Token, written uint64) {
 
 // WroteAtUnknownLSN records a successful write whose position is not known. If unflushed is
 // true, the commit may not have waited for its flush. It returns the number of the write.
-func (s *State) WroteAtUnknownLSN(unflushed bool) uint64 {
-	n := s.MayHaveWritten(unflushed)
+func (s *State) WroteAtUnknownLSN(unflushed bool, tables router.Tables) uint64 {
+	n := s.addUnlocated(unflushed, true, tables)
 	Raise(&s.lastAcked, n)
 	return n
 }
 
 // MayHaveWritten records a write with an unknown outcome. It returns the number of the write.
-func (s *State) MayHaveWritten(unflushed bool) uint64 { return s.addUnlocated(unflushed, true) }
+func (s *State) MayHaveWritten(unflushed bool) uint64 {
+	return s.addUnlocated(unflushed, true, router.Tables{})
+}
 
 // MustSee records a successful write that was not made by the session, and whose position is not known.
 // wait means that reads must wait for a primary if there is none.
-func (s *State) MustSee(unflushed, wait bool) {
-	if n := s.addUnlocated(unflushed, false); wait {
+func (s *State) MustSee(unflushed, wait bool, tables router.Tables) {
+	if n := s.addUnlocated(unflushed, false, tables); wait {
 		Raise(&s.lastAcked, n)
 	}
 }
 
 // addUnlocated records a write with an unknown position and returns its number. own means that the
 // session has made the write itself.
-func (s *State) addUnlocated(unflushed, own bool) uint64 {
+func (s *State) addUnlocated(unflushed, own bool, tables router.Tables) uint64 {
 	for {
 		n := s.unlocated.Load() + 1
 		if own {
@@ -120,6 +137,7 @@ func (s *State) addUnlocated(unflushed, own bool) uint64 {
 			Raise(&s.lastUnflushed, n)
 		}
 		if s.unlocated.CompareAndSwap(n-1, n) {
+			s.byTable.wroteUnlocated(tables, n)
 			return n
 		}
 	}
@@ -127,7 +145,7 @@ func (s *State) addUnlocated(unflushed, own bool) uint64 {
 
 // ReadAtUnknownLSN records a read whose position is not known. The next read asks the primary, as
 // after a write with an unknown outcome.
-func (s *State) ReadAtUnknownLSN() { s.addUnlocated(true, false) }
+func (s *State) ReadAtUnknownLSN() { s.addUnlocated(true, false, router.Tables{}) }
 
 // AdvanceUnlocated makes later reads of the session see everything up to t. This position covers the
 // writes with unknown positions so far. It reports whether the session has made one of them itself.
@@ -136,7 +154,7 @@ func (s *State) AdvanceUnlocated(t Token) bool {
 		s.advance(t, 0)
 		return false
 	}
-	s.Advance(t)
+	s.advance(t, uint64(t.LSN))
 	return true
 }
 
@@ -168,6 +186,7 @@ func (s *State) Clone() *State {
 	c.lastAcked.Store(s.lastAcked.Load())
 	c.locatedUpTo.Store(s.locatedUpTo.Load())
 	c.lent.Store(s.lent.Load())
+	c.byTable = s.byTable.clone()
 	return c
 }
 
@@ -179,12 +198,15 @@ func (s *State) IsLent() bool { return s.lent.Load() > 0 }
 
 // TakeBack records that the application has stopped using a connection through pgx.
 func (s *State) TakeBack() {
-	s.WroteAtUnknownLSN(true)
+	s.WroteAtUnknownLSN(true, router.Tables{})
 	s.lent.Add(-1)
 }
 
 // Located records that the session's position covers the first n writes with an unknown position.
-func (s *State) Located(n uint64) { Raise(&s.locatedUpTo, n) }
+func (s *State) Located(n uint64) {
+	s.byTable.locate(n, uint64(s.Token().LSN))
+	Raise(&s.locatedUpTo, n)
+}
 
 // LocatedUpTo returns the highest argument of Located.
 func (s *State) LocatedUpTo() uint64 { return s.locatedUpTo.Load() }

@@ -80,6 +80,9 @@ func compile(text string) []*statement {
 func compileOne(sql string) *statement {
 	verb, rest, _ := strings.Cut(sql, " ")
 	st := &statement{verb: strings.ToUpper(verb), rows: 1}
+	if strings.HasPrefix(sql, "WITH asked AS") || strings.HasPrefix(sql, "SELECT set_config('helios.path'") {
+		st.verb = "SET" // the driver asks the catalog, which is empty
+	}
 	var known bool
 	if st.kind, known = kinds[st.verb]; !known {
 		st.unknown = "pgcanned does not know the statement " + sql

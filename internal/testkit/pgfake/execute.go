@@ -42,7 +42,9 @@ func (s *session) usable(sql string) error {
 // run executes a statement and adds it to the log. The error is an *Error or errGone.
 func (s *session) run(sql string, args []Arg) (Reply, error) {
 	e := &Entry{Node: s.node.Name, Conn: s.number, SQL: sql, At: time.Now()}
-	s.node.logStatement(e)
+	if !s.catalog {
+		s.node.logStatement(e)
+	}
 	r, err := s.attempt(Query{Node: s.node, Conn: s.number, SQL: sql, Args: args})
 	if sqlErr, ok := errors.AsType[*Error](err); ok {
 		s.node.cluster.mu.Lock()
@@ -59,7 +61,7 @@ func (s *session) attempt(q Query) (Reply, error) {
 	if err := s.usable(q.SQL); err != nil {
 		return Reply{}, err
 	}
-	fault, injected := s.node.takeFault(q.SQL, atExecute)
+	fault, injected := s.takeFault(q.SQL, atExecute)
 	if err := s.before(fault); err != nil {
 		return Reply{}, err
 	}

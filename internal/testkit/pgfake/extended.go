@@ -129,7 +129,7 @@ func (s *session) parse(msg *pgproto3.Parse) error {
 // analyse finds the parameter types and the result columns of p. The types that the client
 // requested in params have priority.
 func (s *session) analyse(p *prepared, params []uint32) error {
-	if fault, ok := s.node.takeFault(p.sql, atParse); ok {
+	if fault, ok := s.takeFault(p.sql, atParse); ok {
 		if err := s.before(fault); err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (s *session) bind(msg *pgproto3.Bind) error {
 	if err := s.usable(p.sql); err != nil {
 		return err
 	}
-	if fault, ok := s.node.takeFault(p.sql, atBind); ok {
+	if fault, ok := s.takeFault(p.sql, atBind); ok {
 		if err := s.before(fault); err != nil {
 			return err
 		}
@@ -242,7 +242,7 @@ func (s *session) query(text string) error {
 // simple() answers one statement of a simple query. For the last statement, it first commits the
 // implicit transaction.
 func (s *session) simple(sql string, last bool) error {
-	if fault, ok := s.node.takeFault(sql, atParse); ok {
+	if fault, ok := s.takeFault(sql, atParse); ok {
 		if err := s.before(fault); err != nil {
 			return err
 		}

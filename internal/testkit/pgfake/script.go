@@ -1,6 +1,9 @@
 package pgfake
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // An answer is a registered reply for matching statements.
 type answer struct {
@@ -45,7 +48,11 @@ func (n *Node) Inject(pattern string, times int, f Fault) (remove func()) {
 }
 
 // takeFault returns the fault for sql at this kind of message, and counts it as used.
-func (n *Node) takeFault(sql string, at message) (Fault, bool) {
+func (s *session) takeFault(sql string, at message) (Fault, bool) {
+	if s.catalog {
+		return Fault{}, false
+	}
+	n := s.node
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	n.faults = slices.DeleteFunc(n.faults, func(i *injected) bool { return i.left == 0 })
@@ -96,7 +103,29 @@ func (s *session) reply(q Query) (Reply, bool) {
 			return a.reply, true
 		}
 	}
+	if r, ok := catalogAnswer(q.SQL); ok {
+		return r, true
+	}
 	return s.evaluate(q)
+}
+
+// IsCatalogQuery reports whether sql is the driver's query for objects of the catalog.
+func IsCatalogQuery(sql string) bool { return strings.HasPrefix(sql, "WITH asked AS") }
+
+// CatalogReply returns an answer to that query with the given rows.
+func CatalogReply(rows ...[]any) Reply {
+	r := Row("", "", "", "", "", "", "", "", "")
+	r.Rows = rows
+	return r
+}
+
+// catalogAnswer answers the driver's questions to the catalog: no name means anything. The connection on which
+// the driver asks takes no time, gets no injected faults, and is neither counted nor logged.
+func catalogAnswer(sql string) (Reply, bool) {
+	if IsCatalogQuery(sql) {
+		return CatalogReply(), true
+	}
+	return Reply{}, strings.HasPrefix(sql, "SELECT pg_catalog.set_config('helios.path'")
 }
 
 // logStatement adds a statement to the log.

@@ -22,6 +22,7 @@ type session struct {
 	backend *pgproto3.Backend
 	types   *pgtype.Map
 	number  int    // number in the cluster, from 1; 0 before the startup has ended
+	catalog bool   // whether it is the driver's connection for the catalog, see catalogAnswer
 	secret  []byte // key that a CancelRequest must have
 
 	prepared map[string]*prepared
@@ -91,7 +92,7 @@ func (s *session) end() {
 	s.node.cluster.mu.Lock()
 	defer s.node.cluster.mu.Unlock()
 	delete(s.node.sessions, s)
-	if s.number > 0 {
+	if s.number > 0 && !s.catalog {
 		s.node.counters.Open--
 	}
 }
@@ -169,6 +170,7 @@ func (s *session) startup() error {
 
 // acceptClient accepts the client, or sends the error that refuses it.
 func (s *session) acceptClient(options map[string]string) error {
+	s.catalog = options["application_name"] == "helios catalog"
 	if err := s.register(); err != nil {
 		s.backend.Send(err.response("FATAL"))
 		_ = s.backend.Flush()
@@ -182,6 +184,9 @@ func (s *session) acceptClient(options map[string]string) error {
 	s.backend.Send(&pgproto3.BackendKeyData{ProcessID: uint32(s.pid()), SecretKey: s.secret})
 	s.backend.Send(&pgproto3.ReadyForQuery{TxStatus: s.tx.status})
 	latency := s.node.roundTrip()
+	if s.catalog {
+		latency = 0
+	}
 	s.conn.in.update(func() { s.conn.in.delay = latency / 2 })
 	if err := s.backend.Flush(); err != nil {
 		return err
@@ -206,8 +211,10 @@ func (s *session) register() *Error {
 		return &Error{Code: "53300", Message: "sorry, too many clients already"}
 	}
 	n.cluster.conns++
-	n.counters.Opened++
-	n.counters.Open++
+	if !s.catalog {
+		n.counters.Opened++
+		n.counters.Open++
+	}
 	s.number = n.cluster.conns
 	s.secret = binary.BigEndian.AppendUint32(nil, randomUint32())
 	return nil
@@ -257,6 +264,9 @@ func (s *session) ready() error {
 // countRoundTrip counts a Sync or Query. If the client has sent several of them with one call of
 // Write, they are one round trip.
 func (s *session) countRoundTrip() {
+	if s.catalog {
+		return
+	}
 	taken := s.conn.in.chunksTaken()
 	s.node.count(func(c *Counters) {
 		c.Syncs++

@@ -1,0 +1,284 @@
+package catalog
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/heliosdb/helios/router"
+)
+
+// maxObjects is the maximum number of objects that are kept. Names that lead to further ones count as unknown code.
+const maxObjects = 50_000
+
+// A graph derives facts from objects. It does no I/O.
+type graph struct {
+	objects    map[key]*object
+	functions  *router.Catalog // has the functions of the DSN
+	generation uint64
+
+	needed  map[key]bool // all objects that were looked at
+	missing map[key]bool // those of them that must be fetched
+}
+
+// fact returns what a name does. complete is false if objects are missing for that.
+func (g *graph) fact(n name) (f router.Fact, complete bool) {
+	use := g.walk(n, false)
+	f = router.Fact{Exists: use.exists, Class: use.class, Reason: use.reason, Use: use.footprint()}
+	if n.Kind != router.RelationName {
+		return f, !use.incomplete
+	}
+	change := g.walk(n, true)
+	f.Change = change.footprint()
+	return f, !use.incomplete && !change.incomplete
+}
+
+// A walk collects the effects of everything that one name leads to.
+type walk struct {
+	*graph
+	seen map[step]bool
+	path []string // descriptions of the objects that lead to the current one
+
+	bare                bool // whether the name has no other schema than pg_catalog
+	exists, incomplete  bool
+	class               router.Class
+	reason              string
+	reads, writes       []uint32
+	readsAll, writesAll bool
+	reveals, derived    bool
+}
+
+// A step is one way to use an object.
+type step struct {
+	key
+	change   bool // a relation is written
+	anywhere bool // names in the bodies of functions may mean objects in any schema
+	called   bool // a function uses it
+}
+
+func (g *graph) walk(n name, change bool) *walk {
+	w := &walk{graph: g, seen: map[step]bool{}, bare: n.Schema == "" || n.Schema == "pg_catalog"}
+	w.visit(step{key: keyOf(n), change: change, anywhere: n.anywhere})
+	return w
+}
+
+func (w *walk) footprint() router.Footprint {
+	tables := func(oids []uint32, all bool) router.Tables {
+		if all {
+			return router.Tables{}
+		}
+		slices.Sort(oids)
+		return router.Tables{Generation: w.generation, OIDs: slices.Compact(oids)}
+	}
+	return router.Footprint{Reads: tables(w.reads, w.readsAll), Writes: tables(w.writes, w.writesAll), Reveals: w.reveals || w.readsAll, Derived: w.derived}
+}
+
+// raise notes that the current object needs the primary. what completes a sentence about it.
+func (w *walk) raise(class router.Class, what string) {
+	if class <= w.class {
+		return
+	}
+	w.class = class
+	switch len(w.path) {
+	case 0:
+		w.reason = "a name" + what
+	case 1:
+		w.reason = w.path[0] + what
+	default:
+		_, used, _ := strings.Cut(w.path[1], " ")
+		w.reason = w.path[0] + " uses " + used
+	}
+}
+
+// unknownCode notes code that may do anything.
+func (w *walk) unknownCode(what string) {
+	w.raise(router.Write, what)
+	w.readsAll, w.writesAll = true, true
+}
+
+// get returns an object, or nil if it is not known.
+func (w *walk) get(k key) *object {
+	w.needed[k] = true
+	o := w.objects[k]
+	switch {
+	case o == nil && len(w.objects)+len(w.missing) >= maxObjects:
+		w.unknownCode(" leads to too many objects to check")
+	case o == nil:
+		w.missing[k], w.incomplete = true, true
+	case o.stamp == "" && k.oid != 0:
+		w.unknownCode(" was dropped during its look-up")
+		return nil
+	}
+	return o
+}
+
+func (w *walk) visit(s step) {
+	if w.seen[s] {
+		return
+	}
+	w.seen[s] = true
+	o := w.get(s.key)
+	switch {
+	case o == nil:
+	case s.oid == 0:
+		w.name(s, o)
+	default:
+		w.enter(map[kind]string{relation: "relation ", function: "function ", dataType: "type "}[s.kind]+o.name, func() { w.object(s, o) })
+	}
+}
+
+func (w *walk) enter(description string, f func()) {
+	w.path = append(w.path, description)
+	f()
+	w.path = w.path[:len(w.path)-1]
+}
+
+// name visits the objects that a name may mean.
+func (w *walk) name(s step, o *object) {
+	l := &o.onUse
+	w.exists = w.exists || len(w.seen) == 1 && o.stamp != ""
+	w.reveals = w.reveals || s.called && len(l.relations) > 0 && !s.change
+	switch {
+	case o.opaque != "" || l.tooMany:
+		w.enter("name "+s.name.Text, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
+	case l.many:
+		w.readsAll, w.writesAll = true, w.writesAll || s.change
+	case s.change && len(l.relations) == 0: // the target may be created until the statement runs
+		w.writesAll = true
+	}
+	if s.name.Kind == router.OperatorName {
+		w.enter("operator "+s.name.Text, func() { w.follow(s, l, false) })
+		return
+	}
+	w.follow(s, l, s.change)
+}
+
+// follow visits the linked objects. change means that their relations are written.
+func (w *walk) follow(s step, l *links, change bool) {
+	next := func(k kind, oids []uint32, change bool) {
+		for _, oid := range oids {
+			w.visit(step{key{kind: k, oid: oid}, change, s.anywhere, s.called})
+		}
+	}
+	next(relation, l.relations, change || l.modifies)
+	next(relation, l.children, s.change)
+	next(function, l.functions, false)
+	next(dataType, l.types, false)
+	if l.locks || l.modifies {
+		w.raise(router.Write, " locks or changes rows")
+	}
+}
+
+func (w *walk) object(s step, o *object) {
+	if o.opaque != "" && s.kind != function {
+		w.unknownCode(" has " + o.opaque)
+	}
+	switch s.kind {
+	case relation:
+		w.relation(s, o)
+	case function:
+		w.function(s, o)
+	default:
+		w.follow(s, &o.onUse, false)
+	}
+}
+
+// relation has the rules for tables, views and sequences.
+func (w *walk) relation(s step, o *object) {
+	if f, builtIn := router.BuiltIn(router.Name{Kind: router.RelationName, Text: o.name}, w.generation); builtIn {
+		w.raise(f.Class, " differs between servers")
+	}
+	switch {
+	case o.has("S"):
+		w.raise(router.PrimaryRead, ": a standby is up to 32 values ahead") // SEQ_LOG_VALS in sequence.c
+	case o.has(flagUnlogged):
+		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it")
+	}
+	if s.oid < firstUserOID || o.has("f") || o.has(flagMethods) { // a foreign table may be one of this database
+		w.readsAll, w.writesAll = true, w.writesAll || s.change
+	}
+	if s.oid < firstUserOID {
+		return
+	}
+	family := w.family(s.oid, o)
+	w.reads = append(w.reads, family...)
+	view := o.has("v")
+	w.derived = w.derived || len(o.onUse.relations)+len(o.onUse.functions) > 0
+	w.follow(s, &o.onUse, s.change && view) // a view's query, policies, and the tables that inherit
+	if s.change {
+		w.writes = append(w.writes, family...)
+		w.reveals = w.reveals || view || o.onChange.modifies
+		w.follow(s, &o.onChange, true) // triggers, rules, defaults, constraints, and actions of foreign keys
+	}
+}
+
+// family returns the tables at the top of the partitions or the inheritance of a table.
+func (w *walk) family(oid uint32, o *object) (tops []uint32) {
+	if len(o.onUse.parents) == 0 {
+		return []uint32{oid}
+	}
+	if len(w.path) > maxInheritance { // objects of different moments may form a cycle
+		w.unknownCode(" inherits too deeply")
+		return nil
+	}
+	for _, parent := range o.onUse.parents {
+		if p := w.get(key{kind: relation, oid: parent}); p != nil {
+			w.enter("relation "+p.name, func() { tops = append(tops, w.family(parent, p)...) })
+		}
+	}
+	return tops
+}
+
+const maxInheritance = 200
+
+// function has the rules for functions, aggregates and the functions of operators, casts and triggers.
+func (w *walk) function(s step, o *object) {
+	system := o.schema == "pg_catalog" && s.oid < firstUserOID
+	if f, found := w.functions.Configured(o.schema, o.name); found {
+		w.raise(f.Class, " is in write_functions")
+		w.readsAll, w.writesAll, w.derived = true, true, true
+		return
+	}
+	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, w.generation); found && (system || o.has(flagExtension)) {
+		if !w.isJudged(s) {
+			w.raise(f.Class, " acts on one server, or asks about it")
+		}
+		w.readsAll, w.writesAll = w.readsAll || f.Use.Reads.Generation == 0, w.writesAll || f.Use.Writes.Generation == 0
+		return
+	}
+	w.derived = w.derived || !system
+	switch {
+	case o.has("v"):
+		w.raise(router.Write, " is volatile")
+	case o.has("s") && system:
+		w.raise(router.Write, " may ask about the server")
+	}
+	s.anywhere, s.called = s.anywhere || o.has(flagOwnPath), true
+	w.reveals = w.reveals || len(o.onUse.relations) > 0
+	w.follow(s, &o.onUse, false) // BEGIN ATOMIC, defaults of arguments, and the parts of an aggregate
+	w.body(s, o)
+}
+
+// isJudged reports whether the classifier has already judged a built-in function, with its arguments.
+func (w *walk) isJudged(s step) bool {
+	return len(w.path) == 1 && w.bare && !s.called
+}
+
+// body visits what the code of a function uses.
+func (w *walk) body(s step, o *object) {
+	switch {
+	case o.language == "c" || o.language == "internal": // the declaration is all that is known
+		w.readsAll, w.writesAll = w.readsAll || !o.has("i"), w.writesAll || o.has("v")
+	case o.language != "sql" && o.language != "plpgsql":
+		w.unknownCode(" is written in " + o.language)
+	case o.opaque != "":
+		w.unknownCode(" uses " + o.opaque)
+	default:
+		for _, use := range o.uses {
+			if use.Target {
+				w.raise(router.Write, " changes rows")
+			}
+			w.visit(step{keyOf(name{use.Reference, s.anywhere && use.Schema == ""}), use.Target, s.anywhere, true})
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package catalog
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/heliosdb/helios/router"
+)
+
+// firstUserOID is the first OID that initdb does not assign (FirstNormalObjectId in transam.h).
+const firstUserOID = 16384
+
+// A kind is a letter by which the query knows what a key means.
+type kind byte
+
+const (
+	relation kind = 'r'
+	function kind = 'f'
+	dataType kind = 't'
+
+	nameKinds = "FRO" // for each router.NameKind
+)
+
+// A key names something that the query can look up: an object by its OID, or the objects with a name.
+type key struct {
+	kind kind
+	oid  uint32 // 0 for a name
+	name name
+}
+
+func keyOf(n name) key { return key{kind: kind(nameKinds[n.Kind]), name: n} }
+
+// An object is the answer for a key. The zero object does not exist.
+type object struct {
+	stamp        string // changes with the object
+	schema, name string
+	flags        string // see the constants below
+	onUse        links  // what a query does that uses it
+	onChange     links  // what a statement does in addition if the object is its target
+
+	language string       // of a function
+	uses     []router.Use // in the body of a function in SQL or PL/pgSQL
+	opaque   string       // what the driver cannot analyse; "" for nothing
+}
+
+// Flags of an object. A relation also has its relkind, and a function its provolatile.
+const (
+	flagUnlogged  = "U" // or temporary
+	flagMethods   = "M" // functions or casts take its rows, and SQL can call them without naming them as such
+	flagExtension = "X"
+	flagOwnPath   = "P" // the function runs with another search_path or role than its caller
+)
+
+func (o *object) has(flag string) bool { return strings.Contains(o.flags, flag) }
+
+// links are the objects that stored expressions and queries refer to.
+type links struct {
+	relations, parents, children, functions, types []uint32
+
+	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
+	locks    bool // there is a FOR UPDATE or the like
+	many     bool // a name has so many objects that plain tables were left out
+	tooMany  bool // even without them
+}
+
+// newObject reads a row of the query, without its first column.
+func newObject(row [][]byte) *object {
+	o := &object{stamp: string(row[0]), schema: string(row[1]), name: string(row[2]), flags: string(row[3]), language: string(row[6])}
+	o.onUse, o.onChange = readLinks(string(row[4])), readLinks(string(row[5]))
+	o.uses, o.opaque = router.Uses(string(row[7]))
+	if max(len(row[4]), len(row[5]), len(row[7])) >= maxDefinition {
+		o.opaque = "a definition that is too long to check"
+	}
+	return o
+}
+
+// readLinks reads node trees in the format of outfuncs.c, such as {RANGETBLENTRY … :relid 16385 …}. Names in
+// them may look like fields, which adds links but hides none. The query adds further links in the same format.
+func readLinks(tree string) (l links) {
+	for rest := tree; ; {
+		var field string
+		var found bool
+		if _, rest, found = strings.Cut(rest, ":"); !found {
+			break
+		}
+		field, rest = cutWord(rest)
+		value, _ := cutWord(strings.TrimPrefix(rest, " "))
+		l.add(field, value, rest)
+	}
+	for _, oids := range []*[]uint32{&l.relations, &l.parents, &l.children, &l.functions, &l.types} {
+		slices.Sort(*oids)
+		*oids = slices.Compact(*oids)
+	}
+	return l
+}
+
+func cutWord(text string) (word, rest string) {
+	end := strings.IndexAny(text, " :})")
+	if end < 0 {
+		end = len(text)
+	}
+	return text[:end], text[end:]
+}
+
+// add notes one field of a tree. rest is the text after its name.
+func (l *links) add(field, value, rest string) {
+	var list *[]uint32
+	switch field {
+	case "relid":
+		list = &l.relations
+	case "parent":
+		list = &l.parents
+	case "child":
+		list = &l.children
+	case "funcid", "opfuncid", "aggfnoid", "winfnoid":
+		list = &l.functions
+	case "resulttype":
+		list = &l.types
+	case "commandType": // CmdType in nodes.h
+		l.modifies = l.modifies || value != "1"
+	case "hasForUpdate":
+		l.locks = l.locks || value == "true"
+	case "many":
+		l.many, l.tooMany = true, value == "true"
+	}
+	if list == nil {
+		return
+	}
+	oid, _ := strconv.ParseUint(value, 10, 32) // anything else is no link
+	switch {
+	case oid == 0:
+	case oid < firstUserOID && (field == "opfuncid" || field == "resulttype" || field == "funcid" && harmlessCall.MatchString(rest)):
+	default:
+		*list = append(*list, uint32(oid))
+	}
+}
+
+// harmlessCall matches the fields of a FuncExpr of a built-in function if it is a cast (funcformat 1 or 2), or
+// current_setting for a constant with a dot (byte 46), which names a setting of the application.
+var harmlessCall = regexp.MustCompile(`^ \d+ :funcresulttype \d+ :funcretset \w+ :funcvariadic \w+ :funcformat [12] ` +
+	`|^ (2077|3294) [^{]*\{CONST [^\[{}]*\[[^\]]* 46 `)

@@ -1,0 +1,109 @@
+-- Returns a row for each item of the argument whose stamp has changed: its number, the stamp, schema, name, flags,
+-- the links for a use and for a change, and language and body of a function. See object.go.
+--
+-- It reads only tables of the catalog, through their indexes. Functions such as pg_get_viewdef would lock the
+-- tables of the application (AcquireRewriteLocks in rewriteHandler.c).
+WITH asked AS MATERIALIZED (
+ SELECT f[1] AS n, f[2] AS kind, f[3] AS schema, f[4]::name AS name, f[5]::oid AS id, f[6] AS old
+ FROM unnest(string_to_array($1::text, chr(1))) AS item, string_to_array(item, chr(2)) AS f
+), path AS MATERIALIZED (
+ SELECT ARRAY(SELECT (SELECT oid FROM pg_namespace WHERE nspname = name)
+  FROM unnest(current_setting('helios.path')::name[]) WITH ORDINALITY AS p (name, place) ORDER BY place) AS spaces
+), named AS MATERIALIZED (
+ SELECT n, old, kind, name, kind LIKE '_*' AS anywhere,
+  CASE WHEN schema = '' THEN spaces ELSE ARRAY(SELECT oid FROM pg_namespace WHERE nspname = schema::name) END AS spaces
+ FROM asked, path WHERE id = 0
+), names AS MATERIALIZED (
+ SELECT n, old, coalesce(CASE
+  -- The first relation and the first type in the path hide the others. A table stands for its row type.
+  WHEN kind = 'R' THEN concat(
+   (SELECT ':relid ' || oid FROM pg_class WHERE relname = name AND relnamespace = ANY (spaces) AND relkind <> 'c'
+    ORDER BY array_position(spaces, relnamespace) LIMIT 1),
+   (SELECT CASE WHEN oid >= 16384 AND (typrelid = 0 OR (SELECT relkind = 'c' FROM pg_class c WHERE c.oid = typrelid)) THEN ':resulttype ' || oid END
+    FROM pg_type WHERE typname = name AND typnamespace = ANY (spaces) ORDER BY array_position(spaces, typnamespace) LIMIT 1))
+  WHEN kind = 'R*' THEN concat(
+   (SELECT CASE WHEN count(*) <= MAX_VARIANTS THEN string_agg(':relid ' || oid, '' ORDER BY oid)
+     WHEN count(*) FILTER (WHERE special) > MAX_VARIANTS THEN ':many true'
+     ELSE concat(':many false', string_agg(':relid ' || oid, '' ORDER BY oid) FILTER (WHERE special)) END
+    FROM (SELECT oid, relkind NOT IN ('r', 'm') OR relpersistence <> 'p' OR relrowsecurity OR relhassubclass AS special
+     FROM pg_class WHERE relname = name AND relkind <> 'c' AND relpersistence <> 't') c),
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
+    FROM pg_type WHERE typname = name AND typrelid = 0))
+  -- The types of the arguments choose among functions and operators, so all count. Of the built-in ones, the most volatile is enough.
+  WHEN kind LIKE 'F%' THEN
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
+    (SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 < 16384 AND pronamespace = ANY (spaces) ORDER BY provolatile DESC, oid LIMIT 1)
+    UNION ALL
+    (SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind <> 'p'
+     AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1)) p)
+  ELSE
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
+    SELECT oprcode::oid AS code FROM pg_operator WHERE oprname = name AND oid::int8 >= 16384
+     AND (anywhere OR array_position(spaces, oprnamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1) o)
+  END, '') AS links
+ FROM named
+), relations AS MATERIALIZED (
+ -- DDL replaces rows of the catalog, and so changes their xmin. VACUUM and ANALYZE change pg_class in place.
+ SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, methods,
+  ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
+  ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
+  ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
+  ARRAY(SELECT xmin FROM pg_rewrite WHERE ev_class = id),
+  ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = id),
+  ARRAY(SELECT xmin FROM pg_policy WHERE polrelid = id),
+  ARRAY(SELECT inhparent FROM pg_inherits WHERE inhrelid = id),
+  ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)), 0)::text AS stamp
+ FROM asked, LATERAL (
+  SELECT oid, xmin, relname, relnamespace, relkind, relpersistence, relrowsecurity,
+   (SELECT true FROM pg_depend d WHERE refclassid = 'pg_type'::regclass AND refobjid = reltype AND (classid = 'pg_cast'::regclass
+    OR classid = 'pg_proc'::regclass AND (SELECT proargtypes[0] = reltype FROM pg_proc p WHERE p.oid = objid)) LIMIT 1) AS methods
+  FROM pg_class WHERE oid = id OFFSET 0) c
+ WHERE kind = 'r'
+), types AS MATERIALIZED (
+ SELECT n, old, t.* FROM asked, LATERAL (
+  SELECT typname, concat_ws(' ', ':resulttype', typbasetype, ':resulttype', typelem, typdefaultbin::text,
+   (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0),
+   (SELECT string_agg(conbin::text, ' ') FROM pg_constraint WHERE contypid = id),
+   (SELECT string_agg((SELECT ':funcid ' || castfunc FROM pg_cast k WHERE k.oid = objid), '') FROM pg_depend
+    WHERE refclassid = 'pg_type'::regclass AND refobjid = id AND classid = 'pg_cast'::regclass)) AS links
+  FROM pg_type WHERE oid = id OFFSET 0) t
+ WHERE kind = 't'
+)
+SELECT n, links, '', '', '', links, '', '', '' FROM names WHERE links <> old
+UNION ALL
+SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relnamespace), relname::text,
+ concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN methods THEN 'M' END),
+ left(concat_ws(' ',
+  (SELECT string_agg(':parent ' || inhparent, '') FROM pg_inherits WHERE inhrelid = r.oid),
+  (SELECT string_agg(':child ' || inhrelid, '') FROM pg_inherits WHERE inhparent = r.oid),
+  (SELECT string_agg(ev_action::text, ' ') FROM pg_rewrite WHERE ev_class = r.oid AND ev_type = '1' AND relkind = 'v' AND r.oid >= 16384),
+  (SELECT string_agg(polqual::text, ' ') FROM pg_policy WHERE polrelid = r.oid AND polcmd IN ('r', '*') AND relrowsecurity)), MAX_DEFINITION),
+ left(concat_ws(' ',
+  (SELECT string_agg(concat_ws(' ', ev_action::text, ev_qual::text), ' ') FROM pg_rewrite WHERE ev_class = r.oid AND ev_type <> '1'),
+  (SELECT string_agg(concat_ws(' ', CASE WHEN polcmd NOT IN ('r', '*') THEN polqual::text END, polwithcheck::text), ' ')
+   FROM pg_policy WHERE polrelid = r.oid AND relrowsecurity),
+  (SELECT string_agg(adbin::text, ' ') FROM pg_attrdef WHERE adrelid = r.oid),
+  (SELECT string_agg(conbin::text, ' ') FROM pg_constraint WHERE conrelid = r.oid),
+  (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0),
+  -- Internal triggers check constraints. Those for the actions of foreign keys write the other table (ri_triggers.c).
+  (SELECT string_agg(CASE WHEN NOT tgisinternal OR tgfoid >= 16384 THEN concat(':funcid ', tgfoid, ' ', tgqual::text)
+    WHEN tgfoid::regproc::text ~ 'RI_FKey_(cascade|setnull|setdefault)' THEN ':relid ' || tgconstrrelid END, ' ')
+   FROM pg_trigger WHERE tgrelid = r.oid)), MAX_DEFINITION),
+ '', ''
+FROM relations r WHERE stamp <> old
+UNION ALL
+SELECT n, hashtextextended(links, 0)::text, '', typname::text, '', left(links, MAX_DEFINITION), '', '', ''
+FROM types WHERE hashtextextended(links, 0)::text <> old
+UNION ALL
+SELECT n, f.* FROM asked, LATERAL (
+ SELECT p.xmin::text, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = pronamespace), proname::text,
+  concat(provolatile, CASE WHEN prosecdef OR proconfig::text ~* 'search_path|role|authorization' THEN 'P' END,
+   (SELECT 'X' FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = id AND deptype = 'e' LIMIT 1)),
+  -- The column prosqlbody exists from PostgreSQL 14 on.
+  CASE WHEN id >= 16384 THEN left(concat_ws(' ', to_jsonb(p) ->> 'prosqlbody', proargdefaults::text,
+   (SELECT array_to_string(ARRAY[0, aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[], ':opfuncid ')
+    FROM pg_aggregate WHERE aggfnoid = id)), MAX_DEFINITION) ELSE '' END,
+  '', CASE WHEN id < 16384 THEN 'internal' ELSE (SELECT lanname::text FROM pg_language l WHERE l.oid = prolang) END,
+  CASE WHEN id >= 16384 AND prolang NOT IN (12, 13) THEN left(prosrc, MAX_DEFINITION) ELSE '' END
+ FROM pg_proc p WHERE oid = id AND p.xmin::text <> old OFFSET 0) f
+WHERE kind = 'f'

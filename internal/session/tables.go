@@ -1,0 +1,130 @@
+package session
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/wal"
+)
+
+// slots is the number of positions that a ByTable keeps. Tables whose OIDs differ by a multiple share one.
+const slots = 4093
+
+// ByTable has the position of a session's last write for each table. The zero value is ready for use.
+//
+// A position only needs to be an upper bound. So it may be one of an older timeline: readers take the lower of it
+// and the session's own position.
+type ByTable struct {
+	all    slot // for writes that may affect every table
+	tables [slots]slot
+
+	mu        sync.Mutex
+	open      []*slot // guarded by mu; those with a write whose position is not known
+	located   uint64  // guarded by mu; the highest first argument of locate
+	locatedAt uint64  // guarded by mu; the position that covers it
+}
+
+type slot struct {
+	lsn       atomic.Uint64
+	unlocated atomic.Uint64 // number of the last write whose position was not known at first; written under mu
+	open      bool          // guarded by mu
+}
+
+// each calls f for the slots that a write of the tables affects. b may be nil.
+func (b *ByTable) each(tables router.Tables, f func(*slot)) {
+	switch {
+	case b == nil:
+	case tables.Generation == 0:
+		f(&b.all)
+	default:
+		for _, oid := range tables.OIDs {
+			f(&b.tables[oid%slots])
+		}
+	}
+}
+
+// wrote records a write with its position.
+func (b *ByTable) wrote(tables router.Tables, lsn uint64) {
+	b.each(tables, func(s *slot) { Raise(&s.lsn, lsn) })
+}
+
+// wroteUnlocated records the n-th write whose position is not known.
+func (b *ByTable) wroteUnlocated(tables router.Tables, n uint64) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.each(tables, func(s *slot) {
+		if n <= b.located { // the answer was faster than this call
+			Raise(&s.lsn, b.locatedAt)
+			return
+		}
+		if Raise(&s.unlocated, n); !s.open {
+			s.open, b.open = true, append(b.open, s)
+		}
+	})
+}
+
+// locate records that lsn covers the first n writes whose positions were not known.
+func (b *ByTable) locate(n, lsn uint64) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if n <= b.located {
+		return
+	}
+	b.located, b.locatedAt = n, max(b.locatedAt, lsn)
+	b.open = slices.DeleteFunc(b.open, func(s *slot) bool {
+		Raise(&s.lsn, lsn)
+		s.open = s.unlocated.Load() > n
+		return !s.open
+	})
+}
+
+// clone returns a copy of b, which may be nil.
+func (b *ByTable) clone() *ByTable {
+	if b == nil {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	c := &ByTable{located: b.located, locatedAt: b.locatedAt}
+	copySlot := func(to, from *slot) {
+		to.lsn.Store(from.lsn.Load())
+		to.unlocated.Store(from.unlocated.Load())
+		if to.open = from.open; to.open {
+			c.open = append(c.open, to)
+		}
+	}
+	copySlot(&c.all, &b.all)
+	for i := range b.tables {
+		copySlot(&c.tables[i], &b.tables[i])
+	}
+	return c
+}
+
+// TrackTables makes the session keep its positions by table too. It must be called before the session is used.
+func (s *State) TrackTables() { s.byTable = new(ByTable) }
+
+// Affecting returns an upper bound of the writes that can affect the tables, and whether there are also some
+// with an unknown position. Call it before RequiredLSN. The session must track tables.
+func (s *State) Affecting(tables router.Tables) (lsn wal.LSN, unlocated bool) {
+	b, located := s.byTable, s.locatedUpTo.Load() // first, because Located changes it last
+	most, last := b.all.lsn.Load(), b.all.unlocated.Load()
+	for _, oid := range tables.OIDs {
+		t := &b.tables[oid%slots]
+		most, last = max(most, t.lsn.Load()), max(last, t.unlocated.Load())
+	}
+	return wal.LSN(most), last > located || s.IsLent()
+}
+
+// ForgetTables makes all writes so far count for every table.
+func (s *State) ForgetTables() {
+	s.byTable.wroteUnlocated(router.Tables{}, s.unlocated.Load())
+	s.byTable.wrote(router.Tables{}, uint64(s.Token().LSN))
+}

@@ -1,0 +1,213 @@
+package router
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// A Reference is a name in an SQL text, in the form of PostgreSQL's catalog.
+type Reference struct {
+	Name
+	Schema string // "" if the search_path decides
+}
+
+// A Use is a place where a text may name a relation, a type, a function or an operator.
+type Use struct {
+	Reference
+	Target bool // whether it is the target of INSERT, UPDATE, DELETE or MERGE
+}
+
+// Uses returns the names that the body of a function in SQL or PL/pgSQL uses. Some may be those of columns
+// or variables. If the body has a command whose effects do not follow from these names, such as EXECUTE,
+// Uses also returns this command.
+func Uses(body string) (uses []Use, opaque string) {
+	r := useReader{src: body}
+	r.read()
+	return r.uses, r.opaque
+}
+
+// A useReader finds all names in a text that may mean objects of the database. In doubt it takes a name.
+type useReader struct {
+	src  string
+	scan scanner
+	uses []Use
+	seen map[Use]bool
+
+	before, prev, cur, next token
+	frames                  []frame // with the flags inFrom and inCast
+	target                  bool    // whether the next name is a target
+	first                   word    // of the current statement; noWord before it
+
+	opaque    string // the first command with unknown effects
+	other     bool   // there is a statement that is neither a query nor a modification
+	queries   bool   // there is a query at the top, or a lock on rows
+	returning bool
+	looks     bool // the text has more than INSERT … VALUES, so that it may return rows of others
+}
+
+func (r *useReader) advance() {
+	r.before, r.prev, r.cur, r.next = r.prev, r.cur, r.next, r.scan.next()
+}
+
+func (r *useReader) text(t token) string { return r.src[t.start:t.end] }
+
+// is reports whether t is one of the keywords, which are in upper case.
+func (r *useReader) is(t token, keywords ...string) bool {
+	return t.kind == name && slices.ContainsFunc(keywords, func(k string) bool { return equalsUpper(r.text(t), k) })
+}
+
+func (r *useReader) frame() *frame { return &r.frames[len(r.frames)-1] }
+
+func (r *useReader) add(kind NameKind, schema, text string, target bool) {
+	use := Use{Reference{Name{kind, text}, schema}, target}
+	if r.seen == nil {
+		r.seen = map[Use]bool{}
+	}
+	if !r.seen[use] {
+		r.seen[use] = true
+		r.uses = append(r.uses, use)
+	}
+}
+
+func (r *useReader) read() {
+	r.scan, r.frames = scanner{src: r.src}, make([]frame, 1, 8)
+	r.advance()
+	for r.advance(); r.cur.kind != end; r.advance() {
+		switch r.cur.kind {
+		case semicolon:
+			*r.frame(), r.first = 0, noWord
+		case open:
+			r.push()
+		case closing:
+			r.frames = r.frames[:max(len(r.frames)-1, 1)]
+		case operator:
+			r.add(OperatorName, "", strings.ReplaceAll(operatorName(r.text(r.cur)), "!=", "<>"), false)
+		case name, quoted, escapedName:
+			r.name()
+		}
+	}
+	if r.scan.unterminated {
+		r.opaque = "an unterminated quote"
+	}
+}
+
+func (r *useReader) push() {
+	var f frame
+	switch {
+	case r.is(r.prev, "CAST"):
+		f = inCast
+	case r.beginsRelation(r.prev), r.is(r.prev, "LATERAL"):
+		f = inFrom // FROM ((a JOIN b ON x) JOIN c ON y)
+	}
+	r.frames = append(r.frames, f)
+}
+
+// beginsRelation reports whether a relation may follow the token.
+func (r *useReader) beginsRelation(t token) bool {
+	return (t.kind == comma || t.kind == open) && *r.frame()&inFrom != 0 || r.is(t, "FROM", "JOIN", "TABLE", "ONLY", "USING")
+}
+
+// name handles a name with all its parts.
+func (r *useReader) name() {
+	lead, schema, inOperator := r.prev, "", r.before.word == wordOperator && r.prev.kind == open
+	for r.next.kind == dot {
+		schema = r.identifier()
+		r.advance()
+		if r.next.kind == operator && inOperator {
+			r.add(OperatorName, schema, r.text(r.next), false)
+		}
+		if !r.next.isName() {
+			return
+		}
+		r.advance()
+	}
+	bare := schema == "" && r.cur.kind == name && lead.kind != dot
+	if schema != "" {
+		r.cur.word = noWord
+	}
+	switch w := r.cur.word; {
+	case r.target && !(bare && r.is(r.cur, "ONLY")):
+		r.add(RelationName, schema, r.identifier(), true)
+		r.target = false
+		return
+	case lead.kind == cast, lead.word == wordAs && *r.frame()&inCast != 0:
+		r.add(RelationName, schema, r.identifier(), false)
+	case r.next.kind == open:
+		if (!bare || w < listWord) && !r.readsOwnSetting(schema) {
+			r.add(FunctionName, schema, r.identifier(), false)
+		}
+	case r.beginsRelation(lead) && (!bare || !r.is(r.cur, "SELECT", "WITH", "TABLE", "ONLY", "LATERAL")):
+		r.add(RelationName, schema, r.identifier(), false)
+	}
+	if bare {
+		r.keyword()
+	}
+}
+
+// identifier returns cur in the form of the catalog.
+func (r *useReader) identifier() string {
+	if r.cur.kind == escapedName {
+		r.opaque = "an identifier with Unicode escapes"
+	}
+	return catalogName(r.text(r.cur))
+}
+
+// readsOwnSetting reports whether cur begins a call such as current_setting('app.tenant'). Settings with a
+// dot in their name belong to the application, and are the same on all nodes.
+func (r *useReader) readsOwnSetting(schema string) bool {
+	if schema != "" && schema != "pg_catalog" || !r.is(r.cur, "CURRENT_SETTING") {
+		return false
+	}
+	arguments := r.scan // its position is after the parenthesis
+	first := arguments.next()
+	return first.isText(r.src) && strings.Contains(r.text(first), ".")
+}
+
+// keyword handles a word without quotes and schema. The words that end a FROM clause are reserved, so none
+// of them can be an alias there.
+func (r *useReader) keyword() {
+	w := r.cur.word
+	r.command()
+	switch {
+	case w == wordFrom, r.is(r.cur, "JOIN", "USING"):
+		*r.frame() |= inFrom
+		r.target = w == wordFrom && r.prev.word == wordDelete
+	case w == wordInto:
+		r.target = r.prev.word == wordInsert || r.prev.word == wordMerge
+		r.other = r.other || !r.target // SELECT INTO
+	case (w == wordUpdate || w == wordShare) && (r.prev.word == wordFor || r.prev.word == wordKey):
+		r.queries = true
+	case w == wordUpdate:
+		r.target = r.next.word != wordSet || !r.is(r.prev, "DO", "THEN")
+	case w == wordSelect, w == wordTable, w == wordConflict:
+		*r.frame() &^= inFrom
+		r.looks = true
+	case w == wordWhere, w == wordGroup, w == wordOrder, w == wordLimit, w == wordOffset, w == wordFetch, w == wordSetOperation:
+		*r.frame() &^= inFrom
+	case r.is(r.cur, "RETURNING"):
+		*r.frame() &^= inFrom
+		r.returning = true
+	}
+}
+
+// command notes what cur means at the beginning of a statement, in SQL or in PL/pgSQL.
+func (r *useReader) command() {
+	w := r.cur.word
+	if r.first == noWord {
+		r.first = max(w, plainWord)
+		r.queries = r.queries || rules[w].class == Read
+		r.other = r.other || !rules[w].query || rules[w].class > Write
+		r.looks = r.looks || w != wordInsert
+	}
+	begins := r.prev.kind == end || r.prev.kind == semicolon || r.is(r.prev, "BEGIN", "THEN", "ELSE", "LOOP")
+	switch w {
+	case wordBegin, wordEnd, wordDeclare, wordFetch, wordMove, wordClose, wordNotify: // PL/pgSQL's own, or without effect on tables
+	case wordExecute:
+		r.opaque = cmp.Or(r.opaque, "EXECUTE")
+	default:
+		if rule := rules[w]; begins && rule.verb != "" && (!rule.query || rule.class > Write) {
+			r.opaque = cmp.Or(r.opaque, rule.verb)
+		}
+	}
+}
