@@ -335,7 +335,9 @@ func TestTablesAreNotTrustedWithoutChecks(t *testing.T) {
 	playTables(t, "", func(s *stage) {
 		s.exec(s.Context(), s.db, insert)
 		s.wantRead("while the checks succeed", "n2")
-		s.Handle("WITH asked AS*", pgfake.Reply{Fault: pgfake.Fail("53200", "out of memory")})
+		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
+			return pgfake.Reply{Fault: pgfake.Fail("53200", "out of memory")}, pgfake.IsCatalogQuery(q.SQL) && !q.Describing
+		})
 		s.pass(time.Second)
 		s.wantRead("a second after the last check", "n1")
 		s.Node(2).FollowImmediately()

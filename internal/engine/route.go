@@ -115,7 +115,7 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		}
 		t.strong = nil
 	}
-	why, primary := c.needsPrimary(q, t)
+	why, primary := c.needsPrimary(r, q, t)
 	if !primary {
 		err := c.decideReplica(r, q, t, p)
 		if err == nil || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
@@ -136,7 +136,7 @@ const reasonStrong = "consistency strong"
 const reasonUnknown = "the catalog does not know all its names yet"
 
 // needsPrimary reports whether q must run on the primary, and why.
-func (c *chooser) needsPrimary(q *query, t *tries) (string, bool) {
+func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, bool) {
 	switch {
 	case c.config.ReplicasOnly:
 		return "", false
@@ -160,7 +160,7 @@ func (c *chooser) needsPrimary(q *query, t *tries) (string, bool) {
 		return q.stmt.Reason, true
 	case q.treatAsWrite:
 		return "a replica has refused this text before", true
-	case q.stmt.HasUnknown():
+	case q.stmt.HasUnknown() && len(r.Replicas) > 0: // without replicas, names are not looked up
 		return reasonUnknown, true
 	case q.level.Kind == LevelStrong:
 		return reasonStrong, true

@@ -16,7 +16,7 @@ func (c *Cluster) offloads(q *query) bool {
 	if !c.checkable(q) || q.options.Node != "" || !c.strong.WorthTrying(q.catchUp > 0) {
 		return false
 	}
-	why, _ := c.chooser.needsPrimary(q, &tries{})
+	why, _ := c.chooser.needsPrimary(c.nodes.Routes(), q, &tries{})
 	return why == reasonStrong
 }
 

@@ -25,14 +25,12 @@ func playStrong(t *testing.T, n int, params string, f func(s *stage)) {
 	})
 }
 
-// lookUpTables lets the driver find the tables of the tests in the catalog. Until then they might be views
-// or sequences, so strong reads must use the primary.
+// lookUpTables lets the driver look up the tables, and prepare the reads on the primary.
 func (s *stage) lookUpTables() {
 	s.Helper()
-	s.node(s.Context(), s.db)
-	s.seen(s.Context(), s.db)
-	s.wantExecuted(where, "n1")
-	s.pass(time.Second)
+	s.node(helios.Primary(s.Context()), s.db)
+	s.seen(helios.Primary(s.Context()), s.db)
+	s.pass(3 * time.Second)
 	s.ResetLog()
 }
 
