@@ -248,7 +248,7 @@ func (p *doctorCluster) twoPrimaries(primary, n *companions.Node) {
 	p.exec(n, "SELECT pg_promote()")
 	p.finds("two primaries", "two_primaries "+n.Name, "unreachable_companion "+n.Name)
 	pgtest.OK(p.t, n.Start())
-	p.finds("two primaries of which one was stopped", "astray "+n.Name)
+	p.finds("two primaries of which one was stopped", "astray "+n.Name, "postgres_ended "+n.Name)
 	_, err := operator(p.t, primary).Reinit(pgtest.Context(p.t), n.Name)
 	pgtest.OK(p.t, err)
 	p.finds("the former second primary cloned again")
