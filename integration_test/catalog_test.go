@@ -84,6 +84,8 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 		_, err := db.ExecContext(ctx, tt.query)
 		pgtest.OK(t, err)
 	}
+	pgtest.OK(t, c.Primary().Exec(ctx, "CHECKPOINT")) // the next read may need WAL that is not flushed yet
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	if got := value[bool](t, ctx, db, "SELECT pg_is_in_recovery() AND app.price(1) = 1"); !got {
 		t.Error("a function that only reads was executed on the primary")
 	}
