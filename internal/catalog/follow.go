@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -85,18 +86,25 @@ func (f *follower) step(r *nodes.Routes) (pause time.Duration, wake <-chan struc
 	primary := cmp.Or(r.Primary, r.ReadablePrimary)
 	todo, pause := f.plan(primary != nil && !r.Guess)
 	if len(r.Replicas) == 0 || len(todo.names) == 0 { // nothing depends on the catalog
-		f.link.close()
+		if f.link.close(); len(todo.names) == 0 {
+			clear(f.objects)
+		}
 		f.endRound(false)
 		return keptFor, f.wake
 	}
 	if !todo.check && len(todo.unknown) == 0 {
+		f.endRound(false)
 		return pause, f.wake
 	}
-	n := primary
+	n, replica := primary, r.Replicas[f.failures%len(r.Replicas)]
 	if n == nil || r.Guess {
-		n = r.Replicas[f.failures%len(r.Replicas)]
+		n = replica
 	}
 	err := f.perform(n, n == primary, todo)
+	if n == primary && pool.Counts(err) && len(todo.unknown) > 0 { // the prober may not have noticed yet that it is down
+		todo.check = false
+		err = f.perform(replica, false, todo)
+	}
 	f.endRound(err != nil)
 	if err == nil {
 		f.failures = 0
@@ -174,7 +182,7 @@ func (f *follower) perform(n *nodes.Node, primary bool, todo round) error {
 		f.newGeneration()
 		todo.unknown = todo.names
 	}
-	facts, err := f.resolve(ctx, todo.unknown, changed)
+	facts, err := f.resolve(ctx, todo.unknown, len(todo.unknown) == len(todo.names))
 	if err != nil {
 		return err
 	}
@@ -253,6 +261,9 @@ func (f *follower) publish(todo round, facts map[name]router.Fact, begun time.Ti
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	news := len(facts) > 0
+	if !onPrimary {
+		f.trusted.Store(0)
+	}
 	for n, fact := range facts {
 		if fact.Use.Derived && onPrimary {
 			f.seen.Advance(session.Token{SystemID: f.nodes.View().SystemID, Timeline: f.link.at.Timeline, LSN: f.link.at.LSN})
@@ -296,6 +307,6 @@ func (f *follower) dropUnused() {
 	f.mu.Unlock()
 	if dropped {
 		f.newGeneration()
-		f.objects, f.checkedAt = map[key]*object{}, time.Time{}
+		f.checkedAt = time.Time{}
 	}
 }

@@ -53,10 +53,11 @@ func TestReadSeesWhatATextHasCommittedBeforeItsError(t *testing.T) {
 				play(t, 2, rare+"&lsn="+lsn, func(s *stage) {
 					s.node(s.Context(), s.db)
 					s.Node(2).StopReplay()
-					// This insert stands for the commit inside text. The line after it makes
+					// This insert stands for the commit inside text. The two lines after it make
 					// the session forget the position of the insert.
 					s.exec(s.Context(), s.db, insert)
 					*s.ledger().Shared() = session.State{}
+					s.ledger().Shared().TrackTables()
 					failing := text
 					if text[0] == 'I' {
 						failing = "SELECT broken"
