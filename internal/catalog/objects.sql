@@ -32,10 +32,12 @@ WITH asked AS MATERIALIZED (
   -- The types of the arguments choose among functions and operators, so all count. Of the built-in ones, the most volatile is enough.
   WHEN kind LIKE 'F%' THEN
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
-    (SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 < 16384 AND pronamespace = ANY (spaces) ORDER BY provolatile DESC, oid LIMIT 1)
-    UNION ALL
-    (SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind <> 'p'
-     AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1)) p)
+    SELECT DISTINCT ON (CASE WHEN oid >= 16384 THEN oid END) oid FROM (
+     (SELECT oid, provolatile FROM unnest(spaces) AS space, LATERAL (
+       SELECT oid, provolatile FROM pg_proc WHERE proname = name AND pronamespace = space AND prokind <> 'p' OFFSET 0) p WHERE NOT anywhere)
+     UNION ALL
+     (SELECT oid, provolatile FROM pg_proc WHERE anywhere AND proname = name AND prokind <> 'p' LIMIT 2 * MAX_VARIANTS)) p
+    ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p)
   ELSE
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
     SELECT oprcode::oid AS code FROM pg_operator WHERE oprname = name AND oid::int8 >= 16384
