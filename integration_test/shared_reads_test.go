@@ -19,12 +19,13 @@ import (
 )
 
 // mixedRead has one text for all cases: its arguments are a row, a divisor, a time to sleep and the size of a value.
-const mixedRead = `SELECT id / $2, n, now(), repeat('x', $4) FROM counters, pg_sleep($3) WHERE id = $1`
+// Each round has another alias, so that the driver does not remember the disturbance of the round before.
+const mixedRead = `SELECT id / $2, n, now(), repeat('x', $4) FROM counters c%d, pg_sleep($3) WHERE id = $1`
 
 // A groupReader is a client that has its own row and its own session.
 type groupReader struct {
 	id      int
-	db      *sql.DB
+	round   *atomic.Int64
 	query   func(ctx context.Context, sql string, args ...any) pgx.Row
 	written int
 	began   *sync.Map // the results of now() so far
@@ -36,7 +37,7 @@ func (r *groupReader) read(ctx context.Context, divisor int, sleep float64, size
 	var now time.Time
 	var text string
 	begun := time.Now().Truncate(time.Microsecond)
-	if err := r.query(ctx, mixedRead, r.id, divisor, sleep, size).Scan(&id, &n, &now, &text); err != nil {
+	if err := r.query(ctx, fmt.Sprintf(mixedRead, r.round.Load()), r.id, divisor, sleep, size).Scan(&id, &n, &now, &text); err != nil {
 		return false, err
 	}
 	if id != r.id || n != r.written || len(text) != size || now.Before(begun) {
@@ -73,7 +74,7 @@ func (r *groupReader) disturb(ctx context.Context, kind int) (err error) {
 // Many clients read through few connections, in sessions that also write. Each time when reads share round trips
 // again, one read fails, is cancelled, is huge or sleeps. Every other read must get its own, fresh row.
 func TestReadsThatShareRoundTripsDoNotNoticeEachOther(t *testing.T) {
-	const clients, disturbances, togetherBetween = 32, 8, 200
+	const clients, disturbances, togetherBetween = 32, 12, 100
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	db := open(t, c, "pool_max_conns=3")
 	pool, err := heliospgx.FromDB(db)
@@ -83,11 +84,11 @@ func TestReadsThatShareRoundTripsDoNotNoticeEachOther(t *testing.T) {
 	exec(t, ctx, db, "INSERT INTO counters SELECT i, 0 FROM generate_series(1, $1::int) i", clients)
 	await(t, "the table on the replica", func() bool { return value[bool](t, ctx, db, "SELECT pg_is_in_recovery() FROM counters LIMIT 1") })
 
-	var together atomic.Int64
+	var together, round atomic.Int64
 	var began sync.Map
 	var all sync.WaitGroup
 	for id := 1; id <= clients; id++ {
-		r := &groupReader{id: id, db: db, query: pool.QueryRow, began: &began}
+		r := &groupReader{id: id, round: &round, query: pool.QueryRow, began: &began}
 		if id%2 == 0 {
 			r.query = func(ctx context.Context, sql string, args ...any) pgx.Row {
 				return db.QueryRowContext(ctx, sql, args...)
@@ -95,15 +96,16 @@ func TestReadsThatShareRoundTripsDoNotNoticeEachOther(t *testing.T) {
 		}
 		all.Go(func() {
 			ctx := helios.WithSession(ctx, helios.NewSession())
-			for i := id; together.Load() <= (disturbances+1)*togetherBetween && !t.Failed(); i++ {
+			for i := id; round.Load() < disturbances && !t.Failed(); i++ {
 				if i%100 == 0 {
 					r.written++
-					exec(t, ctx, r.db, "UPDATE counters SET n = $1 WHERE id = $2", r.written, id)
+					exec(t, ctx, db, "UPDATE counters SET n = $1 WHERE id = $2", r.written, id)
 				}
 				shared, err := r.read(ctx, 1, 0, 1)
 				if shared {
 					if n := int(together.Add(1)); n%togetherBetween == 0 {
 						err = r.disturb(ctx, n/togetherBetween%4)
+						round.Add(1)
 					}
 				}
 				if err != nil {

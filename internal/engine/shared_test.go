@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -89,7 +90,7 @@ func (c *crowd) usePgx() {
 func (c *crowd) train(ctx context.Context) {
 	for range 4 {
 		c.together(func(i int) reading { return c.read(ctx, []string{echo, otherEcho}[i%2], "x") })
-		c.pass(2 * catalogPause)
+		c.pass(2 * time.Second)
 	}
 	c.together(func(int) reading { return c.read(ctx, echo, "x") }) // the next measurement of a round trip is a second away
 	c.pass(10 * trip)
@@ -191,7 +192,7 @@ func TestReadsThatShareNoRoundTrip(t *testing.T) {
 					if last := c.together(func(int) reading { return c.read(c.Context(), tt.text, "x") })[callers-1]; last.err != nil || last.took < alone {
 						c.Errorf("the last read = %+v, want it to take at least %v", last, alone)
 					}
-					c.pass(2 * catalogPause)
+					c.pass(2 * time.Second)
 				}
 			})
 		})
@@ -309,6 +310,37 @@ func TestAGroupSurvivesTheLossOfItsConnection(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAGroupPreparesAVoidStatementAgain(t *testing.T) {
+	playCrowd(t, "", func(c *crowd) {
+		void := &pgfake.Error{Code: "0A000", Routine: "RevalidateCachedQuery"}
+		c.Node(2).Inject(otherEcho, 1, pgfake.Fault{Err: void, AtBind: true})
+		c.wantAnswers(c.except(3, func() reading { return c.read(c.Context(), otherEcho, "3") }), -1, alone+3*trip)
+		c.wantAnswers(c.together(c.numbered), -1, shared)
+	})
+}
+
+func TestManyCheapReadsUseFewConnections(t *testing.T) {
+	const conns, clients, reads = 16, 64, 200
+	play(t, 2, fmt.Sprintf("%s&pool_max_conns=%d", rare, conns), func(s *stage) {
+		c, before := newCrowd(s), s.trips()
+		var all sync.WaitGroup
+		for i := range clients {
+			all.Go(func() {
+				time.Sleep(time.Duration(i) * trip / clients)
+				for range reads {
+					if r := c.numbered(i); r.err != nil || r.value != fmt.Sprint(i) {
+						c.Errorf("read %d = %+v", i, r)
+					}
+				}
+			})
+		}
+		all.Wait()
+		if size := clients * reads / (s.trips() - before); size <= 2*clients/conns {
+			c.Errorf("%d reads in a round trip, want more than twice the callers of a connection", size)
+		}
+	}, helios.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
 // Parts of the driver's queries before and after a read.

@@ -18,8 +18,6 @@ const (
 	slowTime = 10 * time.Millisecond
 	// lockPause is the time between two locks.
 	lockPause = 40 * time.Millisecond
-	// learnTime is enough for helios to look up the names of new statements in the catalog.
-	learnTime = 1500 * time.Millisecond
 )
 
 func isSlow(i int) bool { return i%slowEvery == slowEvery-1 }
@@ -40,10 +38,7 @@ func sharing(ctx context.Context, a *benchTarget, clients int) (*driverSet, erro
 		return f, err
 	}
 	d, err = o.Helios(func(cfg *helios.Config) { cfg.ShareReads = helios.ShareOff })
-	if err := f.add(d, err, "share_reads=off", read); err != nil {
-		return f, err
-	}
-	return f, f.learn(ctx)
+	return f, f.add(d, err, "share_reads=off", read)
 }
 
 // inSessions spreads the operations over n sessions.
@@ -66,16 +61,6 @@ func againstPool(ctx context.Context, o *rivals.Options, choose func(*rivals.Dri
 	return f, f.add(d, err, rivals.NameHelios, choose)
 }
 
-// learn executes each statement once, and waits until helios knows its names. Until then it sends no reads together.
-func (f *driverSet) learn(ctx context.Context) error {
-	for _, c := range f.contestants {
-		if err := errors.Join(c.Do(ctx, 0), c.Do(ctx, slowEvery-1)); err != nil {
-			return err
-		}
-	}
-	return wait.For(ctx, learnTime)
-}
-
 // withSlowReads returns a workload in which one read in a hundred is slow. The latencies are those of the other
 // reads. All reads run on the primary, where a lock takes effect at once.
 func withSlowReads(reads func(*rivals.Driver) (usual, slow rivals.Operation)) func(context.Context, *benchTarget, int) (*driverSet, error) {
@@ -92,13 +77,10 @@ func withSlowReads(reads func(*rivals.Driver) (usual, slow rivals.Operation)) fu
 				return usual(ctx, i)
 			}
 		})
-		if err != nil {
-			return f, err
-		}
 		for i := range f.contestants {
 			f.contestants[i].Untimed = isSlow
 		}
-		return f, f.learn(ctx)
+		return f, err
 	}
 }
 
