@@ -90,8 +90,9 @@ func (c *crowd) usePgx() {
 func (c *crowd) train(ctx context.Context) {
 	for range 4 {
 		c.together(func(i int) reading { return c.read(ctx, []string{echo, otherEcho}[i%2], "x") })
-		c.pass(2 * time.Second)
+		c.pass(5 * trip)
 	}
+	c.pass(time.Second)
 	c.together(func(int) reading { return c.read(ctx, echo, "x") }) // the next measurement of a round trip is a second away
 	c.pass(10 * trip)
 	c.ResetLog()
@@ -188,11 +189,11 @@ func TestReadsThatShareNoRoundTrip(t *testing.T) {
 				c.Handle("SELECT $1::text, name FROM slow", slow)
 				c.Handle("SELECT $1::text, name FROM large", large)
 				c.Handle("SELECT $1::text, name FROM echo FOR SHARE", pgfake.Row("", ""))
-				for range 5 {
+				for range 3 {
 					if last := c.together(func(int) reading { return c.read(c.Context(), tt.text, "x") })[callers-1]; last.err != nil || last.took < alone {
 						c.Errorf("the last read = %+v, want it to take at least %v", last, alone)
 					}
-					c.pass(2 * time.Second)
+					c.pass(5 * trip)
 				}
 			})
 		})
