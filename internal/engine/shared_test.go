@@ -200,6 +200,15 @@ func TestReadsThatShareNoRoundTrip(t *testing.T) {
 	}
 }
 
+func TestTheFirstGroupOfANodeWaitsForItsRoundTripTime(t *testing.T) {
+	playCrowd(t, "", func(c *crowd) {
+		c.together(func(int) reading { return c.read(helios.Primary(c.Context()), echo, "x") })
+		if got := c.count("FROM echo"); got != callers {
+			c.Errorf("%d executions, want %d: no group may give up before its answer can arrive", got, callers)
+		}
+	})
+}
+
 func TestCommentsDoNotMakeATextNew(t *testing.T) {
 	playCrowd(t, "", func(c *crowd) {
 		c.wantAnswers(c.together(func(i int) reading {

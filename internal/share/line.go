@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/internal/nodes"
@@ -16,6 +17,7 @@ type line struct {
 	sharer *Sharer
 	node   *nodes.Node
 	procs  int
+	known  atomic.Bool // the value of pace.known
 
 	mu        sync.Mutex
 	open      *group    // guarded by mu; nil if there is none
@@ -125,6 +127,7 @@ func (l *line) measureTrip() {
 		l.measuring, l.measured = false, time.Now()
 		if err == nil {
 			l.pace.sawTrips(shortest, average)
+			l.known.Store(true)
 		}
 	})
 }

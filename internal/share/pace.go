@@ -7,8 +7,8 @@ type pace struct {
 	known  bool          // whether trip was measured
 	trip   time.Duration // the shortest empty round trip
 	noise  time.Duration // what an average one takes longer, because of the network or a busy machine
-	excess time.Duration // average time of a group beyond trip
-	alone  time.Duration // the same for a read without a group
+	excess time.Duration // about the median time of a group beyond trip
+	alone  time.Duration // the average of that for a read without a group
 	cost   time.Duration // time of one read in a group; closer to the lowest measurements than to their average
 }
 
@@ -49,7 +49,9 @@ func (p *pace) sawAlone(took time.Duration) (slow bool) {
 // sawGroup records the time of a group with n reads.
 func (p *pace) sawGroup(took time.Duration, n int) {
 	excess := max(min(took, p.limit())-p.trip, 0)
-	p.excess += (excess - p.excess) / 16
+	// With an average, frequent slow reads would raise the limit until their groups wait for them.
+	step := p.excess/32 + time.Microsecond
+	p.excess += min(max(excess-p.excess, -step), step)
 	// Waiting for a processor makes many measurements too high, above all those of small groups, and none too low.
 	if size := time.Duration(n); excess < size*p.cost {
 		p.cost -= (p.cost - excess/size) * min(size, 8) / 8
@@ -60,7 +62,7 @@ func (p *pace) sawGroup(took time.Duration, n int) {
 
 // limit returns the time after which a group gives up.
 func (p *pace) limit() time.Duration {
-	return p.trip + 4*p.noise + min(leastSlack+3*p.excess, mostSlack)
+	return p.trip + 4*p.noise + min(leastSlack+4*p.excess, mostSlack)
 }
 
 // width returns the number of reads in a full group.

@@ -48,6 +48,21 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 	}
 }
 
+func TestFrequentSlowGroupsDoNotRaiseTheLimit(t *testing.T) {
+	var p pace
+	p.sawTrips(time.Millisecond, time.Millisecond)
+	for i := range 1000 {
+		took := p.trip + 200*time.Microsecond
+		if i%3 == 0 {
+			took = p.limit()
+		}
+		p.sawGroup(took, 16)
+	}
+	if got, want := p.limit()-p.trip, 4*time.Millisecond; got > want {
+		t.Errorf("a group waits for %v beyond a round trip, want at most %v", got, want)
+	}
+}
+
 func TestGroupsOfCostlyReadsAreSmallAndMany(t *testing.T) {
 	for name, tt := range map[string]struct {
 		cost               time.Duration

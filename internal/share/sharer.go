@@ -86,7 +86,7 @@ func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
 	r.text = s.texts.of(r.SQL)
 	r.Alone = Stopwatch{sharer: s, text: r.text}
 	l := s.line(n)
-	if len(r.SQL) > longestText || !r.text.trusted() {
+	if len(r.SQL) > longestText || !r.text.trusted() || !l.known.Load() {
 		l.measureTrip()
 		return Declined
 	}

@@ -70,9 +70,10 @@ func memoryTarget(conns int) (*benchTarget, error) {
 // longer by link.
 func localTarget(ctx context.Context, conns int, link time.Duration, says io.Writer) (*benchTarget, error) {
 	const drivers, spare = 5, 20
+	const least = 100 // a standby does not start with less than the value of initdb
 	fmt.Fprintln(says, "bench: starting a primary and a replica in a temporary directory")
 	cluster, err := pgtest.Start(ctx, pgtest.Options{
-		Replicas: 1, Proxied: link > 0, Settings: map[string]string{"max_connections": strconv.Itoa(drivers*conns + spare)},
+		Replicas: 1, Proxied: link > 0, Settings: map[string]string{"max_connections": strconv.Itoa(max(drivers*conns+spare, least))},
 	})
 	if err != nil {
 		return nil, err
