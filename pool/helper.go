@@ -215,6 +215,7 @@ type Sight struct {
 	At         wal.LSN      // a node that has replayed up to here shows everything that the query has seen; 0 if it is not known
 	Timeline   wal.Timeline // timeline of At; 0 on a standby, which does not report it
 	Recovering bool         // the node was in recovery
+	Replayed   wal.LSN      // replay position of a standby: At, or one byte less
 
 	// XMin and XMax are the bounds of the node's snapshot. Transactions below XMin have ended.
 	// Those from XMax on were not visible.
@@ -229,7 +230,7 @@ func readSight(row [][]byte, segmentSize uint64) Sight {
 	s := Sight{Recovering: row[0][0] != 0, At: binaryLSN(row[1])}
 	if !s.Recovering {
 		s.At, s.Timeline = s.At.EndOfRecord(segmentSize), fileTimeline(row[3])
-	} else if s.At != 0 && binaryLSN(row[2]) > s.At {
+	} else if s.Replayed = s.At; s.At != 0 && binaryLSN(row[2]) > s.At {
 		s.At++
 	}
 	return s

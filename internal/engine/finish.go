@@ -48,7 +48,7 @@ func (r *run) outcome(call *pool.Call) error {
 		tx.identity = call.Identity
 	}
 	if call.Look {
-		c.ledger.Read(r.place.node, q.session, &call.Sight)
+		c.ledger.Read(r.place.node, r.tenure, q.session, &call.Sight)
 	}
 	switch {
 	case !q.writes() && r.place.unlocated != 0 && call.CommitLSN != 0:
@@ -86,7 +86,7 @@ func (r *run) calledFunctions(call *pool.Call) error {
 	case r.place.unlocated != 0:
 		return c.ledger.Located(n, session, call, r.place.unlocated, r.asked)
 	case session != c.ledger.Shared():
-		c.ledger.Read(n, session, &pool.Sight{At: call.CommitLSN, Timeline: call.CommitTimeline})
+		c.ledger.Read(n, 0, session, &pool.Sight{At: call.CommitLSN, Timeline: call.CommitTimeline})
 	}
 	return nil
 }

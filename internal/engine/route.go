@@ -33,6 +33,7 @@ type place struct {
 	replica      bool    // whether the node was chosen as a replica
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any
+	shownBy      uint64  // while the node has this tenure, it need not have replayed the last byte of minLSN; 0 for none
 	unlocated    uint64  // number of writes of the session whose positions this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
 	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
@@ -260,7 +261,8 @@ func (c *chooser) decideStrong(r *nodes.Routes, q *query, t *tries, p *place) er
 }
 
 // pickFresh chooses a replica that has replayed p.minLSN. It prefers replicas that are known to
-// have replayed it. Otherwise it chooses one that must prove it.
+// have replayed it, and then the one that has shown it to the session. Otherwise it chooses one that
+// must prove it.
 func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error {
 	// A tracked read needs the timeline of the data that it sees.
 	need := nodes.Need{OnTimeline: p.minLSN != 0 || q.tracked && len(r.Current) > 0, MinLSN: p.minLSN, Tried: t.tried}
@@ -271,6 +273,7 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 		return errNoneSuitable
 	case len(r.Current) == 0:
 		return errOffTimeline
+	case c.pickSame(r, p, q, t):
 	case t.behind < maxBehind:
 		p.mustProve, need.Prove = true, true
 		p.node = c.nodes.Pick(r, &need, q.seed)
@@ -280,4 +283,16 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 	}
 	p.replica = true
 	return nil
+}
+
+// pickSame chooses the replica that has shown p.minLSN to the session, and reports whether it is available.
+func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) bool {
+	need := nodes.Need{OnTimeline: true, Tried: t.tried, Tenure: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
+	if need.Tenure == 0 {
+		return false
+	}
+	if p.node = c.nodes.Pick(r, &need, q.seed); p.node != nil {
+		p.shownBy = need.Tenure
+	}
+	return p.node != nil
 }

@@ -25,6 +25,7 @@ type run struct {
 	prepared      *pool.Prepared  // the prepared statement; nil for a text with several statements
 	released      bool            // whether the connection was given back
 	sentAt        int64           // Unix time in ns before sending; 0 if the balancer does not measure
+	tenure        uint64          // of the node, before the statement was sent
 	asked         ledger.Question // about the WAL position, sent with this call
 	deferredOn    wal.Timeline    // set if this write does not ask for its WAL position: the timeline of the primary
 	touchedBefore bool            // whether earlier statements had changed the session state on conn
@@ -141,6 +142,9 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if schema := r.dc.cluster.catalog.Version(); conn.Schema != schema {
 		conn.ForgetStatements()
 		conn.Schema = schema
+	}
+	if r.place.shownBy != 0 && r.place.shownBy == n.Tenure() { // after acquire, because a new connection ends the tenure
+		r.place.minLSN--
 	}
 	if r.place.replica && r.place.minLSN > n.Replayed() {
 		r.place.mustProve = true // a connection was made after decide, which voids the replay position that the node had proved

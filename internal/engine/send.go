@@ -121,6 +121,7 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	if f.commitLSN || f.primaryLSN {
 		r.asked = r.dc.cluster.ledger.Ask()
 	}
+	r.tenure = r.place.node.Tenure()
 	call := r.place.node.NewCall(conn)
 	call.Check, call.CheckApart = f.check, f.checkApart
 	call.ReadLSN, call.Begin = f.primaryLSN, f.begin
@@ -291,9 +292,7 @@ func (r *run) provedFresh(call *pool.Call) bool {
 	if r.conn.OneSnapshot() && !call.CheckApart {
 		return false // the read's snapshot was taken before the position was read
 	}
-	fresh := call.Position >= r.place.minLSN
-	n.Proved(fresh)
-	return fresh
+	return n.Proved(call.Position, r.place.minLSN)
 }
 
 // checkApart reports whether the query for the replica's position needs its own Sync. There are

@@ -115,15 +115,17 @@ func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earli
 
 // Read makes later reads of the session see what a read on n has seen. It records an upper
 // bound of the WAL that this read can have seen. If the timeline of this position is unknown, the
-// next read of the session runs on the primary and gets a position there.
-func (l *Ledger) Read(n *nodes.Node, s *session.State, sight *pool.Sight) {
-	if recordRead(l.nodes.View(), n.Name(), s, sight) {
+// next read of the session runs on the primary and gets a position there. tenure is that of n
+// before the read was sent, or 0.
+func (l *Ledger) Read(n *nodes.Node, tenure uint64, s *session.State, sight *pool.Sight) {
+	if recordRead(l.nodes.View(), n.Name(), tenure, s, sight) {
+		n.Showed(tenure, sight.Replayed)
 		l.nodes.PrimarySnapshot().Request()
 	}
 }
 
 // recordRead does the work of Read. It reports whether it has recorded the snapshot of a replica.
-func recordRead(view *topology.View, node string, s *session.State, sight *pool.Sight) (onReplica bool) {
+func recordRead(view *topology.View, node string, tenure uint64, s *session.State, sight *pool.Sight) (onReplica bool) {
 	at := wal.Position{Timeline: sight.Timeline, LSN: sight.At}
 	if v := nodes.In(view, node); sight.Recovering && v != nil && v.Role == topology.RoleReplica {
 		at.Timeline = v.Timeline
@@ -135,7 +137,7 @@ func recordRead(view *topology.View, node string, s *session.State, sight *pool.
 		s.ReadAtUnknownLSN()
 		return false
 	}
-	s.Saw(session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN})
+	s.SawOn(session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN}, tenure)
 	if sight.Recovering {
 		s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
 	}

@@ -30,7 +30,7 @@ func TestPositionOfAReadIsStoredWithItsTimeline(t *testing.T) {
 	} {
 		tt.node.Name = "n1"
 		s := new(session.State)
-		recordRead(&topology.View{SystemID: 7, Timeline: 2, History: history, Nodes: []topology.Node{tt.node}}, "n1", s, &tt.sight)
+		recordRead(&topology.View{SystemID: 7, Timeline: 2, History: history, Nodes: []topology.Node{tt.node}}, "n1", 0, s, &tt.sight)
 		got := s.Token()
 		if at := (wal.Position{Timeline: got.Timeline, LSN: got.LSN}); at != tt.want {
 			t.Errorf("%s: the token has the position %v, want %v", name, at, tt.want)

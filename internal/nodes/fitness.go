@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 // A fitness decides which reads avoid a node. Its methods weigh each piece of evidence once,
@@ -25,9 +26,10 @@ import (
 //	It accepts no further connection (*)     all                             250 ms later              full
 //	It was down or refused, and is up again  nine of ten, then fewer         30 s later                viewed
 //	It has not proven a WAL position         those that need the position,   it proves the position    connected,
-//	since the last connection was made       unless they ask for a proof                               probed, told
-//	It failed to prove a WAL position        those that ask for a proof      1 ms later, after more    proved
-//	                                                                         failures up to 50 ms
+//	since the last connection was made       unless they ask for a proof                               probed, told,
+//	                                                                                                   showed
+//	It failed to prove a WAL position        those that ask for a proof of   1 ms later, after more    proved
+//	                                         this or a later position        failures up to 50 ms
 //
 // A proof is the replica's answer, just before a read, that it has replayed the position that
 // the read needs. Rules with (*) are ignored while they concern more than half of the replicas,
@@ -48,10 +50,15 @@ type fitness struct {
 	connectedAt time.Time // guarded by mu; when the last connection was made
 	startedAt   time.Time // guarded by mu; start time of the server, from the first probe after connectedAt; zero before that probe
 
-	missed    atomic.Int32 // failed proofs since the last successful one
-	restUntil atomic.Int64 // Unix time in ns until which reads do not ask this replica for a proof
-	provedAt  atomic.Int64 // Unix time in ns of the last successful proof
+	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
+	missed    atomic.Int32  // failed proofs since the last successful one
+	restUntil atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
+	restFrom  atomic.Uint64 // wal.LSN
+	provedAt  atomic.Int64  // Unix time in ns of the last successful proof
 }
+
+// tenures is the source of tenures. It is shared, because a session may be used with several clusters.
+var tenures atomic.Uint64
 
 const (
 	// A node is avoided after this number of failed connections within breakerWindow,
@@ -65,7 +72,7 @@ const (
 	// the server a process and delays the read.
 	holdOff = 250 * time.Millisecond
 
-	// A replica that failed to prove a position is asked for no other proof for
+	// A replica that failed to prove a position is not asked for it or a later one for
 	// shortestRest, then twice as long after each failure, up to longestRest. Each failure
 	// costs a read one round trip.
 	shortestRest = time.Millisecond
@@ -83,7 +90,15 @@ func newFitness(load *router.Backend, clock *ruleClock) *fitness {
 	rule := pool.BreakerConfig{Failures: breakerFailures, Window: breakerWindow, Cooldown: breakerCooldown, OnChange: load.SetBlocked}
 	trial := time.AfterFunc(breakerCooldown, func() { load.SetBlocked(false) })
 	trial.Stop()
-	return &fitness{load: load, breaker: pool.NewBreaker(load.Name, rule), trial: trial, clock: clock}
+	f := &fitness{load: load, breaker: pool.NewBreaker(load.Name, rule), trial: trial, clock: clock}
+	f.tenure.Store(tenures.Add(1))
+	return f
+}
+
+// forgetLocked voids all that is known about the data that the node shows.
+func (f *fitness) forgetLocked() {
+	f.tenure.Store(tenures.Add(1))
+	f.load.ResetReplay(0)
 }
 
 // viewed weighs a new view of the node. The parameter before is the node in the previous view, or
@@ -95,7 +110,7 @@ func (f *fitness) viewed(before, after *topology.Node, now time.Time) {
 	}
 	if before.Timeline != after.Timeline {
 		f.mu.Lock()
-		f.load.ResetReplay(0) // positions on the old timeline prove nothing
+		f.forgetLocked() // positions on the old timeline prove nothing
 		f.mu.Unlock()
 	}
 	if after.State == topology.StateUp && (before.State == topology.StateDown || before.State == topology.StateRefused) {
@@ -140,7 +155,7 @@ func (f *fitness) connected(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.connectedAt, f.startedAt = now, time.Time{}
-	f.load.ResetReplay(0)
+	f.forgetLocked()
 }
 
 // connectedSince reports whether a connection was made at or after t.
@@ -191,25 +206,46 @@ func (f *fitness) told(report *topology.Reported, at time.Time, v *topology.Node
 	}
 }
 
-// proved notes whether the replica has proved, just before a read, that it has replayed the
-// position that the read needs.
-func (f *fitness) proved(ok bool, now time.Time) {
-	if ok {
+// showed weighs the replay position that came with the answer to a read. The answer does not tell
+// whether a standby that was just started still hides commits, see pool.HelperPosition. So it counts
+// only after another position was proved in the same tenure.
+func (f *fitness) showed(tenure uint64, replayed wal.LSN) {
+	if !f.mu.TryLock() { // many reads bring the same news
+		return
+	}
+	defer f.mu.Unlock()
+	if tenure == f.tenure.Load() && f.load.Replay() != 0 {
+		f.load.SawReplay(replayed)
+	}
+}
+
+// proved notes the position that the replica had just before a read, and reports whether it is the
+// needed one or more.
+func (f *fitness) proved(had, needed wal.LSN, now time.Time) bool {
+	if had >= needed {
 		f.provedAt.Store(now.UnixNano())
 		if f.missed.Load() != 0 {
 			f.missed.Store(0)
 			f.restUntil.Store(0)
 		}
-		return
+		return true
 	}
+	if had == 0 {
+		needed = 0 // the replica proves nothing yet
+	}
+	f.restFrom.Store(uint64(needed))
 	rest := wait.Backoff{First: shortestRest, Longest: longestRest}.After(int(f.missed.Add(1)) - 1)
 	f.restUntil.Store(now.Add(rest).UnixNano())
+	return false
 }
 
-// rests reports whether reads must not ask the replica for a proof at present. The parameter now
+// rests reports whether reads must not ask the replica to prove lsn at present. The parameter now
 // points to the Unix time in ns, or to 0 if the caller has not read the clock. If it points to 0,
 // rests reads the clock if necessary, and stores the time there for the next call.
-func (f *fitness) rests(now *int64) bool {
+func (f *fitness) rests(lsn wal.LSN, now *int64) bool {
+	if uint64(lsn) < f.restFrom.Load() {
+		return false
+	}
 	until := f.restUntil.Load()
 	if until != 0 && *now == 0 {
 		*now = time.Now().UnixNano()

@@ -61,8 +61,27 @@ func (n *Node) Replayed() wal.LSN { return n.load.Replay() }
 // SawReplay records a position that the node has replayed.
 func (n *Node) SawReplay(lsn wal.LSN) { n.load.SawReplay(lsn) }
 
-// Proved records whether the replica had the position that a read needed.
-func (n *Node) Proved(ok bool) { n.fitness.proved(ok, time.Now()) }
+// Tenure identifies the node, and the time since its last new connection or new timeline. It is unique in
+// the process, and never 0. A restart of the server ends all connections. So if the tenure is the same before
+// one statement is sent, and after a later statement has got its connection, the server was not restarted
+// between their answers.
+func (n *Node) Tenure() uint64 { return n.fitness.tenure.Load() }
+
+// Showed records the replay position that came with the answer to a read. tenure is that before the read
+// was sent.
+func (n *Node) Showed(tenure uint64, replayed wal.LSN) {
+	if replayed <= n.load.Replay() {
+		return
+	}
+	view := n.set.View()
+	if v := In(view, n.name); v != nil && v.OnTimeline(view.Timeline) {
+		n.fitness.showed(tenure, replayed)
+	}
+}
+
+// Proved records that the replica had a position when a read needed another, and reports whether that
+// was enough.
+func (n *Node) Proved(had, needed wal.LSN) bool { return n.fitness.proved(had, needed, time.Now()) }
 
 // KeepsUp reports whether the replica is likely to prove the position that a read needs.
 func (n *Node) KeepsUp() bool { return n.fitness.keepsUp(time.Now()) }

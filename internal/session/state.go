@@ -32,6 +32,8 @@ type State struct {
 	// onReplica contains the newest data that the session has read on replicas. The primary may not show
 	// this data yet, because its commit still waits for standbys.
 	onReplica snapshot.Newest
+
+	lead lead
 }
 
 // A seenPosition is what a session has seen on one timeline.
@@ -57,10 +59,13 @@ func (s *State) Token() Token {
 
 // Advance makes later reads of the session see everything up to t. It never moves the session
 // back: the newest timeline counts, and on it the greatest position.
-func (s *State) Advance(t Token) { s.advance(t, uint64(t.LSN)) }
+func (s *State) Advance(t Token) {
+	s.lead.note(t, 0) // a token does not say which replica has shown it
+	s.advance(t, uint64(t.LSN))
+}
 
 // Saw is like Advance, for a position that the session has not written itself.
-func (s *State) Saw(t Token) { s.advance(t, 0) }
+func (s *State) Saw(t Token) { s.SawOn(t, 0) }
 
 // advance is like Advance. The parameter written is the end of the session's own writes, or 0 after
 // a read.
@@ -168,6 +173,9 @@ func (s *State) Clone() *State {
 	c.lastAcked.Store(s.lastAcked.Load())
 	c.locatedUpTo.Store(s.locatedUpTo.Load())
 	c.lent.Store(s.lent.Load())
+	s.lead.mu.Lock()
+	defer s.lead.mu.Unlock()
+	c.lead.at, c.lead.tenure = s.lead.at, s.lead.tenure
 	return c
 }
 
