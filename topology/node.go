@@ -86,7 +86,7 @@ type Node struct {
 
 	// TimelineLSN is the position up to which the node's WAL is proven to belong to Timeline.
 	// Beyond that position, a replica may be on a newer timeline, or may have diverged. Without the
-	// rights of pg_monitor, the driver learns the timeline of a replica late; see package watch.
+	// rights of pg_monitor, the driver may learn the timeline of a replica late; see package watch.
 	TimelineLSN wal.LSN
 	// StartedAt is when the node's postmaster started, by the node's own clock. Two names with
 	// the same system identifier and start time are one server.

@@ -102,15 +102,16 @@ type asker struct {
 	noControl   bool         // the user may not read the control file
 	sawRecovery bool         // the node was in recovery during this connection
 	historyOf   wal.Timeline // the timeline whose history file was read or found missing
+
+	hidden   bool         // the last probe has shown a replica, but not the timeline of its WAL receiver
+	found    wal.Position // that of the newest mark that the replica has shown
+	made     *mark        // the mark that exists in this session; nil for none
+	refusing wal.Timeline // the timeline for which the primary could not be marked
 }
 
 // ask sends the probe and reads its answer, until ctx ends.
 func (a *asker) ask(ctx context.Context) (topology.Observation, error) {
-	socket := a.conn.Conn()
-	stop := context.AfterFunc(ctx, func() {
-		socket.Close() //nolint:errcheck // it is closed to end a read or write
-	})
-	defer stop()
+	defer a.closeAfter(ctx)()
 
 	sent := time.Now()
 	row, err := a.probe()
@@ -135,6 +136,14 @@ func (a *asker) ask(ctx context.Context) (topology.Observation, error) {
 		}
 	}
 	return o, nil
+}
+
+// closeAfter closes the socket when ctx ends, unless stop is called before.
+func (a *asker) closeAfter(ctx context.Context) (stop func() bool) {
+	socket := a.conn.Conn()
+	return context.AfterFunc(ctx, func() {
+		socket.Close() //nolint:errcheck // it is closed to end a read or write
+	})
 }
 
 // probe asks for the control file too, unless that has been refused.
@@ -213,9 +222,10 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 		o.Replayed = r.text(colReplayedEnd) != ""
 		o.ReceiveLSN = max(r.lsn(colReceive), replay) // the receive position is outdated after a restart
 		o.Timeline, o.TimelineLSN = a.replicaTimeline(r, replay)
+		a.hidden = row[colReceivedTimeline] == nil
 		return o, r.err
 	}
-	o.Role = topology.RolePrimary
+	o.Role, a.hidden = topology.RolePrimary, false
 	o.CurrentLSN = r.lsn(colFlush)
 	o.Snapshot = r.text(colSnapshot)
 	o.Timeline = wal.Timeline(r.hex(colTimeline))

@@ -20,12 +20,14 @@
 // # What an ordinary user can see
 //
 // Every user sees the role, the positions, the system identifier, and the timeline of a
-// primary at once. For a replica's timeline, an ordinary user depends on the control file.
-// The replica updates that file at restart points, and when it replays a statement that
-// drops a relation. So the timeline may be some minutes late after a failover. Until then
-// the replica's [topology.Node] has the older timeline, and [topology.Node.OnTimeline] is
-// false for the newer one. To see the timeline at once, GRANT pg_monitor or
-// pg_read_all_stats to the user.
+// primary at once. The timeline of a replica needs pg_monitor or pg_read_all_stats. Other users
+// see it only in the control file, which the replica updates at restart points, minutes after a
+// failover. Until then [topology.Node.OnTimeline] is false for the newer timeline.
+//
+// With Prober.Mark, the prober then creates an empty temporary view with a random name on the
+// primary. Its row in pg_class exists only in WAL of the primary's timeline, so a replica that
+// shows the row has followed that timeline. The prober drops the view when no replica needs it.
+// It creates none while companions report the timelines, or if the database has an event trigger.
 //
 // A promoted node reports the switch point only to connections that were made while it was
 // in recovery. Newer connections can read it after

@@ -51,7 +51,13 @@ type Prober struct {
 	// nodes may overlap.
 	Heard func(o *topology.Observation)
 
+	// Mark allows a temporary view on the primary, with which replicas prove their timeline to an
+	// ordinary user. See the package's documentation.
+	Mark bool
+
 	Log *slog.Logger // nil: nothing is logged
+
+	marks marks
 
 	mu    sync.Mutex
 	kicks map[string]chan struct{} // guarded by mu; one channel for each watched node
@@ -156,6 +162,7 @@ func (w *watcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		begun := time.Now()
 		w.probe(ctx)
+		w.tendMark(ctx)
 		w.wait(ctx, begun)
 	}
 }
@@ -211,6 +218,9 @@ func (w *watcher) probe(ctx context.Context) {
 	limited, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no answer within %v", timeout))
 	defer cancel()
 	o, err := w.ask(limited)
+	if err == nil {
+		w.asker.applyMark(&o)
+	}
 	if err != nil || limited.Err() != nil { // the end of the context has closed the socket
 		w.hangUp()
 	}
@@ -242,6 +252,7 @@ func (w *watcher) ask(ctx context.Context) (topology.Observation, error) {
 
 func (w *watcher) hangUp() {
 	if w.asker != nil {
+		w.marks.withdraw(w.asker.made)
 		w.asker.close()
 		w.asker = nil
 	}

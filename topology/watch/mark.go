@@ -1,0 +1,179 @@
+package watch
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"strings"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A mark is a temporary view that the prober has created on a primary. The rows of temporary objects in
+// pg_class are replicated like all others. A view has no files, and does not hold back VACUUM.
+type mark struct {
+	name string       // random, so that no other timeline has it
+	at   wal.Position // of the primary, before the view was committed
+}
+
+// marks is what the watchers of one Prober share about the mark. The zero value is ready for use.
+type marks struct {
+	mu      sync.Mutex
+	current *mark           // guarded by mu; nil for none
+	wanted  map[string]bool // guarded by mu; the replicas that have asked for a mark
+}
+
+// get returns the mark of a timeline. If there is none, it notes that the replica wants one, and reports
+// whether that is news.
+func (m *marks) get(timeline wal.Timeline, replica string) (_ *mark, news bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.wanted == nil {
+		m.wanted = map[string]bool{}
+	}
+	news, m.wanted[replica] = !m.wanted[replica], true
+	if m.current == nil || m.current.at.Timeline != timeline {
+		return nil, news
+	}
+	return m.current, news
+}
+
+// needed reports whether a replica that has asked for a mark is still up, and not known to be on the
+// timeline of v.
+func (m *marks) needed(v *topology.View) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name := range m.wanted {
+		if i := v.Index(name); i < 0 || !unproven(v, i) {
+			delete(m.wanted, name)
+		}
+	}
+	return len(m.wanted) > 0
+}
+
+func (m *marks) publish(made *mark) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.current = made
+}
+
+func (m *marks) withdraw(made *mark) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.current == made {
+		m.current = nil
+	}
+}
+
+// unproven reports whether node i is a replica of which only a mark can tell soon that it is on the timeline of v.
+func unproven(v *topology.View, i int) bool {
+	n := &v.Nodes[i]
+	return n.Role == topology.RoleReplica && n.State == topology.StateUp && n.Timeline < v.Timeline && !v.Told.Heard
+}
+
+// tendMark follows a probe. On the primary it creates or drops the mark, and on a replica it looks for
+// the mark. A failure says nothing about the node: the next probe tells.
+func (w *watcher) tendMark(ctx context.Context) {
+	v := w.Board.Peek()
+	i := v.Index(w.node)
+	if !w.Mark || w.asker == nil || i < 0 {
+		return
+	}
+	var step func() error
+	switch needed := i == v.Primary && w.marks.needed(v); {
+	case w.asker.hidden && unproven(v, i):
+		step = func() error { return w.findMark(v) }
+	case needed && w.asker.made == nil && w.asker.refusing != v.Timeline:
+		step = func() error { return w.createMark(ctx, v.Timeline) }
+	case !needed && w.asker.made != nil:
+		step = w.dropMark
+	default:
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, orDefault(w.Timeout, DefaultTimeout))
+	defer cancel()
+	stop := w.asker.closeAfter(limited)
+	err := step()
+	if _, refused := errors.AsType[*pgconn.PgError](err); !stop() || err != nil && !refused {
+		w.hangUp()
+	}
+}
+
+// hiddenReceiverSQL asks whether a WAL receiver runs whose state the user may not see
+// (pg_stat_get_wal_receiver in walreceiver.c).
+const hiddenReceiverSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_wal_receiver WHERE status IS NULL)`
+
+// findMark looks for the mark on a replica, and asks for one if there is none.
+func (w *watcher) findMark(v *topology.View) error {
+	if row, err := w.asker.query(hiddenReceiverSQL, 1); err != nil || string(row[0]) != "t" {
+		return err
+	}
+	m, news := w.marks.get(v.Timeline, w.node)
+	if m == nil {
+		if news && v.Primary >= 0 {
+			w.Kick(v.Nodes[v.Primary].Name)
+		}
+		return nil
+	}
+	row, err := w.asker.query(`SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relname = '`+m.name+`')`, 1)
+	if err == nil && string(row[0]) == "t" && w.asker.found != m.at {
+		w.asker.found = m.at
+		w.Kick(w.node) // the next probe reports it, with a position that includes the mark
+	}
+	return err
+}
+
+// applyMark raises the timeline in the observation of a replica to that of the mark that it has shown. The
+// proof holds as long as the connection, because the server may get other data only while it is stopped.
+func (a *asker) applyMark(o *topology.Observation) {
+	if o.Role == topology.RoleReplica && a.found.Timeline > o.Timeline {
+		o.Timeline, o.TimelineLSN = a.found.Timeline, a.found.LSN
+	}
+}
+
+const (
+	// eventTriggerSQL asks whether DDL may execute code of the application.
+	eventTriggerSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtenabled <> 'D')`
+
+	// commitLocally begins a text whose commit is flushed, and does not wait for synchronous standbys.
+	commitLocally = `SET LOCAL synchronous_commit = local; `
+
+	// markedAtSQL returns the primary's timeline and position.
+	markedAtSQL = `SELECT pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8), pg_catalog.pg_current_wal_flush_lsn()`
+)
+
+// createMark creates the mark on the primary. It tries that once for each connection and timeline.
+func (w *watcher) createMark(ctx context.Context, timeline wal.Timeline) error {
+	w.asker.refusing = timeline
+	if row, err := w.asker.query(eventTriggerSQL, 1); err != nil || string(row[0]) != "f" {
+		return err
+	}
+	name := "helios_timeline_" + strings.ToLower(rand.Text())
+	row, err := w.asker.query(commitLocally+"CREATE TEMPORARY VIEW "+name+" AS SELECT; "+markedAtSQL, 2)
+	if err != nil {
+		w.log().DebugContext(ctx, "no temporary view to prove the timeline of replicas", "node", w.node, "error", err)
+		return err
+	}
+	r := reader{row: row}
+	m := &mark{name, wal.Position{Timeline: wal.Timeline(r.hex(0)), LSN: r.lsn(1)}}
+	if r.err != nil {
+		return r.err
+	}
+	w.asker.made, w.asker.refusing = m, 0
+	w.marks.publish(m)
+	w.Kick("")
+	return nil
+}
+
+// dropMark drops the mark. If that fails, the view ends with the session.
+func (w *watcher) dropMark() error {
+	m := w.asker.made
+	w.asker.made = nil
+	w.marks.withdraw(m)
+	_, err := w.asker.query(commitLocally+"DROP VIEW IF EXISTS pg_temp."+m.name, 0)
+	return err
+}
