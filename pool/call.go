@@ -210,6 +210,9 @@ func (c *Conn) Result() *Call { return &c.call }
 // sendBefore sends the helpers before the statement.
 func (c *Conn) sendBefore(r *Call) {
 	if r.Check {
+		if r.CheckApart {
+			c.avoidSerializable(r)
+		}
 		c.add(r, step{kind: stepHelper, helper: HelperPosition})
 		c.sendHelper(HelperPosition)
 		if r.CheckApart {

@@ -51,6 +51,10 @@ type Conn struct {
 	// the holder uses this field.
 	Schema uint64
 
+	// AvoidSerializable makes the connection use read committed for Parse, for a check with its own Sync
+	// and for Restore, outside a transaction. A standby refuses them if sessions are serializable by default.
+	AvoidSerializable bool
+
 	inRecovery, readOnly bool // as last reported by the server
 	readOnlyByRole       bool // see ReadOnlyByRole; set by AskRole
 	oneSnapshot          bool // see OneSnapshot; set by the answer to HelperPosition

@@ -60,6 +60,9 @@ const (
 	// helperConfirm switches warnings on, writes a message to the WAL, and commits it. Standbys that
 	// have received this message also have the commit before it.
 	helperConfirm
+	// helperReadCommitted sets the isolation level until the next Sync. Each transaction begins with the
+	// default level again (StartTransaction in xact.c). SET TRANSACTION would cause a warning outside a block.
+	helperReadCommitted
 
 	helperCount
 )
@@ -90,9 +93,10 @@ var helperSQL = [helperCount]string{
 		` CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_last_wal_receive_lsn() END,` +
 		` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END,` +
 		` pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()), pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())`,
-	HelperBegin:    `BEGIN`,
-	HelperCommit:   `COMMIT`,
-	HelperRollback: `ROLLBACK`,
+	HelperBegin:         `BEGIN`,
+	HelperCommit:        `COMMIT`,
+	HelperRollback:      `ROLLBACK`,
+	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
 	HelperLocks: `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_locks` +
 		` WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`,
 }
@@ -125,9 +129,20 @@ func (c *Conn) sendHelper(h Helper) {
 	c.out.add(c.helpers.execute[h])
 }
 
+// avoidSerializable sends helperReadCommitted if AvoidSerializable asks for it. The last message must be a Sync.
+func (c *Conn) avoidSerializable(r *Call) {
+	if c.AvoidSerializable && c.txStatus == 'I' {
+		c.add(r, step{kind: stepHelper, helper: helperReadCommitted})
+		c.sendHelper(helperReadCommitted)
+	}
+}
+
 // parseHelper prepares h. It counts as prepared only when the server has accepted it.
 func (c *Conn) parseHelper(h Helper) {
 	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
+	if h == helperReadCommitted {
+		c.out.forget(name) // it may be sent twice in one flush
+	}
 	c.out.parse(name, helperSQL[h])
 	var execute outbox
 	execute.executeBinary(name)
@@ -175,7 +190,7 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		}
 	case HelperLocks:
 		c.call.Unlocked = len(row) == 1 && len(row[0]) == 1 && row[0][0] != 0
-	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperCount:
+	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperCount:
 	}
 }
 

@@ -95,6 +95,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	c.closeDiscarded()
 	r.Check, r.CheckApart = wanted != nil, wanted != nil
 	c.sendBefore(r)
+	c.avoidSerializable(r)
 	for _, p := range all {
 		c.out.parse(p.desc.Name, p.desc.SQL)
 		c.out.describe(p.desc.Name)

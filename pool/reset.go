@@ -114,11 +114,15 @@ func (c *Conn) rollback(ctx context.Context) error {
 
 // resetState resets the session's state.
 func (c *Conn) resetState(ctx context.Context) error {
+	reset := resetSession
+	if c.AvoidSerializable {
+		reset = helperSQL[helperReadCommitted] + "; " + reset
+	}
 	var err error
 	if c.opaque {
-		err = c.resetOpaque(ctx)
+		err = c.resetOpaque(ctx, reset)
 	} else {
-		err = c.runText(ctx, resetSession)
+		err = c.runText(ctx, reset)
 	}
 	if err != nil || !c.deallocates {
 		return err
@@ -131,9 +135,9 @@ func (c *Conn) resetState(ctx context.Context) error {
 	return c.pgx.DeallocateAll(ctx) // pgx clears its own cache too
 }
 
-// resetOpaque resets the session's state, including state that unknown code may have left.
-func (c *Conn) resetOpaque(ctx context.Context) error {
-	row, err := c.ask(ctx, resetSession+lookFurther)
+// resetOpaque executes reset, and also resets state that unknown code may have left.
+func (c *Conn) resetOpaque(ctx context.Context, reset string) error {
+	row, err := c.ask(ctx, reset+lookFurther)
 	switch {
 	case err != nil:
 		return err

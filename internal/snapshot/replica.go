@@ -121,6 +121,7 @@ func QueryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids
 	}
 	call := conn.NewCall()
 	call.Main = pool.OneShot(query)
+	call.Begin, call.End = "BEGIN ISOLATION LEVEL READ COMMITTED", pool.HelperCommit // a standby refuses the default if that is serializable
 	if err := conn.Bind(call.Main, []any{minLSN.String(), strings.Join(list, ",")}, nil); err != nil {
 		return nil, err
 	}
