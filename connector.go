@@ -139,7 +139,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		Config: nodes.Config{
 			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect,
 			ProbeInterval: cfg.ProbeInterval, ProbeTimeout: cfg.ProbeTimeout, FailoverWait: cfg.FailoverWait,
-			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(),
+			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(), PrimaryOnly: cfg.primaryOnly(),
 			Pool: pool.Config{
 				MaxConns: cfg.PoolMaxConns, MinConns: cfg.PoolMinConns, MaxDials: cfg.MaxDials,
 				MaxIdle: cfg.PoolMaxConnIdleTime, MaxLifetime: cfg.PoolMaxConnLifetime, Jitter: cfg.PoolMaxConnLifetimeJitter,
@@ -151,7 +151,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		},
 		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, SessionTimeout: cfg.SessionTimeout,
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
-		Target: cfg.TargetSessionAttrs.String(), PrimaryOnly: cfg.primaryOnly(), NoFallback: cfg.ReplicaFallback == FallbackError, RetryOff: cfg.Retry == RetryOff,
+		Target: cfg.TargetSessionAttrs.String(), NoFallback: cfg.ReplicaFallback == FallbackError, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
 	}
 	if s.tracer != nil {

@@ -29,6 +29,7 @@ func NewCollector(db *sql.DB) prometheus.Collector {
 	for _, m := range memberMetrics {
 		c.ofMember = append(c.ofMember, m.desc(labels, "member"))
 	}
+	c.primaryReads = primaryReads.desc(labels, "reason")
 	return c
 }
 
@@ -48,6 +49,8 @@ type collector struct {
 	cluster   *helios.Cluster
 	ofCluster []*prometheus.Desc // in the order of clusterMetrics
 	ofMember  []*prometheus.Desc // in the order of memberMetrics
+
+	primaryReads *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
@@ -57,6 +60,7 @@ func (c *collector) Describe(to chan<- *prometheus.Desc) {
 			to <- desc
 		}
 	}
+	to <- c.primaryReads
 }
 
 // Collect implements prometheus.Collector.
@@ -64,6 +68,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	now := snapshot{c.cluster.Status(), c.cluster.Stats()}
 	for i, m := range clusterMetrics {
 		m.send(to, c.ofCluster[i], &now)
+	}
+	for reason, n := range now.stats.PrimaryReads {
+		primaryReads.send(to, c.primaryReads, n, reason)
 	}
 	for n := range now.status.Nodes {
 		node := &now.status.Nodes[n]

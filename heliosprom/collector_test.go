@@ -34,7 +34,7 @@ func open(t *testing.T, database string) *sql.DB {
 	return db
 }
 
-// values returns all values of the collectors, as name{member}.
+// values returns all values of the collectors, as name{member} or name{reason}.
 func values(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
@@ -45,7 +45,7 @@ func values(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
 			name := family.GetName()
-			if member := label(m, "member"); member != "" {
+			if member := label(m, "member") + label(m, "reason"); member != "" {
 				name += "{" + member + "}"
 			}
 			all[name] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
@@ -88,17 +88,19 @@ func inUse(t *testing.T) *prometheus.Registry {
 func TestTheCollectorShowsTheCluster(t *testing.T) {
 	got := values(t, inUse(t))
 	for name, want := range map[string]float64{
-		"helios_driver_has_primary":                1,
-		"helios_driver_split_brain":                0,
-		"helios_driver_timeline":                   1,
-		"helios_driver_primary_changes_total":      1,
-		"helios_driver_companion_connected":        0,
-		"helios_driver_member_up{n1:5432}":         1,
-		"helios_driver_member_is_primary{n1:5432}": 1,
-		"helios_driver_member_is_primary{n2:5432}": 0,
-		"helios_driver_reads_total{n1:5432}":       3,
-		"helios_driver_connections_max{n1:5432}":   7,
-		"helios_driver_connections{n1:5432}":       1,
+		"helios_driver_has_primary":                    1,
+		"helios_driver_split_brain":                    0,
+		"helios_driver_timeline":                       1,
+		"helios_driver_primary_changes_total":          1,
+		"helios_driver_companion_connected":            0,
+		"helios_driver_member_up{n1:5432}":             1,
+		"helios_driver_member_is_primary{n1:5432}":     1,
+		"helios_driver_member_is_primary{n2:5432}":     0,
+		"helios_driver_reads_total{n1:5432}":           3,
+		"helios_driver_primary_reads_total{requested}": 3,
+		"helios_driver_primary_reads_total{behind}":    0,
+		"helios_driver_connections_max{n1:5432}":       7,
+		"helios_driver_connections{n1:5432}":           1,
 	} {
 		if value, ok := got[name]; !ok || value != want {
 			t.Errorf("%s = %v (%v), want %v", name, value, ok, want)

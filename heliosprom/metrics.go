@@ -36,6 +36,12 @@ var clusterMetrics = []metric[*snapshot]{
 	{name: "primary_changes_total", help: "New primaries, including the first one.", counts: true, read: func(s *snapshot) float64 { return float64(s.stats.PrimaryChanges) }},
 }
 
+// primaryReads has a value for each key of helios.Stats.PrimaryReads, in the label reason.
+var primaryReads = metric[uint64]{
+	name: "primary_reads_total", help: "Reads on the primary, by the reason why no replica answered them.", counts: true,
+	read: func(n uint64) float64 { return float64(n) },
+}
+
 // memberMetrics have a value for each node. The label member is its name, host:port.
 var memberMetrics = []metric[*helios.NodeStatus]{
 	{name: "member_up", help: "1 if statements may be sent to the node.", read: func(n *helios.NodeStatus) float64 { return one(n.Healthy) }},

@@ -15,6 +15,9 @@
 //     then, the session of the whole *sql.DB in this process covers writes, but not reads.
 //   - Whenever the session has seen something new, the response has a new cookie. This
 //     also happens after reads. A shared cache must not store such responses.
+//   - A token does not name a replica. If a replica has WAL that it does not replay yet, as with
+//     recovery_min_apply_delay, the next request may read on the primary until the replica has
+//     replayed one more record.
 //   - A token is not secret and gives no access. A client that sends an invented token only
 //     delays its own reads: they run on the primary. If the token names a timeline that does
 //     not exist, the reads wait until failover_wait ends.

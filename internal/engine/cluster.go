@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/router"
@@ -30,7 +31,6 @@ type Config struct {
 	ReadFunctions, WriteFunctions []string
 
 	Target                 string // the value of target_session_attrs
-	PrimaryOnly            bool   // whether target_session_attrs excludes replicas
 	NoFallback             bool   // replica_fallback=error
 	RetryOff               bool
 	ResolveAll, ResolveOff bool
@@ -52,6 +52,7 @@ type Cluster struct {
 	chooser chooser
 	strong  *strong.Checker
 	lost    *lostcall.Resolver
+	tally   *offload.Tally
 
 	database string            // name of the database
 	execMode pgx.QueryExecMode // how pgx executes statements whose arguments name no mode
@@ -86,6 +87,7 @@ func New(cfg *Config) *Cluster {
 	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes)}
 	c.strong = strong.New(c.nodes, cfg.Pool.MaxConns)
 	c.lost = lostcall.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
+	c.tally = offload.NewTally(cfg.Log, func() bool { return c.nodes.Routes().Healthy(cfg.MaxLag) > 0 })
 	return c
 }
 

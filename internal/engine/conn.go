@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/pool"
 )
@@ -29,12 +30,13 @@ type Conn struct {
 	rowsAlloc   allocator[rows]
 	handleAlloc allocator[txHandle]
 
-	tx       *tx         // the open transaction of database/sql; nil if there is none
-	held     *pool.Conn  // the physical connection that the Conn keeps between statements; nil if there is none
-	heldNode *nodes.Node // the node of the held connection
-	busy     bool        // whether a statement on the held connection is running, or its rows are still being read
-	ownBlock bool        // whether the driver has wrapped the last statement on the held connection in a transaction
-	alters   bool        // whether the schema was changed in a transaction that the application opened with BEGIN
+	tx       *tx            // the open transaction of database/sql; nil if there is none
+	held     *pool.Conn     // the physical connection that the Conn keeps between statements; nil if there is none
+	heldNode *nodes.Node    // the node of the held connection
+	heldFor  offload.Reason // why the first statement on it did not run on a replica
+	busy     bool           // whether a statement on the held connection is running, or its rows are still being read
+	ownBlock bool           // whether the driver has wrapped the last statement on the held connection in a transaction
+	alters   bool           // whether the schema was changed in a transaction that the application opened with BEGIN
 
 	// State on the physical connection that the Conn keeps, see hold.go.
 	pinned           bool             // whether the Conn keeps the connection even without a transaction

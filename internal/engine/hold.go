@@ -27,7 +27,7 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 			return pool.EventEnd, err
 		}
 	}
-	r.conn, r.place = dc.held, place{node: dc.heldNode, reason: "the session keeps its connection"}
+	r.conn, r.place = dc.held, place{node: dc.heldNode, reason: "the session keeps its connection", cause: dc.heldCause()}
 	r.q.placed(r.q.onReplica)
 	if err := r.awaitVisibleHeld(ctx); err != nil {
 		return pool.EventEnd, err
@@ -120,7 +120,7 @@ func (dc *Conn) hold(r *run) {
 		return
 	}
 	if dc.held == nil {
-		dc.held, dc.heldNode, dc.busy = r.conn, r.place.node, true
+		dc.held, dc.heldNode, dc.heldFor, dc.busy = r.conn, r.place.node, r.place.cause, true
 	}
 	dc.pin(r.q.stmt)
 }

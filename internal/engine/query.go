@@ -33,6 +33,7 @@ type query struct {
 
 	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
 	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica
+	namesLevel   bool // whether that transaction names its isolation level, so that the default does not matter
 	onReplica    bool // whether that transaction runs on a replica, or has no node yet
 	writingTx    bool // whether the statement is part of a transaction that cannot run on a replica
 	tracked      bool // whether later reads of the session must see what this statement has read

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -38,6 +39,8 @@ type place struct {
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
 	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
 	reason       string  // explains the choice, for Explain
+
+	cause offload.Reason // why the node is not a replica, for the counters
 }
 
 // tries holds the results of earlier attempts to execute the same statement.
@@ -76,14 +79,19 @@ var (
 )
 
 // whyPrimary returns the reason to use the primary after err, one of the errors above.
-func whyPrimary(err error) string {
+func whyPrimary(err error) (string, offload.Reason) {
+	const other = "no replica can answer it"
 	switch {
 	case errors.Is(err, errStillBehind):
-		return errStillBehind.Error()
+		return errStillBehind.Error(), offload.Behind
 	case errors.Is(err, ledger.ErrUnknownPosition):
-		return ledger.ErrUnknownPosition.Error()
-	default:
-		return "no replica can answer it"
+		return ledger.ErrUnknownPosition.Error(), offload.UnknownLSN
+	case errors.Is(err, errNoneSuitable):
+		return other, offload.NoReplica
+	case errors.Is(err, errNoBound):
+		return other, offload.UnknownLSN
+	default: // errOffTimeline, or a switch point is not known
+		return other, offload.Timeline
 	}
 }
 
@@ -116,8 +124,8 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		}
 		t.strong = nil
 	}
-	why, primary := c.needsPrimary(q, t)
-	if !primary {
+	why, cause := c.needsPrimary(q, t)
+	if cause == offload.None {
 		err := c.decideReplica(r, q, t, p)
 		if err == nil || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
 			return err
@@ -125,41 +133,48 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		if t.canWait(q, err) || c.config.ReplicasOnly || c.config.NoFallback {
 			return err
 		}
-		why = whyPrimary(err)
+		if why, cause = whyPrimary(err); len(r.Replicas) == 0 {
+			cause = offload.NoReplica
+		}
 	}
-	return c.decidePrimary(r, q, why, p)
+	err := c.decidePrimary(r, q, why, p)
+	p.cause = cause
+	return err
 }
 
 // reasonStrong is the result of needsPrimary if only the consistency level requires the primary.
 const reasonStrong = "consistency strong"
 
-// needsPrimary reports whether q must run on the primary, and why.
-func (c *chooser) needsPrimary(q *query, t *tries) (string, bool) {
+// needsPrimary returns why q must run on the primary, as a text and for the counters. The result is
+// offload.None if q may use a replica.
+func (c *chooser) needsPrimary(q *query, t *tries) (string, offload.Reason) {
 	switch {
 	case c.config.ReplicasOnly:
-		return "", false
+		return "", offload.None
 	case c.config.PrimaryOnly:
-		return "target_session_attrs requires a server that accepts writes", true
-	case t.toPrimary:
-		return "a replica could not execute it", true
-	case c.serializable():
-		return "sessions are serializable by default, which standbys refuse", true
+		return "target_session_attrs requires a server that accepts writes", offload.Requested
 	case q.hint() == router.HintPrimary:
-		return "hint", true
-	case q.beginsOnReplica():
-		return reasonStrong, q.level.Kind == LevelStrong
+		return "hint", offload.Requested
 	case q.writingTx:
-		return "a transaction that may write", true
+		return "a transaction that may write", offload.Transaction
+	case c.serializable() && !q.namesLevel:
+		return "sessions are serializable by default, which standbys refuse", offload.Serializable
+	case t.toPrimary:
+		return "a replica could not execute it", offload.Statement
+	case q.beginsOnReplica() && q.level.Kind == LevelStrong:
+		return reasonStrong, offload.Requested
+	case q.beginsOnReplica():
+		return "", offload.None
 	case q.hint() == router.HintReplica && q.stmt.Class <= router.Write:
-		return "", false
+		return "", offload.None
 	case q.stmt.Class != router.Read:
-		return q.stmt.Reason, true
+		return q.stmt.Reason, offload.Statement
 	case q.treatAsWrite:
-		return "a replica has refused this text before", true
+		return "a replica has refused this text before", offload.Statement
 	case q.level.Kind == LevelStrong:
-		return reasonStrong, true
+		return reasonStrong, offload.Requested
 	default:
-		return "", false
+		return "", offload.None
 	}
 }
 
@@ -195,6 +210,9 @@ func (c *chooser) decideNode(r *nodes.Routes, name string, p *place) error {
 		return fault.Unsent(n.Name(), errors.New(v.Reason))
 	}
 	p.node, p.reason = n, "the caller named this node"
+	if v == nil || v.Role != topology.RoleReplica {
+		p.cause = offload.Requested
+	}
 	return nil
 }
 

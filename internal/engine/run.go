@@ -139,6 +139,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		return pool.EventEnd, fault.Unsent(n.Name(), errHeldWrite)
 	}
 	r.conn, r.released, r.sentAt = conn, false, 0
+	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
 	if schema := r.dc.cluster.catalog.Version(); conn.Schema != schema {
 		conn.ForgetStatements()
 		conn.Schema = schema

@@ -38,6 +38,7 @@ type tx struct {
 	// Where it runs.
 	declaredReadOnly bool      // whether the application has begun it as read-only
 	mayUseReplica    bool      // whether it is read-only and not serializable
+	namesLevel       bool      // whether mayUseReplica is true and its BEGIN has an isolation level
 	onReplica        bool      // whether the driver has chosen a replica for it
 	settings         []setting // statements such as SET LOCAL, before the first read
 	reads            int       // number of statements that are not settings
@@ -106,8 +107,9 @@ func (dc *Conn) newTx() *tx {
 }
 
 // declareReadOnly makes t a read-only transaction. It can run on a replica unless it is serializable,
-// because standbys refuse that level.
+// because standbys refuse that level. t.begin must have no other option than the isolation level.
 func (t *tx) declareReadOnly(serializable bool) {
+	t.namesLevel = !serializable && t.begin != "BEGIN"
 	t.begin += " READ ONLY"
 	t.declaredReadOnly = true
 	t.mayUseReplica = !serializable
@@ -163,7 +165,7 @@ func isolationClause(level sql.IsolationLevel) (string, error) {
 // an error. If the transaction runs on a replica, add returns an error for such a statement.
 func (t *tx) add(ctx context.Context, q *query) error {
 	dc := t.dc
-	q.readOnlyTx, q.writingTx = t.mayUseReplica, !t.mayUseReplica
+	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
 	if t.onReplica && dc.held != nil && !dc.busy && dc.held.TxStatus() == 'T' {
 		switch {
 		case t.reads > 0 || q.beginsOnReplica() || q.options.Node != "" || dc.cluster.config.ReplicasOnly:

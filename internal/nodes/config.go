@@ -30,6 +30,7 @@ type Config struct {
 	Zone                                              string
 	Balance                                           router.Balance
 	ReplicasOnly                                      bool // whether target_session_attrs excludes the primary
+	PrimaryOnly                                       bool // whether target_session_attrs excludes replicas
 
 	Companions Companions
 }

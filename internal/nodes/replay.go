@@ -102,6 +102,7 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 		return false
 	}
 	defer n.GiveBack(conn, nil)
+	conn.AvoidSerializable = !p.set.View().Settings.SnapshotPerStmt
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot
 	var next wal.LSN

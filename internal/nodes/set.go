@@ -54,6 +54,7 @@ func New(cfg Config) *Set {
 	s.board = topology.NewBoard(declared...)
 	s.prober = &watch.Prober{
 		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Connect: s.connectProbe, Heard: s.heard, Log: cfg.Log,
+		Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
 	}
 	if cfg.ReplicasOnly {
 		s.prober.Crisis = cfg.ProbeInterval // the DSN may name only replicas, so a missing primary is no reason to probe faster
