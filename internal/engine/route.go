@@ -100,8 +100,8 @@ var errWritesOnHold = errors.New("companions have writes on hold until the prima
 
 // decide chooses a node for q with the present information, and stores it in p. It considers the hint,
 // the class of the statement, the consistency level, and then the candidates, from which the balancer
-// chooses. It is not called for statements in transactions and on pinned connections, which already have a
-// connection.
+// chooses. It is not called while the Conn keeps a physical connection, as after the first statement of a
+// transaction.
 //
 // If the error wraps ErrNoPrimary, ErrNoReplica or ErrSplitBrain, a later call may succeed. After an
 // error, p has no node, but it has the position that the statement must see, if that is known.
@@ -124,7 +124,7 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		}
 		t.strong = nil
 	}
-	why, cause := c.needsPrimary(q, t)
+	why, cause := c.needsPrimary(r, q, t)
 	if cause == offload.None {
 		err := c.decideReplica(r, q, t, p)
 		if err == nil || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
@@ -145,9 +145,12 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 // reasonStrong is the result of needsPrimary if only the consistency level requires the primary.
 const reasonStrong = "consistency strong"
 
+// reasonUnknown is the result of needsPrimary for names that the catalog has not looked up.
+const reasonUnknown = "the catalog does not know all its names yet"
+
 // needsPrimary returns why q must run on the primary, as a text and for the counters. The result is
 // offload.None if q may use a replica.
-func (c *chooser) needsPrimary(q *query, t *tries) (string, offload.Reason) {
+func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, offload.Reason) {
 	switch {
 	case c.config.ReplicasOnly:
 		return "", offload.None
@@ -155,6 +158,8 @@ func (c *chooser) needsPrimary(q *query, t *tries) (string, offload.Reason) {
 		return "target_session_attrs requires a server that accepts writes", offload.Requested
 	case q.hint() == router.HintPrimary:
 		return "hint", offload.Requested
+	case q.readOnlyTx && q.hint() != router.HintReplica && c.catalog.Full():
+		return reasonUnknown, offload.UnknownName // a later statement could not be looked up
 	case q.writingTx:
 		return "a transaction that may write", offload.Transaction
 	case c.serializable() && !q.namesLevel:
@@ -171,6 +176,8 @@ func (c *chooser) needsPrimary(q *query, t *tries) (string, offload.Reason) {
 		return q.stmt.Reason, offload.Statement
 	case q.treatAsWrite:
 		return "a replica has refused this text before", offload.Statement
+	case q.stmt.HasUnknown() && len(r.Replicas) > 0: // without replicas, names are not looked up
+		return reasonUnknown, offload.UnknownName
 	case q.level.Kind == LevelStrong:
 		return reasonStrong, offload.Requested
 	default:
@@ -259,7 +266,7 @@ func (c *chooser) decideReplica(r *nodes.Routes, q *query, t *tries, p *place) (
 	case LevelSession, LevelStrong:
 		p.reason = "session read"
 		if !known {
-			lsn, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: t.located})
+			lsn, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx, Located: t.located})
 		}
 	}
 	if err != nil {

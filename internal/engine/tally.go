@@ -8,7 +8,7 @@ import (
 // countRead counts q, which has succeeded at p, unless it is not a read. A call of functions that only read
 // counts as a read, although it is sent to the primary like a write.
 func (c *Cluster) countRead(shard uint64, q *query, p *place) {
-	if q.stmt.Class >= router.Write && p.cause != offload.UnknownName || q.stmt.Count == 0 || q.stmt.TxControl {
+	if q.stmt.Class >= router.Write || q.stmt.Count == 0 || q.stmt.TxControl {
 		return
 	}
 	c.tally.Count(shard, p.cause)

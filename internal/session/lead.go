@@ -3,6 +3,7 @@ package session
 import (
 	"sync"
 
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -37,6 +38,7 @@ func (l *lead) note(t Token, tenure uint64) {
 func (s *State) SawOn(t Token, tenure uint64) {
 	s.lead.note(t, tenure)
 	s.advance(t, 0)
+	s.byTable.wrote(router.Tables{}, uint64(t.LSN))
 }
 
 // ShownBy returns the tenure of a replica for which the session needs one byte less than at, because this
