@@ -81,7 +81,7 @@ func TestReadsOfASessionAreMonotonic(t *testing.T) {
 					newest := s.Node(1).Position().LSN
 					ctx, saw := helios.WithSession(s.Context(), helios.NewSession()), wal.LSN(0)
 					for n := 0; saw < newest; n++ {
-						ctx = s.newSession() // a session would stay on a stopped replica until a probe finds a newer one
+						ctx = s.newSession() //nolint:fatcontext // a new session: the old one stays on a stopped replica until the next probe
 						if saw = read(ctx, s); n > 100 {
 							s.Fatal("no read of 100 saw the newest state")
 						}
