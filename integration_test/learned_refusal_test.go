@@ -3,6 +3,7 @@ package integration_test
 import (
 	"testing"
 
+	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
@@ -41,8 +42,8 @@ func TestAnErrorOfBothServersLeavesItsReadOnReplicas(t *testing.T) {
 	}
 
 	for i, query := range []string{"SELECT n FROM writing_view", "SELECT n FROM wal_view", "SELECT n FROM unlogged"} {
-		pgtest.OK(t, c.WaitCaughtUp(ctx)) // the driver ignores refusals of a replica that is behind
-		value[string](t, ctx, db, query)
+		pgtest.OK(t, c.WaitCaughtUp(ctx))                // the driver ignores refusals of a replica that is behind
+		value[string](t, helios.Replica(ctx), db, query) // without the hint, the catalog would keep it from the replica
 		if got := known.Stats().Learned; got != uint64(i+1) {
 			t.Errorf("after %s the driver has learned %d statements for the primary, want %d", query, got, i+1)
 		}

@@ -41,6 +41,9 @@ type Catalog struct {
 
 	version atomic.Uint64 // counts changes of the schema by this program
 	trusted atomic.Uint64 // the generation of the facts if they are known to be recent; otherwise 0
+	doubted atomic.Bool   // whether doubts has changed since a round has last read it
+	failing atomic.Bool   // whether the last look-up has failed or is late
+	full    atomic.Bool   // whether there are maxNames names
 	seen    session.State // position up to which a replica has the definitions as they are known
 	changed session.State // position of the last change of the schema by this program
 	wake    chan struct{} // has an element if the goroutine has something to do
@@ -52,7 +55,6 @@ type Catalog struct {
 	doubts     uint64          // guarded by mu; counts events after which a check must confirm the facts
 	confirmed  uint64          // guarded by mu; the value of doubts when the last check began
 	outdated   bool            // guarded by mu; whether this program has changed the schema since the last check
-	failing    bool            // guarded by mu; whether the last look-up has failed or is late; statements then do not wait
 	roundEnded chan struct{}   // guarded by mu; closed after the running or next look-up
 }
 
@@ -106,6 +108,7 @@ func (c *Catalog) fact(n name) (fact router.Fact, known bool) {
 		n.Text, n.Schema = strings.Clone(n.Text), strings.Clone(n.Schema) // else the map would keep the whole statement in memory
 		e = new(entry)
 		c.names[n] = e
+		c.full.Store(len(c.names) >= maxNames)
 	}
 	if e.used = true; !e.known || c.outdated {
 		c.request()
@@ -131,9 +134,12 @@ func (c *Catalog) Classify(sql string, ownPath bool) *router.Statement {
 	return c.statements.Get(sql)
 }
 
-// Await is like Classify, but waits for the look-up of unknown names: at most for probe_timeout, and for
-// half of the time that ctx has left. It does not wait if there is no replica, or if look-ups fail.
-func (c *Catalog) Await(ctx context.Context, sql string, ownPath bool) *router.Statement {
+// Await waits for the look-up of the unknown names in a result of Classify, and returns the new result. It waits at
+// most for probe_timeout, and for half of the time that ctx has left.
+func (c *Catalog) Await(ctx context.Context, stmt *router.Statement, ownPath bool) *router.Statement {
+	if !c.worthWaiting() {
+		return stmt
+	}
 	limit, cancel := c.nodes.ProbeContext()
 	defer cancel()
 	if deadline, ok := ctx.Deadline(); ok {
@@ -146,10 +152,9 @@ func (c *Catalog) Await(ctx context.Context, sql string, ownPath bool) *router.S
 	}
 	for {
 		c.mu.Lock()
-		ended, useless := c.roundEnded, c.failing || len(c.names) >= maxNames && !c.outdated
+		ended, useless := c.roundEnded, len(c.names) >= maxNames && !c.outdated
 		c.mu.Unlock()
-		stmt := c.Classify(sql, ownPath)
-		if !stmt.HasUnknown() || useless || len(c.nodes.Routes().Replicas) == 0 {
+		if stmt = c.Classify(stmt.SQL, ownPath); !stmt.HasUnknown() || useless || !c.worthWaiting() {
 			return stmt
 		}
 		c.request()
@@ -158,20 +163,20 @@ func (c *Catalog) Await(ctx context.Context, sql string, ownPath bool) *router.S
 		case <-ctx.Done():
 			return stmt
 		case <-limit.Done():
-			c.mu.Lock()
-			c.failing = true
-			c.mu.Unlock()
+			c.failing.Store(true)
 			return stmt
 		}
 	}
 }
 
-// Full reports whether there are so many names in use that new ones are not looked up.
-func (c *Catalog) Full() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.names) >= maxNames
+// worthWaiting reports whether there may be a replica, and look-ups succeed.
+func (c *Catalog) worthWaiting() bool {
+	r := c.nodes.Routes()
+	return (len(r.Replicas) > 0 || !c.nodes.IsKnown(r)) && !c.failing.Load()
 }
+
+// Full reports whether there are so many names in use that new ones are not looked up.
+func (c *Catalog) Full() bool { return c.full.Load() }
 
 // Len returns the number of texts whose class is cached.
 func (c *Catalog) Len() int { return c.statements.Len() }
@@ -199,7 +204,7 @@ func (c *Catalog) MinLSN(view *topology.View, stmt *router.Statement) wal.LSN {
 // Doubt is called after code of unknown effect, which may have changed the schema. No set of tables is
 // trusted until the next check.
 func (c *Catalog) Doubt() {
-	if c.cfg.Functions == nil || !c.cfg.Tables {
+	if c.cfg.Functions == nil || !c.cfg.Tables || c.doubted.Load() {
 		return
 	}
 	c.mu.Lock()
@@ -209,6 +214,7 @@ func (c *Catalog) Doubt() {
 
 func (c *Catalog) doubtLocked() {
 	c.trusted.Store(0)
+	c.doubted.Store(true)
 	if c.doubts++; c.doubts == c.confirmed+1 {
 		c.request()
 	}

@@ -124,7 +124,7 @@ const reportedFailure = 6
 func (f *follower) endRound(failed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.failing = failed
+	f.failing.Store(failed)
 	close(f.roundEnded)
 	f.roundEnded = make(chan struct{})
 }
@@ -134,6 +134,7 @@ func (f *follower) plan(hasPrimary bool) (todo round, pause time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	todo.doubts, todo.version = f.doubts, f.version.Load()
+	f.doubted.Store(false)
 	for n, e := range f.names {
 		todo.names = append(todo.names, n)
 		if !e.known {
@@ -303,6 +304,7 @@ func (f *follower) dropUnused() {
 		return !used
 	})
 	f.reclassifyLocked() // this marks the names that are still in use
+	f.full.Store(len(f.names) >= maxNames)
 	dropped := len(f.names) < before
 	f.mu.Unlock()
 	if dropped {

@@ -54,7 +54,7 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	}
 	ownPath := dc.ownPath && dc.held != nil
 	if q.stmt = c.catalog.Classify(sql, ownPath); q.stmt.HasUnknown() && (!ownPath || dc.tx != nil && dc.tx.onReplica) {
-		q.stmt = c.catalog.Await(ctx, sql, ownPath)
+		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
 	}
 	q.treatAsWrite = q.stmt.Learned()
 	if dc.tx != nil {
