@@ -24,7 +24,7 @@ import (
 func Command() cli.Command {
 	return cli.Command{
 		Name:    "bench",
-		Args:    "driver [DSN] | scale | wal",
+		Args:    "driver [DSN] | offload [KEY=VALUE…] | scale | wal",
 		Summary: "measure the driver, its throughput with many replicas, or the WAL relay",
 		About: `bench driver: compares helios, pgx under database/sql (stdlib) and pgx with its own pool
 (pgxpool). They take turns of a few milliseconds, so that other load on the machine
@@ -54,7 +54,7 @@ With --canned there is no cluster: a server in memory answers at once, so that o
 the time of the drivers is measured. The driver "empty" does no work there: it shows
 the time of database/sql itself.
 
-` + aboutBenchScale + "\n\n" + aboutBenchWAL,
+` + aboutBenchOffload + "\n\n" + aboutBenchScale + "\n\n" + aboutBenchWAL,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			b := &bench{concurrency: []int{1, 8, 32}, subscribers: []int{20, 100}}
 			fs.BoolVar(&b.canned, "canned", false, "use a server in memory; without DSN")
@@ -99,6 +99,8 @@ func (b *bench) run(ctx context.Context, s cli.Streams, args []string) error {
 	defer stop()
 	defer context.AfterFunc(ctx, stop)() // a second signal ends the process without clean-up
 	switch {
+	case len(args) > 0 && args[0] == "offload":
+		return b.runOffload(ctx, s, args[1:])
 	case len(args) > 0 && args[0] == "scale":
 		return b.runScale(ctx, s, args[1:])
 	case len(args) > 0 && args[0] == "wal":
@@ -147,7 +149,7 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 	}
 	switch {
 	case len(args) == 0 || args[0] != "driver":
-		return nil, refuse("want helios bench driver, helios bench scale or helios bench wal")
+		return nil, refuse("want helios bench driver, helios bench offload, helios bench scale or helios bench wal")
 	case b.canned && b.local:
 		return nil, refuse("--canned and --local exclude each other")
 	case len(args) != want && want == 1:

@@ -1,0 +1,214 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/shop"
+)
+
+const aboutBenchOffload = `bench offload: runs a small shop on a primary and a replica that it starts on this machine,
+and prints the share of the reads that the replica answers. The replica replays commits
+at once, after 5 ms, and after 50 ms. Requests arrive at a fixed rate, for --duration in
+each cell of the table. Arguments such as catch_up=10ms are added to the DSN.
+
+  calm         no sessions, 500 requests/s
+  busy         no sessions, 2000 requests/s
+  sessions     a session for each user, 500 requests/s
+
+` + shop.Mix + `
+
+Each read is compared with the acknowledged writes of the process, or of its session.
+If one is stale, the command fails.`
+
+// offloadColumn is a column of the table of bench offload.
+type offloadColumn struct {
+	name     string
+	rate     int
+	sessions bool
+}
+
+// The columns and rows of the table.
+var (
+	offloadColumns = []offloadColumn{{"calm", 500, false}, {"busy", 2000, false}, {"sessions", 500, true}}
+	offloadLags    = []time.Duration{0, 5 * time.Millisecond, 50 * time.Millisecond}
+)
+
+// OffloadReport is the result of bench offload.
+type OffloadReport struct {
+	Server  string        `json:"server"`
+	Go      string        `json:"go"`
+	System  string        `json:"system"`
+	CPUs    int           `json:"cpus"`
+	Params  []string      `json:"dsn_parameters,omitempty"`
+	Results []offloadCell `json:"results"` // row by row
+
+	columns []offloadColumn
+}
+
+// offloadCell is the result of one run of the shop.
+type offloadCell struct {
+	Workload string        `json:"workload"`
+	Lag      time.Duration `json:"added_lag_ns"`
+	Sessions bool          `json:"sessions"`
+	Rate     int           `json:"offered_per_second"`
+	Percent  float64       `json:"percent_on_replicas"`
+	shop.Result
+}
+
+// runOffload checks the flags, runs the shop and prints the report.
+func (b *bench) runOffload(ctx context.Context, s cli.Streams, params []string) error {
+	columns, err := b.offloadColumns(params)
+	if err != nil {
+		return cli.UsageError("bench: "+err.Error(), "helios help bench")
+	}
+	r := OffloadReport{
+		Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0),
+		Params: params, columns: columns,
+	}
+	err = r.measure(ctx, b.duration, s.Err)
+	switch {
+	case ctx.Err() != nil:
+		return &cli.Failure{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
+	case err != nil:
+		return b.failed(err)
+	}
+	if err := r.write(s.Out, b.asJSON); err != nil {
+		return err
+	}
+	if stale, _ := r.stale(); stale > 0 {
+		return cli.Failed(fmt.Errorf("bench: %s", cli.Count(stale, "stale read")), "")
+	}
+	return nil
+}
+
+// offloadColumns checks the command line and returns what to measure.
+func (b *bench) offloadColumns(params []string) ([]offloadColumn, error) {
+	switch {
+	case b.canned || b.local:
+		return nil, errors.New("--canned and --local are for bench driver")
+	case b.laps != "":
+		return nil, errors.New("--benchstat is for bench driver; use --json")
+	case b.duration <= 0:
+		return nil, errors.New("--duration must be more than 0")
+	}
+	if err := checkParams(params); err != nil || b.workload == "all" {
+		return offloadColumns, err
+	}
+	var columns []offloadColumn
+	for name := range strings.SplitSeq(b.workload, ",") {
+		i := slices.IndexFunc(offloadColumns, func(c offloadColumn) bool { return c.name == strings.TrimSpace(name) })
+		if i < 0 {
+			return nil, fmt.Errorf("unknown --workload %q: want some of calm, busy, sessions, or all", name)
+		}
+		columns = append(columns, offloadColumns[i])
+	}
+	return columns, nil
+}
+
+// checkParams finds wrong DSN parameters before the servers start.
+func checkParams(params []string) error {
+	query := url.Values{}
+	for _, p := range params {
+		key, value, ok := strings.Cut(p, "=")
+		if !ok || strings.Contains(key, ":") || slices.Contains([]string{"host", "hostaddr", "port", "service"}, key) {
+			return errors.New("bench offload starts its own servers: want only parameters such as catch_up=10ms")
+		}
+		query.Set(key, value)
+	}
+	_, err := helios.ParseDSN("helios://localhost/shop?" + strings.ReplaceAll(query.Encode(), "+", "%20"))
+	if err != nil {
+		return cli.Unprefixed(err)
+	}
+	return nil
+}
+
+// measure starts the servers and runs the shop for each cell.
+func (r *OffloadReport) measure(ctx context.Context, d time.Duration, says io.Writer) (err error) {
+	fmt.Fprintln(says, "bench: starting a primary and a replica in a temporary directory")
+	c, err := pgtest.Start(ctx, pgtest.Options{Replicas: 1})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	if r.Server, err = pgtest.Value[string](ctx, c.Primary(), "SELECT 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1)"); err != nil {
+		return err
+	}
+	for _, lag := range offloadLags {
+		for _, column := range r.columns {
+			fmt.Fprintf(says, "bench: %s, %v added\n", column.name, lag)
+			result, err := column.run(ctx, c, lag, d, r.Params)
+			if err != nil {
+				return err
+			}
+			r.Results = append(r.Results, offloadCell{column.name, lag, column.sessions, column.rate, result.Share(), result})
+		}
+	}
+	return nil
+}
+
+// run measures one cell, with new tables and a new *sql.DB.
+func (o offloadColumn) run(ctx context.Context, c *pgtest.Cluster, lag, d time.Duration, params []string) (_ shop.Result, err error) {
+	if err := shop.Prepare(ctx, c, lag); err != nil {
+		return shop.Result{}, err
+	}
+	db, err := helios.Open(c.DSN(params...))
+	if err != nil {
+		return shop.Result{}, err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	db.SetMaxIdleConns(shop.Workers)
+	load := shop.Load{Rate: o.rate, Duration: d}
+	if o.sessions {
+		load.Session = func(ctx context.Context, user int) context.Context {
+			return helios.WithSessionID(ctx, strconv.Itoa(user))
+		}
+	}
+	return load.Run(ctx, c, shop.DB{DB: db})
+}
+
+// stale returns the numbers of stale reads and of all reads.
+func (r *OffloadReport) stale() (stale, reads int) {
+	for _, cell := range r.Results {
+		stale, reads = stale+cell.Stale, reads+cell.Reads
+	}
+	return stale, reads
+}
+
+// write prints the report as a table or as JSON.
+func (r *OffloadReport) write(out io.Writer, asJSON bool) error {
+	if asJSON {
+		return cli.WriteJSON(out, r)
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "%s, 1 replica; %s, %s, %d CPUs", r.Server, r.Go, r.System, r.CPUs)
+	fmt.Fprint(w, "\nShare of the reads that the replica answered (and requests/s that were reached)\n\nLAG ADDED")
+	for _, c := range r.columns {
+		sessions := "NO SESSIONS"
+		if c.sessions {
+			sessions = "SESSIONS"
+		}
+		fmt.Fprintf(w, "\t%s, %d/S", sessions, c.rate)
+	}
+	for row := range slices.Chunk(r.Results, len(r.columns)) {
+		fmt.Fprintf(w, "\n%d ms", row[0].Lag.Milliseconds())
+		for _, cell := range row {
+			fmt.Fprintf(w, "\t%5.1f %% (%.0f)", cell.Percent, cell.PerSec)
+		}
+	}
+	stale, reads := r.stale()
+	fmt.Fprintf(w, "\n\n%d of %d reads were stale\n", stale, reads)
+	return w.Flush()
+}
