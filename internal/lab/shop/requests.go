@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"strconv"
 	"sync"
 )
@@ -17,64 +16,12 @@ const (
 	products   = 1000
 )
 
-// Mix describes the shop for a help text.
-const Mix = `The shop has 200 users, 1000 products, and seven tables with foreign keys: users,
-categories, products, carts, orders, order_items and events. Of 1000 requests:
-
-  400  read a product with its category
-  250  read the products of a category
-   80  search products by name
-   60  read the categories
-   83  read the user's cart (40), account (20), orders (15) or last events (8)
-   73  insert an event, with RETURNING id
-   22  add a product to the cart
-    3  check out: a transaction reads the cart, inserts the order and its items,
-       updates the stock of the products, and empties the cart
-    2  change the user's address
-   27  read the cart, the orders or the account directly after such a write`
-
-// A step is one request of a user.
-type step func(*visit, context.Context) error
-
-// An action is a request, or a write and the read that shows its result.
-type action struct {
-	weight int
-	steps  []step
-}
-
-// actions is the mix. Keep it equal to Mix.
-var actions = []action{
-	{400, []step{(*visit).product}},
-	{250, []step{(*visit).category}},
-	{80, []step{(*visit).search}},
-	{60, []step{(*visit).menu}},
-	{40, []step{(*visit).showCart}},
-	{20, []step{(*visit).account}},
-	{15, []step{(*visit).orders}},
-	{8, []step{(*visit).history}},
-	{73, []step{(*visit).track}},
-	{22, []step{(*visit).addToCart, (*visit).showCart}},
-	{3, []step{(*visit).checkOut, (*visit).orders}},
-	{2, []step{(*visit).move, (*visit).account}},
-}
-
-// deck returns each action as often as its weight says, shuffled. So a short run has the exact mix.
-func deck(random *rand.Rand) (all []action) {
-	for _, a := range actions {
-		for range a.weight {
-			all = append(all, a)
-		}
-	}
-	random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return all
-}
-
 // user has the acknowledged writes of one user.
 type user struct {
 	id    int
 	stock *stockLimits // shared by all users if there are no sessions
 
-	mu        sync.Mutex      // held during an action; guards the following fields
+	mu        sync.Mutex      // held during a page; guards the following fields
 	cart      map[int64]int64 // quantity by product
 	address   string
 	lastOrder int64
@@ -107,14 +54,14 @@ func (s *stockLimits) lower(left map[int64]int64) {
 	s.limits = next
 }
 
-// visit is one action of a user.
+// visit is one request of a user.
 type visit struct {
 	*user
 	client Client
 	item   int64 // the product of the action
 
-	port  int  // of the server that has answered the last read; 0 after a write
-	stale bool // whether that read was stale
+	port  int  // of the server that has answered a read; 0 for a write
+	stale bool // whether the read was stale
 }
 
 // read executes a query whose last column is inet_server_port(). The query must return a row.

@@ -53,6 +53,10 @@ type Result struct {
 	Reads     int     `json:"reads"`               // outside transactions
 	OnReplica int     `json:"reads_on_replicas"`
 	Stale     int     `json:"stale_reads"` // including those of the warm-up
+
+	// StaleAfterWrite is the part of Stale that directly followed the user's write. A program
+	// can avoid these by hand, with a read on the primary.
+	StaleAfterWrite int `json:"stale_reads_after_write"`
 }
 
 // Share returns the percentage of the reads that replicas have answered.
@@ -68,7 +72,7 @@ func (l Load) Run(ctx context.Context, c *pgtest.Cluster, client Client) (Result
 	if _, err := r.measure(ctx, l.Duration/5); err != nil {
 		return Result{}, err
 	}
-	r.result = Result{Stale: r.result.Stale}
+	r.result = Result{Stale: r.result.Stale, StaleAfterWrite: r.result.StaleAfterWrite}
 	took, err := r.measure(ctx, l.Duration)
 	r.result.PerSec = float64(r.result.Requests) / took.Seconds()
 	return r.result, err
@@ -80,7 +84,7 @@ type run struct {
 	client  Client
 	primary int // its port
 	users   []*user
-	random  *rand.Rand // only for the goroutine that calls measure
+	random  *rand.Rand // only for arrive
 
 	mu     sync.Mutex
 	result Result // guarded by mu while measure runs
@@ -98,20 +102,14 @@ func newRun(l Load, client Client, primary int) *run {
 	return r
 }
 
-// arrival is an action that waits for a worker.
-type arrival struct {
-	action
-	visit
-}
-
 // measure sends requests for the duration d. It returns the time until the last one has ended.
 func (r *run) measure(ctx context.Context, d time.Duration) (time.Duration, error) {
-	arrivals := make(chan *arrival)
+	pages := make(chan page)
 	workers, ctx := errgroup.WithContext(ctx)
 	for range Workers {
 		workers.Go(func() error {
-			for a := range arrivals {
-				if err := r.serve(ctx, a); err != nil {
+			for p := range pages {
+				if err := r.serve(ctx, p); err != nil {
 					return err
 				}
 			}
@@ -120,53 +118,53 @@ func (r *run) measure(ctx context.Context, d time.Duration) (time.Duration, erro
 	}
 	begun := time.Now()
 	workers.Go(func() error {
-		defer close(arrivals)
-		return r.arrive(ctx, arrivals, begun, d)
+		defer close(pages)
+		return r.arrive(ctx, pages, begun, d)
 	})
 	err := workers.Wait()
-	return time.Since(begun), err
+	return max(d, time.Since(begun)), err
 }
 
-// arrive sends each action at its time, or later if all workers are busy.
-func (r *run) arrive(ctx context.Context, arrivals chan<- *arrival, begun time.Time, d time.Duration) error {
-	var next []action
-	for sent := 0; sent == 0 || time.Since(begun) < d; next = next[1:] {
-		if len(next) == 0 {
-			next = deck(r.random)
-		}
-		if r.Rate > 0 {
-			if early := time.Duration(sent)*time.Second/time.Duration(r.Rate) - time.Since(begun); early > 0 {
-				<-time.After(early) // at most two requests long
+// arrive sends each page at its time, or later if all workers are busy.
+func (r *run) arrive(ctx context.Context, pages chan<- page, begun time.Time, d time.Duration) error {
+	for round := 0; ; round++ {
+		for _, p := range schedule(r.random, r.Rate, round) {
+			if p.due >= d || time.Since(begun) >= d {
+				return nil
+			}
+			if early := p.due - time.Since(begun); early > 0 {
+				<-time.After(early) // some milliseconds
+			}
+			select {
+			case pages <- p:
+			case <-ctx.Done():
+				return context.Cause(ctx)
 			}
 		}
-		v := visit{user: r.users[r.random.IntN(users)], client: r.client, item: 1 + r.random.Int64N(products)}
-		select {
-		case arrivals <- &arrival{next[0], v}:
-			sent += len(next[0].steps)
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
 	}
-	return nil
 }
 
-// serve executes the requests of an action and counts them.
-func (r *run) serve(ctx context.Context, a *arrival) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// serve executes the requests of a page and counts them.
+func (r *run) serve(ctx context.Context, p page) error {
+	u := r.users[p.user]
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	if r.Session != nil {
-		ctx = r.Session(ctx, a.id)
+		ctx = r.Session(ctx, u.id)
 	}
-	for _, step := range a.steps {
-		if err := step(&a.visit, ctx); err != nil {
-			return fmt.Errorf("shop: user %d: %w", a.id, err)
+	for _, a := range p.actions {
+		for i, step := range a.steps {
+			v := visit{user: u, client: r.client, item: a.item}
+			if err := step(&v, ctx); err != nil {
+				return fmt.Errorf("shop: user %d: %w", u.id, err)
+			}
+			r.count(&v, i > 0)
 		}
-		r.count(&a.visit)
 	}
 	return nil
 }
 
-func (r *run) count(v *visit) {
+func (r *run) count(v *visit, afterWrite bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.result.Requests++
@@ -179,5 +177,8 @@ func (r *run) count(v *visit) {
 	}
 	if v.stale {
 		r.result.Stale++
+		if afterWrite {
+			r.result.StaleAfterWrite++
+		}
 	}
 }
