@@ -28,12 +28,15 @@ func Prepare(ctx context.Context, c *pgtest.Cluster, lag time.Duration) error {
 	if err := c.Primary().Exec(ctx, sizes.Replace(schema)); err != nil {
 		return err
 	}
+	if err := c.WaitCaughtUp(ctx); err != nil {
+		return err
+	}
 	for _, n := range c.Replicas() {
 		if err := c.Lag(ctx, n, lag); err != nil {
 			return err
 		}
 	}
-	return c.WaitCaughtUp(ctx)
+	return nil
 }
 
 // Load describes one run of the shop.

@@ -25,7 +25,7 @@ func Command() cli.Command {
 	return cli.Command{
 		Name:    "bench",
 		Args:    "driver [DSN] | offload [KEY=VALUE…] | scale | wal",
-		Summary: "measure the driver, its throughput with many replicas, or the WAL relay",
+		Summary: "measure the driver, its use of replicas, or the WAL relay",
 		About: `bench driver: compares helios, pgx under database/sql (stdlib) and pgx with its own pool
 (pgxpool). They take turns of a few milliseconds, so that other load on the machine
 affects all of them. pgx uses the primary; helios reads from the nodes that the DSN permits.
