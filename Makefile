@@ -82,7 +82,7 @@ ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test
 	@scripts/ci
 
 .PHONY: bench
-bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL (PKG=, BENCH=, COUNT=, DURATION=)
+bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, and with rivals (PKG=, BENCH=, COUNT=, DURATION=)
 	@scripts/bench
 
 .PHONY: fuzz
