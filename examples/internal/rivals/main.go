@@ -35,7 +35,7 @@ type bench struct {
 func main() {
 	var b bench
 	flag.StringVar(&b.poolers, "poolers", "", "`DIR` with pgbouncer and pgpool, see scripts/get-poolers; without it they are left out")
-	flag.IntVar(&b.rate, "rate", 2000, "requests per second")
+	flag.IntVar(&b.rate, "rate", 500, "requests per second")
 	flag.DurationVar(&b.duration, "duration", 5*time.Second, "of each measurement")
 	flag.Parse()
 	log.SetFlags(0)
