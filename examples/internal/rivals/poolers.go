@@ -135,7 +135,7 @@ func (s *setup) start(ctx context.Context, program, config string, args ...strin
 }
 
 func portOf(n *pgtest.Node) string {
-	_, port, _ := net.SplitHostPort(n.Addr()) //nolint:errcheck // Addr returns host:port
+	_, port, _ := net.SplitHostPort(n.Addr())
 	return port
 }
 
