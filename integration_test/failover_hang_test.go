@@ -65,7 +65,7 @@ func hang(t *testing.T, noticed bool) {
 	// their wait, so that their rows become visible.
 	pgtest.OK(t, c.Configure(ctx, old, map[string]string{"synchronous_standby_names": ""}))
 	awaitNoneWaiting(t, old)
-	for id := range l.rows(t, old) {
+	for id := range idsOf(t, old) {
 		if max(id, -id) > begunLater {
 			t.Errorf("id %d was written to the old primary after its replacement", id)
 		}

@@ -220,7 +220,7 @@ func (l *load) verify(t testing.TB, n *pgtest.Node) {
 	if len(l.stale) > 0 {
 		t.Errorf("%d reads missed a row that their session had seen: %v", len(l.stale), l.stale[:min(5, len(l.stale))])
 	}
-	rows := l.rows(t, n)
+	rows := idsOf(t, n)
 	missing := 0
 	for _, a := range l.acked {
 		if rows[a.id] == 0 {
@@ -238,23 +238,6 @@ func (l *load) verify(t testing.TB, n *pgtest.Node) {
 			t.Errorf("a transaction is there in part: id %d exists and %d does not", id, -id)
 		}
 	}
-}
-
-// rows returns how many rows each id has on a node.
-func (l *load) rows(t testing.TB, n *pgtest.Node) map[int64]int {
-	t.Helper()
-	counts := map[int64]int{}
-	found, err := n.Conn(t).Query(pgtest.Context(t), "SELECT id, count(*) FROM ledger GROUP BY id")
-	pgtest.OK(t, err)
-	defer found.Close()
-	for found.Next() {
-		var id int64
-		var count int
-		pgtest.OK(t, found.Scan(&id, &count))
-		counts[id] = count
-	}
-	pgtest.OK(t, found.Err())
-	return counts
 }
 
 // replicated() makes commits on the primary wait until one replica has flushed them. Then no

@@ -262,7 +262,7 @@ func TestAFencedPrimaryThatIsUnfencedLaterGetsNoWrites(t *testing.T) {
 		t.Errorf("the old primary is %s; it executed %d writes and %d reads after its fence was removed, want none",
 			st.State, st.Writes-before.Writes, st.Reads-before.Reads)
 	}
-	for id := range l.rows(t, old) {
+	for id := range idsOf(t, old) {
 		if max(id, -id) > begunLater {
 			t.Errorf("id %d was written to the old primary after the switchover", id)
 		}

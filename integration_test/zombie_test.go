@@ -43,7 +43,7 @@ func TestAReturningPrimaryIsRefused(t *testing.T) {
 	if st.Reads != reads || st.Writes != writes {
 		t.Errorf("the old primary answered %d reads and %d writes after its return, want none", st.Reads-reads, st.Writes-writes)
 	}
-	for id := range l.rows(t, old) {
+	for id := range idsOf(t, old) {
 		if id > begunLater {
 			t.Errorf("id %d was written to the old primary after its replacement", id)
 		}
