@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/catalog"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/topology/watch"
 )
@@ -43,6 +44,7 @@ func TestEveryConnectionOfTheDriverIsEncrypted(t *testing.T) {
 			value[int](t, helios.Node(ctx, n.Addr()), db, "SELECT 1")
 			names, err := pgtest.Value[[]string](ctx, n, driverNames)
 			pgtest.OK(t, err)
+			names = slices.DeleteFunc(names, func(name string) bool { return name == catalog.ApplicationName }) // only on the primary
 			if want := []string{watch.ApplicationName, "shop"}; !slices.Equal(names, want) {
 				t.Errorf("%s has connections of %q, want %q", n.Name, names, want)
 			}
