@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -33,10 +34,13 @@ type place struct {
 	replica      bool    // whether the node was chosen as a replica
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any
+	shownBy      uint64  // while the node has this tenure, it need not have replayed the last byte of minLSN; 0 for none
 	unlocated    uint64  // number of writes of the session whose positions this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
 	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
 	reason       string  // explains the choice, for Explain
+
+	cause offload.Reason // why the node is not a replica, for the counters
 }
 
 // tries holds the results of earlier attempts to execute the same statement.
@@ -76,14 +80,19 @@ var (
 )
 
 // whyPrimary returns the reason to use the primary after err, one of the errors above.
-func whyPrimary(err error) string {
+func whyPrimary(err error) (string, offload.Reason) {
+	const other = "no replica can answer it"
 	switch {
 	case errors.Is(err, errStillBehind):
-		return errStillBehind.Error()
+		return errStillBehind.Error(), offload.Behind
 	case errors.Is(err, ledger.ErrUnknownPosition):
-		return ledger.ErrUnknownPosition.Error()
-	default:
-		return "no replica can answer it"
+		return ledger.ErrUnknownPosition.Error(), offload.UnknownLSN
+	case errors.Is(err, errNoneSuitable):
+		return other, offload.NoReplica
+	case errors.Is(err, errNoBound):
+		return other, offload.UnknownLSN
+	default: // errOffTimeline, or a switch point is not known
+		return other, offload.Timeline
 	}
 }
 
@@ -116,8 +125,8 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		}
 		t.strong = nil
 	}
-	why, primary := c.needsPrimary(r, q, t)
-	if !primary {
+	why, cause := c.needsPrimary(r, q, t)
+	if cause == offload.None {
 		err := c.decideReplica(r, q, t, p)
 		if err == nil || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
 			return err
@@ -125,9 +134,13 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		if t.canWait(q, err) || c.config.ReplicasOnly || c.config.NoFallback {
 			return err
 		}
-		why = whyPrimary(err)
+		if why, cause = whyPrimary(err); len(r.Replicas) == 0 {
+			cause = offload.NoReplica
+		}
 	}
-	return c.decidePrimary(r, q, why, p)
+	err := c.decidePrimary(r, q, why, p)
+	p.cause = cause
+	return err
 }
 
 // reasonStrong is the result of needsPrimary if only the consistency level requires the primary.
@@ -136,37 +149,40 @@ const reasonStrong = "consistency strong"
 // reasonUnknown is the result of needsPrimary for names that the catalog has not looked up.
 const reasonUnknown = "the catalog does not know all its names yet"
 
-// needsPrimary reports whether q must run on the primary, and why.
-func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, bool) {
+// needsPrimary returns why q must run on the primary, as a text and for the counters. The result is
+// offload.None if q may use a replica.
+func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, offload.Reason) {
 	switch {
 	case c.config.ReplicasOnly:
-		return "", false
+		return "", offload.None
 	case c.config.PrimaryOnly:
-		return "target_session_attrs requires a server that accepts writes", true
-	case t.toPrimary:
-		return "a replica could not execute it", true
-	case c.serializable():
-		return "sessions are serializable by default, which standbys refuse", true
+		return "target_session_attrs requires a server that accepts writes", offload.Requested
 	case q.hint() == router.HintPrimary:
-		return "hint", true
+		return "hint", offload.Requested
 	case q.readOnlyTx && q.hint() != router.HintReplica && c.catalog.Full():
-		return reasonUnknown, true // a later statement could not be looked up
-	case q.beginsOnReplica():
-		return reasonStrong, q.level.Kind == LevelStrong
+		return reasonUnknown, offload.UnknownName // a later statement could not be looked up
 	case q.writingTx:
-		return "a transaction that may write", true
+		return "a transaction that may write", offload.Transaction
+	case c.serializable() && !q.namesLevel:
+		return "sessions are serializable by default, which standbys refuse", offload.Serializable
+	case t.toPrimary:
+		return "a replica could not execute it", offload.Statement
+	case q.beginsOnReplica() && q.level.Kind == LevelStrong:
+		return reasonStrong, offload.Requested
+	case q.beginsOnReplica():
+		return "", offload.None
 	case q.hint() == router.HintReplica && q.stmt.Class <= router.Write:
-		return "", false
+		return "", offload.None
 	case q.stmt.Class != router.Read:
-		return q.stmt.Reason, true
+		return q.stmt.Reason, offload.Statement
 	case q.treatAsWrite:
-		return "a replica has refused this text before", true
+		return "a replica has refused this text before", offload.Statement
 	case q.stmt.HasUnknown() && len(r.Replicas) > 0: // without replicas, names are not looked up
-		return reasonUnknown, true
+		return reasonUnknown, offload.UnknownName
 	case q.level.Kind == LevelStrong:
-		return reasonStrong, true
+		return reasonStrong, offload.Requested
 	default:
-		return "", false
+		return "", offload.None
 	}
 }
 
@@ -202,6 +218,9 @@ func (c *chooser) decideNode(r *nodes.Routes, name string, p *place) error {
 		return fault.Unsent(n.Name(), errors.New(v.Reason))
 	}
 	p.node, p.reason = n, "the caller named this node"
+	if v == nil || v.Role != topology.RoleReplica {
+		p.cause = offload.Requested
+	}
 	return nil
 }
 
@@ -268,7 +287,8 @@ func (c *chooser) decideStrong(r *nodes.Routes, q *query, t *tries, p *place) er
 }
 
 // pickFresh chooses a replica that has replayed p.minLSN. It prefers replicas that are known to
-// have replayed it. Otherwise it chooses one that must prove it.
+// have replayed it, and then the one that has shown it to the session. Otherwise it chooses one that
+// must prove it.
 func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error {
 	// A tracked read needs the timeline of the data that it sees.
 	need := nodes.Need{OnTimeline: p.minLSN != 0 || q.tracked && len(r.Current) > 0, MinLSN: p.minLSN, Tried: t.tried}
@@ -279,6 +299,7 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 		return errNoneSuitable
 	case len(r.Current) == 0:
 		return errOffTimeline
+	case c.pickSame(r, p, q, t):
 	case t.behind < maxBehind:
 		p.mustProve, need.Prove = true, true
 		p.node = c.nodes.Pick(r, &need, q.seed)
@@ -288,4 +309,16 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 	}
 	p.replica = true
 	return nil
+}
+
+// pickSame chooses the replica that has shown p.minLSN to the session, and reports whether it is available.
+func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) bool {
+	need := nodes.Need{OnTimeline: true, Tried: t.tried, Tenure: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
+	if need.Tenure == 0 {
+		return false
+	}
+	if p.node = c.nodes.Pick(r, &need, q.seed); p.node != nil {
+		p.shownBy = need.Tenure
+	}
+	return p.node != nil
 }

@@ -34,6 +34,7 @@ type State struct {
 	// this data yet, because its commit still waits for standbys.
 	onReplica snapshot.Newest
 
+	lead    lead
 	byTable *ByTable // nil unless TrackTables was called
 }
 
@@ -64,6 +65,7 @@ func (s *State) Advance(t Token) { s.Wrote(t, router.Tables{}) }
 
 // Wrote is like Advance, for a write that affects only some tables.
 func (s *State) Wrote(t Token, tables router.Tables) {
+	s.lead.note(t, 0) // a token does not say which replica has shown it
 	s.advance(t, uint64(t.LSN))
 	s.byTable.wrote(tables, uint64(t.LSN))
 }
@@ -73,6 +75,7 @@ func (s *State) Saw(t Token) { s.SawWrite(t, router.Tables{}) }
 
 // SawWrite is like Saw, for a write that affects only some tables.
 func (s *State) SawWrite(t Token, tables router.Tables) {
+	s.lead.note(t, 0)
 	s.advance(t, 0)
 	s.byTable.wrote(tables, uint64(t.LSN))
 }
@@ -187,6 +190,9 @@ func (s *State) Clone() *State {
 	c.locatedUpTo.Store(s.locatedUpTo.Load())
 	c.lent.Store(s.lent.Load())
 	c.byTable = s.byTable.clone()
+	s.lead.mu.Lock()
+	defer s.lead.mu.Unlock()
+	c.lead.at, c.lead.tenure = s.lead.at, s.lead.tenure
 	return c
 }
 
