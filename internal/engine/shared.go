@@ -47,6 +47,7 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 	a.run, a.ctx, a.raw = r, ctx, r.q.raw
 	read, n, c := &a.read, r.place.node, r.dc.cluster
 	read.SQL, read.MinLSN, read.MustProve, read.Look = r.q.stmt.SQL, r.place.minLSN, r.place.mustProve, r.q.tracked
+	read.ShownBy = r.place.shownBy
 	outcome := s.counted(ctx, r, read)
 	if outcome == share.Left {
 		return outcome
@@ -55,9 +56,10 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 		return outcome
 	}
 	if r.q.tracked {
-		c.ledger.Read(n, r.q.session, &read.Sight)
+		c.ledger.Read(n, read.Tenure, r.q.session, &read.Sight)
 	}
 	n.Executed(r.dc.number, false)
+	c.countRead(r.dc.number, &r.q, &r.place)
 	if r.q.raw || r.trace != nil {
 		r.tag = string(read.Tag)
 		r.trace.completed(r.tag)

@@ -31,6 +31,7 @@ type group struct {
 	batch    []*pool.Bound    // for each of sent
 	outcome  Outcome          // of the reads that are not spoilt
 	sight    pool.Sight
+	tenure   uint64
 	took     time.Duration
 	timed    bool // whether took is set
 }
@@ -56,7 +57,12 @@ func (g *group) lead(ctx context.Context) {
 		}
 		return
 	}
-	g.limit = pace.limit()
+	g.limit, g.tenure = pace.limit(), g.line.node.Tenure() // after acquire, because a new connection ends the tenure
+	for _, r := range g.reads {
+		if r.ShownBy == g.tenure {
+			r.MinLSN--
+		}
+	}
 	if err = g.prepare(ctx); err == nil {
 		err = g.exchange(ctx)
 	}
@@ -94,6 +100,7 @@ func (g *group) mustProve(r *Read) bool { return r.MustProve || r.MinLSN > g.lin
 // prepare finds the prepared statement of each read. Those that the connection lacks cost one round trip.
 func (g *group) prepare(ctx context.Context) (err error) {
 	conn := g.conn
+	conn.AvoidSerializable = false
 	if schema := g.line.sharer.schema(); conn.Schema != schema {
 		conn.ForgetStatements()
 		conn.Schema = schema
@@ -218,14 +225,12 @@ func (g *group) checkProof(call *pool.Call) error {
 	if g.conn.OneSnapshot() && !call.CheckApart {
 		return errUnproved // the snapshot was taken before the position was read
 	}
-	all := true
+	var highest wal.LSN
 	for _, r := range g.sent {
-		if r.MinLSN > call.Position {
-			r.spoilt, all = true, false
-		}
+		r.spoilt, highest = r.spoilt || r.MinLSN > call.Position, max(highest, r.MinLSN)
 	}
-	if all { // the other case is recorded by the reads that are executed alone
-		n.Proved(true)
+	if highest <= call.Position { // the other case is recorded by the reads that are executed alone
+		n.Proved(call.Position, highest)
 	}
 	return nil
 }
@@ -264,7 +269,7 @@ func (g *group) end() {
 		if r.spoilt {
 			outcome = Failed
 		}
-		r.Sight, r.Took = g.sight, g.took
+		r.Sight, r.Tenure, r.Took = g.sight, g.tenure, g.took
 		r.done <- outcome
 	}
 	if len(g.turn) > 0 { // the context of the leader has ended

@@ -43,13 +43,15 @@ type Read struct {
 	Caller    Caller
 	SQL       string
 	MinLSN    wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
+	ShownBy   uint64  // while the node has this tenure, it need not have replayed the last byte of MinLSN; 0 for none
 	MustProve bool    // whether the replica is not known to have MinLSN
 	Look      bool    // whether the caller needs Sight
 
 	// The answer, apart from the rows.
-	Sight pool.Sight
-	Tag   []byte        // the command tag
-	Took  time.Duration // the round trip of the group
+	Sight  pool.Sight
+	Tenure uint64        // of the node, before the read was sent
+	Tag    []byte        // the command tag
+	Took   time.Duration // the round trip of the group
 
 	Alone Stopwatch // for the execution without a group
 
