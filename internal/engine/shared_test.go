@@ -429,6 +429,34 @@ func TestASessionKeepsWhatItHasReadInAGroup(t *testing.T) {
 	})
 }
 
+func TestTheSessionsOfAGroupStayOnTheirReplica(t *testing.T) {
+	playCrowd(t, "", func(c *crowd) {
+		c.stall()
+		sessions := make([]context.Context, callers)
+		for i := range sessions {
+			sessions[i] = c.newSession()
+		}
+		for range 3 {
+			c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, shared)
+		}
+	})
+}
+
+func TestTheReadsOfAGroupAreCounted(t *testing.T) {
+	playCrowd(t, "", func(c *crowd) {
+		onPrimary := helios.Primary(c.Context())
+		c.train(onPrimary)
+		const others = 2 // the reads that occupy the connections
+		before := c.cluster.Stats()
+		last := c.together(func(int) reading { return c.read(onPrimary, echo, "x") })[callers-1]
+		after := c.cluster.Stats()
+		reads, requested := after.Reads["n1:5432"]-before.Reads["n1:5432"], after.PrimaryReads["requested"]-before.PrimaryReads["requested"]
+		if last.took != shared || reads != callers+others || requested != reads {
+			c.Errorf("after %v: %d reads on the primary, %d requested, want %d in %v", last.took, reads, requested, callers+others, shared)
+		}
+	})
+}
+
 // upperCodec decodes text in upper case.
 type upperCodec struct{ pgtype.TextCodec }
 
