@@ -31,7 +31,7 @@ const (
 	twoConns = rare + "&pool_max_conns=2&max_dials=2"
 	callers  = 8
 	// slack is the time for which a group waits beyond a round trip.
-	slack = 3500 * time.Microsecond
+	slack = 6 * time.Millisecond
 )
 
 // A crowd is a stage whose reads can be made to wait for a connection.

@@ -27,8 +27,8 @@ const (
 
 // sawTrips records a measurement of empty round trips. One that is much slower than the last has little effect.
 func (p *pace) sawTrips(shortest, average time.Duration) {
-	if !p.known {
-		*p = pace{known: true, trip: shortest, noise: average - shortest, cost: groupTime / 8}
+	if !p.known { // the first reads are slow, because new server processes fill their caches
+		*p = pace{known: true, trip: shortest, noise: average - shortest, excess: fastTime / 2, alone: leastSlack, cost: groupTime / 8}
 		return
 	}
 	p.trip = min(shortest, 2*p.trip+fastTime/10)
