@@ -1,11 +1,13 @@
 package engine_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -86,8 +88,22 @@ func (c *crowd) usePgx() {
 	c.query = func(ctx context.Context, text string, arg any) pgx.Row { return pool.QueryRow(ctx, text, arg) }
 }
 
-// train repeats the reads until the driver knows their names and their speed.
+// prepare makes both connections to a node prepare the reads.
+func (c *crowd) prepare(ctx context.Context) {
+	for _, text := range []string{echo, otherEcho} {
+		c.read(ctx, text, "x") // the look-up of its names
+		var both sync.WaitGroup
+		for range 3 { // until both connections exist and have prepared it
+			both.Go(func() { c.read(ctx, text, "x") })
+			both.Go(func() { c.read(ctx, text, "x") })
+			both.Wait()
+		}
+	}
+}
+
+// train repeats the reads until the driver knows their speed.
 func (c *crowd) train(ctx context.Context) {
+	c.prepare(ctx)
 	for range 4 {
 		c.together(func(i int) reading { return c.read(ctx, []string{echo, otherEcho}[i%2], "x") })
 		c.pass(5 * trip)
@@ -118,7 +134,7 @@ func (c *crowd) together(f func(i int) reading) []reading {
 	var all sync.WaitGroup
 	for _, node := range c.Nodes() {
 		for range 2 {
-			all.Go(func() { c.db.ExecContext(helios.Node(c.Context(), node.Address()), where) }) //nolint:errcheck // it only takes a connection
+			all.Go(func() { c.db.ExecContext(helios.Node(c.Context(), node.Address()), where) })
 		}
 	}
 	results := make([]reading, callers)
@@ -202,7 +218,10 @@ func TestReadsThatShareNoRoundTrip(t *testing.T) {
 
 func TestTheFirstGroupOfANodeWaitsForItsRoundTripTime(t *testing.T) {
 	playCrowd(t, "", func(c *crowd) {
-		c.together(func(int) reading { return c.read(helios.Primary(c.Context()), echo, "x") })
+		onPrimary := helios.Primary(c.Context())
+		c.prepare(onPrimary)
+		c.ResetLog()
+		c.together(func(int) reading { return c.read(onPrimary, echo, "x") })
 		if got := c.count("FROM echo"); got != callers {
 			c.Errorf("%d executions, want %d: no group may give up before its answer can arrive", got, callers)
 		}
@@ -230,13 +249,24 @@ func TestAnErrorInAGroupReachesOnlyItsCaller(t *testing.T) {
 
 func TestAReadThatWaitsDelaysItsGroupOnlyForAMoment(t *testing.T) {
 	playCrowd(t, "", func(c *crowd) {
-		for _, limit := range []time.Duration{shared + slack + callers*trip, shared + trip} { // first alone, then without that text
-			results := c.except(3, func() reading { return c.read(c.Context(), otherEcho, "wait") })
-			c.wantAnswers(results, 3, limit)
-			if r := results[3]; r.err != nil || r.value != "wait" {
-				c.Errorf("the read that waits = %+v", r)
-			}
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		wait := func() reading {
+			waiting.Go(func() {
+				if r := c.read(c.Context(), otherEcho, "wait"); r.err != nil || r.value != "wait" {
+					c.Errorf("the read that waits = %+v", r)
+				}
+			})
+			return reading{}
 		}
+		results := c.except(callers-1, wait)
+		c.wantAnswers(results, callers-1, shared+slack+2*callers*trip) // alone, and partly on one connection
+		first := slices.MinFunc(results[:callers-1], func(a, b reading) int { return cmp.Compare(a.took, b.took) })
+		if want := shared + slack + trip; first.took > want {
+			c.Errorf("the first answer came after %v, want at most %v", first.took, want)
+		}
+		// While that read still waits with one connection, its text joins no group.
+		c.wantAnswers(c.except(callers-1, wait), callers-1, shared+trip)
 	})
 }
 
@@ -359,16 +389,23 @@ const (
 	sightQuery = "pg_snapshot_xmin("
 )
 
+// newSessions returns a session for each caller.
+func (c *crowd) newSessions() (sessions []context.Context) {
+	for range callers {
+		sessions = append(sessions, c.newSession())
+	}
+	return sessions
+}
+
 // writers returns a session for each caller, which has just written. The replica stops its replay after the
 // first sessions, whose number is replayed.
 func (c *crowd) writers(replayed int) []context.Context {
 	c.Handle("UPDATE t*", pgfake.Reply{})
-	sessions := make([]context.Context, callers)
+	sessions := c.newSessions()
 	for i := range sessions {
 		if i == replayed {
 			c.Node(2).StopReplay()
 		}
-		sessions[i] = helios.WithSession(c.Context(), helios.NewSession())
 		c.exec(sessions[i], c.db, "UPDATE t SET n = 1")
 	}
 	c.ResetLog()
@@ -416,11 +453,8 @@ func TestAProofInTheSnapshotOfAGroupDoesNotCount(t *testing.T) {
 func TestASessionKeepsWhatItHasReadInAGroup(t *testing.T) {
 	playCrowd(t, "", func(c *crowd) {
 		c.writers(callers)
-		sessions := make([]context.Context, callers)
-		c.wantAnswers(c.together(func(i int) reading {
-			sessions[i] = helios.WithSession(c.Context(), helios.NewSession())
-			return c.read(sessions[i], echo, fmt.Sprint(i))
-		}), -1, shared)
+		sessions := c.newSessions()
+		c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, shared)
 		for i, ctx := range sessions {
 			if got, want := tokenOf(ctx).LSN, c.Node(2).Position().LSN; got < want {
 				c.Errorf("session %d is at %v after its read, want %v", i, got, want)
@@ -432,10 +466,7 @@ func TestASessionKeepsWhatItHasReadInAGroup(t *testing.T) {
 func TestTheSessionsOfAGroupStayOnTheirReplica(t *testing.T) {
 	playCrowd(t, "", func(c *crowd) {
 		c.stall()
-		sessions := make([]context.Context, callers)
-		for i := range sessions {
-			sessions[i] = c.newSession()
-		}
+		sessions := c.newSessions()
 		for range 3 {
 			c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, shared)
 		}

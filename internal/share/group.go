@@ -292,7 +292,7 @@ func (l *line) giveBack(conn *pool.Conn) {
 		return
 	}
 	conn.Result().CommitsNothing = true
-	conn.Limit(l.currentPace().trip+mostSlack, errSlow)
+	conn.Limit(mostSlack, errSlow)
 	set := l.sharer.nodes
 	finish := func() {
 		conn.Drain(set.Context()) //nolint:errcheck // the pool resets or closes the connection

@@ -97,12 +97,6 @@ func (l *line) judge(took time.Duration) (fast, slow bool) {
 	return l.pace.known && took <= l.pace.fast(), l.pace.known && l.pace.sawAlone(took)
 }
 
-func (l *line) currentPace() pace {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.pace
-}
-
 const (
 	// tripInterval is the time between two measurements of an empty round trip to a crowded node.
 	tripInterval = time.Second

@@ -53,10 +53,10 @@ func (p *pace) sawGroup(took time.Duration, n int) {
 	step := p.excess/32 + time.Microsecond
 	p.excess += min(max(excess-p.excess, -step), step)
 	// Waiting for a processor makes many measurements too high, above all those of small groups, and none too low.
-	if size := time.Duration(n); excess < size*p.cost {
-		p.cost -= (p.cost - excess/size) * min(size, 8) / 8
+	if cost := excess / time.Duration(n); cost < p.cost {
+		p.cost -= (p.cost - cost) * time.Duration(min(n, 8)) / 8
 	} else {
-		p.cost += (min(excess/size, 2*p.cost+costPerLane) - p.cost) * size / 1024
+		p.cost += (min(cost, 2*p.cost+costPerLane) - p.cost) * time.Duration(n) / 1024
 	}
 }
 
