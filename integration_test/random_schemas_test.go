@@ -1,0 +1,399 @@
+package integration_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"flag"
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/heliospgx"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/wait"
+)
+
+var schemaSeed = flag.Uint64("schema-seed", 0, "first seed of TestRandomSchemasHaveNoStaleRead")
+
+// A read without a session sees all writes of its process, whatever connects the relation that was
+// written with the one that is read. The replica's replay is paused during each write and the reads
+// after it, and pgx reads the same on the primary. Reads that the write cannot affect must reach the
+// paused replica.
+//
+// Each part of random_schemas_parts_test.go gets a scene of its own, and further scenes mix all
+// parts. scripts/test-rules checks that this test notices the removal of each rule of the driver.
+func TestRandomSchemasHaveNoStaleRead(t *testing.T) {
+	seeds, mixed := uint64(4), 100
+	if testing.Short() {
+		seeds, mixed = 1, 16
+	}
+	replica := newPausedReplica(t)
+	// The driver learns the catalog in the background, so a scene mostly waits. Several programs play
+	// at the same time, each in its own database.
+	const programs = 16
+	idle := make(chan *player, programs)
+	for i := range programs {
+		idle <- newPlayer(t, replica, i)
+	}
+	var scenes sync.WaitGroup
+	defer scenes.Wait()
+	for seed := *schemaSeed; seed < *schemaSeed+seeds; seed++ {
+		for i, f := range append(focuses(), make([]focus, mixed)...) {
+			name := fmt.Sprintf("seed=%d/%s/%s", seed, f.kind, f.name)
+			if f == (focus{}) {
+				name = fmt.Sprintf("seed=%d/mixed/%d", seed, i-len(focuses()))
+			}
+			p := <-idle
+			scenes.Go(func() {
+				defer func() { idle <- p }()
+				t.Run(name, func(t *testing.T) {
+					hash := fnv.New32()
+					hash.Write([]byte(name))
+					a := &author{random: rand.New(rand.NewPCG(seed, uint64(hash.Sum32()))), focus: f, prefix: fmt.Sprintf("s%dx%d_", seed, i)}
+					p.play(t, a)
+				})
+			})
+		}
+	}
+}
+
+// A pausedReplica is a cluster whose replica replays only on request.
+type pausedReplica struct {
+	cluster *pgtest.Cluster
+
+	mu               sync.Mutex // held while a program relies on the pause
+	primary, replica *pgx.Conn
+}
+
+func newPausedReplica(t *testing.T) *pausedReplica {
+	t.Helper()
+	settings := map[string]string{"autovacuum": "off", "max_connections": "300", "shared_buffers": "128MB"}
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: settings})
+	ctx := pgtest.Context(t)
+	pgtest.OK(t, c.CreateUser(ctx, "app", "IN ROLE pg_monitor"))
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE ROLE deputy SUPERUSER ROLE app"))
+	return &pausedReplica{cluster: c, primary: c.Primary().Conn(t), replica: c.Replicas()[0].Conn(t)}
+}
+
+// catchUpLocked lets the replica replay all commits, and pauses it again. The replica checks for a
+// pause before it applies a record (PerformWalRecovery in xlogrecovery.c), so it applies no later one.
+func (r *pausedReplica) catchUpLocked(ctx context.Context) error {
+	var lsn string
+	if err := r.primary.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text").Scan(&lsn); err != nil {
+		return err
+	}
+	resume := "SELECT pg_wal_replay_resume()"
+	if major < 14 {
+		resume += ", pg_reload_conf()" // the signal ends the sleep of one second in recoveryPausesHere
+	}
+	if _, err := r.replica.Exec(ctx, resume); err != nil {
+		return err
+	}
+	err := wait.Until(ctx, time.Millisecond, func() (done bool, err error) {
+		err = r.replica.QueryRow(ctx, "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", lsn).Scan(&done)
+		return done, err
+	})
+	if err != nil {
+		return err
+	}
+	_, err = r.replica.Exec(ctx, "SELECT pg_wal_replay_pause()")
+	return err
+}
+
+// programSchema has the objects that all scenes share. No scene writes to bystander or constants.
+const programSchema = `
+GRANT ALL ON SCHEMA public TO app;
+SET ROLE app;
+CREATE SCHEMA app; CREATE SCHEMA front; CREATE SCHEMA aside; CREATE SCHEMA deputy; CREATE SCHEMA "Odd ""Schema"".x";
+CREATE TABLE public.bystander AS SELECT 1 AS n;
+CREATE TABLE public.noise AS SELECT 1 AS n;
+CREATE TABLE public.jobs AS SELECT 1 AS n;
+CREATE FUNCTION public.take_job() RETURNS int LANGUAGE sql AS 'UPDATE jobs SET n = n + 1 RETURNING n';
+CREATE TABLE public.claims (n int PRIMARY KEY);
+CREATE FUNCTION public.next_claim() RETURNS int STABLE LANGUAGE sql AS 'SELECT coalesce(max(n), 0) + 1 FROM claims';
+CREATE TABLE public.numbered (n int DEFAULT next_claim());
+CREATE TABLE public.constants AS SELECT g AS id, g AS n FROM generate_series(1, 3) g;
+CREATE TABLE public.migrations (ddl text);
+CREATE FUNCTION public.migrate(ddl text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE ddl; END';
+CREATE FUNCTION public.migrate() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE NEW.ddl; RETURN NULL; END';
+CREATE TRIGGER t AFTER INSERT ON public.migrations FOR EACH ROW EXECUTE FUNCTION public.migrate();`
+
+const (
+	makeNoise     = "UPDATE noise SET n = n + 1"
+	readBystander = "SELECT n FROM bystander"
+	firstPath     = `"$user", front, public`
+	secondPath    = "aside, " + firstPath
+)
+
+// A player is a program that uses helios, with its own database. It plays one scene at a time.
+type player struct {
+	*pausedReplica
+	db, second *sql.DB // with firstPath and secondPath
+	pool       *heliospgx.Pool
+	theirs     *sql.DB   // pgx on the primary
+	stranger   *pgx.Conn // another program; a superuser in the role of this one
+}
+
+func newPlayer(t *testing.T, r *pausedReplica, number int) *player {
+	t.Helper()
+	ctx := pgtest.Context(t)
+	name := fmt.Sprint("program", number)
+	_, err := r.primary.Exec(ctx, "CREATE DATABASE "+name+" OWNER app ENCODING 'UTF8' TEMPLATE template0")
+	pgtest.OK(t, err)
+	params := []string{"dbname=" + name, "search_path=" + firstPath}
+	p := &player{pausedReplica: r}
+	// Without prepared statements, each statement resolves its names anew.
+	direct := r.cluster.Primary().DSN(append(params, "default_query_exec_mode=exec")...)
+	p.stranger, err = pgx.Connect(ctx, direct)
+	pgtest.OK(t, err)
+	t.Cleanup(func() { p.stranger.Close(context.WithoutCancel(ctx)) })
+	_, err = p.stranger.Exec(ctx, programSchema)
+	pgtest.OK(t, err)
+	p.theirs, err = sql.Open("pgx", direct+"&role=app")
+	pgtest.OK(t, err)
+	t.Cleanup(func() { p.theirs.Close() })
+
+	pgtest.OK(t, r.catchUpLocked(ctx)) // no scene runs yet
+	p.db = openAs(t, r.cluster, "app", params...)
+	p.second = openAs(t, r.cluster, "app", append(params, "search_path="+secondPath)...)
+	p.pool, err = heliospgx.FromDB(p.db)
+	pgtest.OK(t, err)
+	return p
+}
+
+// play draws a scene and plays it: first with the links not yet tied, so that the driver learns a
+// schema that is about to change, and then with the links tied.
+func (p *player) play(t *testing.T, a *author) {
+	t.Helper()
+	ctx := pgtest.Context(t)
+	s := p.create(t, ctx, a)
+	defer func() {
+		if t.Failed() {
+			t.Log(s)
+		}
+	}()
+	if len(s.tie) > 0 {
+		p.rehearse(t, ctx, s, a.random, false)
+		pgtest.OK(t, s.timing.run(ctx, p, strings.Join(s.tie, ";")))
+		for tied := time.Now(); s.timing.foreign && time.Since(tied) <= time.Second; {
+			ask(ctx, p.db, readBystander)
+			pgtest.OK(t, wait.For(ctx, 100*time.Millisecond))
+		}
+	}
+	p.rehearse(t, ctx, s, a.random, !s.wideWrite)
+}
+
+// create draws scenes until the server accepts one whose write changes the result of its first read.
+// It leaves the scene's links untied.
+func (p *player) create(t *testing.T, ctx context.Context, a *author) *scene {
+	t.Helper()
+	var s *scene
+	var err error
+	for range 200 {
+		for s = a.draw(); s == nil; s = a.draw() {
+		}
+		err = pgx.BeginFunc(ctx, p.stranger, func(tx pgx.Tx) error { return p.try(ctx, tx, s) })
+		if _, refused := errors.AsType[*pgconn.PgError](err); !refused && !errors.Is(err, errNoEffect) {
+			pgtest.OK(t, err)
+			return s
+		}
+	}
+	t.Fatalf("no scene with this part works; the last one: %v\n%s", err, s)
+	return nil
+}
+
+var errNoEffect = errors.New("the write does not change the result of the read")
+
+// try creates the base of a scene in tx, and tries the rest in subtransactions that it rolls back.
+func (p *player) try(ctx context.Context, tx pgx.Tx, s *scene) error {
+	if _, err := tx.Exec(ctx, strings.Join(s.base, ";")+"; SAVEPOINT base"); err != nil {
+		return err
+	}
+	path := firstPath
+	if s.way.other {
+		path = secondPath
+	}
+	const restore = "; RESET search_path; SET ROLE app"
+	write := fmt.Sprintf("SET search_path = %s; %s\n; SET CONSTRAINTS ALL IMMEDIATE", path, strings.Join(s.writes, "\n;")) + restore
+	read := s.first + ";" + strings.Join(s.reads, ";") + restore
+	var results []*pgconn.Result
+	for _, tie := range []string{"", strings.Join(s.tie, ";")} {
+		if _, err := tx.Exec(ctx, refill(s)+";"+tie+";"+refill(s)); err != nil {
+			return err
+		}
+		before, err := tx.Conn().PgConn().Exec(ctx, read).ReadAll()
+		if err != nil {
+			return err
+		}
+		if _, err := tx.Exec(ctx, write); err != nil {
+			return err
+		}
+		after, err := tx.Conn().PgConn().Exec(ctx, read+"; ROLLBACK TO base").ReadAll()
+		if err != nil {
+			return err
+		}
+		results = []*pgconn.Result{before[len(before)-2-len(s.reads)], after[len(before)-2-len(s.reads)]}
+	}
+	if slices.Equal(sortedRows(results[0].Rows), sortedRows(results[1].Rows)) {
+		return errNoEffect
+	}
+	return nil
+}
+
+// tablesOf returns a query for the names of the scene's tables. The highest table comes first.
+func tablesOf(s *scene) string {
+	return fmt.Sprintf(`SELECT name FROM unnest(ARRAY[$n$%s$n$]) WITH ORDINALITY u (name, i)
+		JOIN pg_class c ON c.oid = to_regclass(name) WHERE relkind = 'r' ORDER BY i DESC`, strings.Join(s.relations, "$n$, $n$"))
+}
+
+// refill returns a statement that gives each table of the scene its three rows. It fires no trigger.
+// Constraints may still write to lower tables, so these are filled later.
+func refill(s *scene) string {
+	return `SET ROLE NONE; SET session_replication_role = replica; DO $do$ DECLARE t text; BEGIN FOR t IN ` + tablesOf(s) + ` LOOP
+		EXECUTE format('DELETE FROM ONLY %s; INSERT INTO %1$s (id, n) VALUES (1, 1), (2, 2), (3, 3)', t);
+	END LOOP; END $do$; RESET session_replication_role; SET ROLE app`
+}
+
+// rehearse executes the scene's write at once, and again when the driver sends reads of the scene to
+// the paused replica. If narrow is true, it repeats the write until a read of another table reaches
+// the paused replica after it.
+func (p *player) rehearse(t *testing.T, ctx context.Context, s *scene, random *rand.Rand, narrow bool) {
+	t.Helper()
+	p.attempt(t, ctx, s, true, random.IntN(2) == 0)
+	hurried, missing := random.IntN(2) == 0, ""
+	err := wait.Until(ctx, 100*time.Millisecond, func() (bool, error) {
+		var unaffected bool
+		if missing, unaffected = p.attempt(t, ctx, s, false, hurried); missing == "" && narrow && !unaffected {
+			missing = readBystander + " after the write"
+		}
+		return missing == "", nil
+	})
+	if err != nil {
+		t.Fatalf("the paused replica does not get %s: %v", missing, err)
+	}
+}
+
+// attempt pauses the replica, writes an unrelated table, and checks that reads still reach the replica.
+// If one does not, it is returned as missing, and the attempt ends unless always is true.
+//
+// It then executes the scene's write and compares the reads. With hurried, another write comes
+// directly before, so that the driver does not ask for the position of the scene's write. The result
+// unaffected reports whether a read of an unrelated table has reached the replica after the write.
+func (p *player) attempt(t *testing.T, ctx context.Context, s *scene, always, hurried bool) (missing string, unaffected bool) {
+	t.Helper()
+	_, err := p.stranger.Exec(ctx, refill(s))
+	pgtest.OK(t, err)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	pgtest.OK(t, p.catchUpLocked(ctx))
+
+	exec(t, ctx, p.db, makeNoise)
+	required := []string{readBystander, "TABLE " + s.table}
+	if !s.wideRead {
+		required = append(required, s.reads...)
+	}
+	if i := slices.IndexFunc(required, func(read string) bool { return !p.reachesReplica(t, ctx, read) }); i >= 0 {
+		missing = required[i]
+	}
+	if missing != "" && !always {
+		return missing, false
+	}
+
+	if hurried {
+		exec(t, ctx, p.db, makeNoise)
+	}
+	pgtest.OK(t, s.way.run(ctx, p, s.writes))
+	p.compareRead(t, ctx, s.first, s.reads[0])
+	unaffected = p.reachesReplica(t, ctx, readBystander)
+	for _, read := range s.reads {
+		p.compareRead(t, ctx, s.first, read)
+	}
+	for _, table := range ask(ctx, p.theirs, tablesOf(s)).rows {
+		p.compareRead(t, ctx, "", fmt.Sprint("SELECT id, n FROM ", table[0]))
+	}
+	return missing, unaffected
+}
+
+// reachesReplica reports whether the replica answers a read. It tries twice, because the first
+// read may have to ask the primary for the position of a write.
+func (p *player) reachesReplica(t *testing.T, ctx context.Context, read string) bool {
+	t.Helper()
+	count := func() uint64 { return statusOf(clusterOf(t, p.db), p.cluster.Replicas()[0]).Reads }
+	for range 2 {
+		before := count()
+		if got := ask(ctx, p.db, read); got.problem != "" {
+			t.Fatalf("%s: %s", read, got.problem)
+		}
+		if count() > before {
+			return true
+		}
+	}
+	return false
+}
+
+// compareRead executes a read with both drivers. If first is not empty, it begins a read-only
+// transaction for the read.
+func (p *player) compareRead(t *testing.T, ctx context.Context, first, read string) {
+	t.Helper()
+	var answers [2]answer
+	for i, db := range []*sql.DB{p.db, p.theirs} {
+		if first == "" {
+			answers[i] = ask(ctx, db, read)
+			continue
+		}
+		tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+		pgtest.OK(t, err)
+		exec(t, ctx, tx, first)
+		answers[i] = ask(ctx, tx, read)
+		pgtest.OK(t, tx.Rollback())
+	}
+	got, want := answers[0], answers[1]
+	if got.problem != want.problem {
+		t.Fatalf("%s: error %q, pgx has %q", read, got.problem, want.problem)
+	}
+	if !slices.Equal(sortedRows(got.rows), sortedRows(want.rows)) {
+		t.Fatalf("stale read: %s: %v, pgx has %v", read, got.rows, want.rows)
+	}
+}
+
+// sortedRows returns the rows as texts in ascending order.
+func sortedRows[T any](rows []T) (texts []string) {
+	for _, row := range rows {
+		texts = append(texts, fmt.Sprint(row))
+	}
+	slices.Sort(texts)
+	return texts
+}
+
+// execute executes statements, in one transaction if inTx is true.
+func execute(ctx context.Context, db *sql.DB, inTx bool, texts ...string) error {
+	if !inTx {
+		return executeEach(ctx, db, texts)
+	}
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	if err := executeEach(ctx, tx, texts); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	return tx.Commit()
+}
+
+func executeEach(ctx context.Context, on executor, texts []string) error {
+	for _, text := range texts {
+		if _, err := on.ExecContext(ctx, text); err != nil {
+			return fmt.Errorf("%s: %w", text, err)
+		}
+	}
+	return nil
+}
