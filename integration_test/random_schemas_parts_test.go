@@ -35,7 +35,8 @@ const (
 	newParent   = "CREATE TABLE {new} (id int, n int UNIQUE); INSERT INTO {new} VALUES (1, 1), (2, 2), (3, 3);"
 	otherTable  = "CREATE TABLE {a} (id int, n int);"
 	otherView   = otherTable + "CREATE VIEW {new} AS SELECT id, n FROM {a};"
-	shadowed    = "CREATE TABLE {new} (id int, n int); CREATE TABLE public.{word} (id int, n int);"
+	shadowed    = "CREATE TABLE public.{word} (id int, n int);"
+	swapNames   = "ALTER TABLE public.{word} RENAME TO {word}a; ALTER VIEW public.{word}b RENAME TO {word}"
 	writer      = "CREATE FUNCTION {f}() RETURNS int LANGUAGE plpgsql AS $$ BEGIN {write}; RETURN 1; END $$;"
 	disguised   = writer + "CREATE FUNCTION {g}(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN {f}(); END $$;"
 	fired       = "CREATE FUNCTION {f}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {write}; RETURN coalesce(NEW, OLD); END $$;"
@@ -138,7 +139,7 @@ var writeLinks = []part{
 		name: "nested view", tie: "CREATE OR REPLACE VIEW {a} AS SELECT id, n FROM {low} WHERE id > 0",
 		base: "CREATE TABLE {g} (id int, n int); CREATE VIEW {a} AS TABLE {g}; CREATE VIEW {new} AS TABLE {a} WITH CHECK OPTION",
 	},
-	{name: "renamed table", base: newTable, tie: "ALTER TABLE {new} RENAME TO {word}; CREATE VIEW {new} AS TABLE {low}"},
+	{name: "renamed table", base: shadowed + "CREATE VIEW public.{word}b AS TABLE {low}", tie: swapNames, text: "{word}"},
 
 	{name: "default", wide: true, takes: "INSERT", base: "CREATE TABLE {new} (id int, n int, x int);" + writer, tie: "ALTER TABLE {new} ALTER x SET DEFAULT {f}()"},
 	{
@@ -195,7 +196,7 @@ var readLinks = []part{
 		name: "nested view", tie: "CREATE OR REPLACE VIEW {a} AS WITH w AS (SELECT id::int, n::int FROM {from} s) TABLE w",
 		base: "CREATE VIEW {a} AS SELECT 1 AS id, 1 AS n; CREATE VIEW {new} WITH (security_barrier) AS TABLE {a}",
 	},
-	{name: "renamed table", base: newTable, tie: "ALTER TABLE {new} RENAME TO {word}; CREATE VIEW {new} AS SELECT id::int, n::int FROM {from} s"},
+	{name: "renamed table", base: shadowed + "CREATE VIEW public.{word}b AS SELECT id::int, n::int FROM {from} s", tie: swapNames, text: "{word}"},
 	{name: "partitioned table", base: "CREATE TABLE {new} (id int, n int) PARTITION BY LIST (id)", tie: "ALTER TABLE {new} ATTACH PARTITION {low} DEFAULT"},
 	{
 		name: "partition of a partition", tie: "ALTER TABLE {a} ATTACH PARTITION {low} DEFAULT",
@@ -319,7 +320,7 @@ var writeForms = []part{
 	{name: "domain", wide: true, base: checked, text: "UPDATE noise SET n = n::{a}"},
 	{name: "constant of a domain", wide: true, base: checked, text: "UPDATE noise SET n = {a} '1'"},
 	{name: "domain as a function", wide: true, base: checked, text: "UPDATE noise SET n = {a}(n)"},
-	{name: "domain of an argument", wide: true, base: checked + "CREATE FUNCTION {g}({a})" + returnsInt + "'SELECT 1'", text: "UPDATE noise SET n = {~g}(n)"},
+	{name: "domain of an argument", wide: true, base: checked + "CREATE FUNCTION {g}({a})" + returnsInt + "'SELECT $1'", text: "UPDATE noise SET n = {~g}(n)"},
 	{
 		name: "domain of a result", wide: true, text: "UPDATE noise SET n = {~g}()",
 		base: checked + "CREATE FUNCTION {g}() RETURNS {a} STABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'",

@@ -183,6 +183,8 @@ func (p *player) play(t *testing.T, a *author) {
 	}()
 	if len(s.tie) > 0 {
 		p.rehearse(t, ctx, s, a.random, false)
+		_, err := p.stranger.Exec(ctx, refill(s))
+		pgtest.OK(t, err)
 		pgtest.OK(t, s.timing.run(ctx, p, strings.Join(s.tie, ";")))
 		for tied := time.Now(); s.timing.foreign && time.Since(tied) <= time.Second; {
 			ask(ctx, p.db, readBystander)
@@ -213,9 +215,15 @@ func (p *player) create(t *testing.T, ctx context.Context, a *author) *scene {
 
 var errNoEffect = errors.New("the write does not change the result of the read")
 
+// refuseCollision fails if the driver keeps one position for a new relation and a shared one. See
+// slots in internal/session/tables.go.
+const refuseCollision = `SELECT 1 / (count(*) = 0)::int FROM pg_class shared, pg_class new
+	WHERE shared.oid IN ('bystander'::regclass, 'noise'::regclass, 'constants'::regclass) AND new.oid > shared.oid
+	AND new.xmin = pg_current_xact_id()::xid AND (new.oid::int8 - shared.oid::int8) % 4093 = 0`
+
 // try creates the base of a scene in tx, and tries the rest in subtransactions that it rolls back.
 func (p *player) try(ctx context.Context, tx pgx.Tx, s *scene) error {
-	if _, err := tx.Exec(ctx, strings.Join(s.base, ";")+"; SAVEPOINT base"); err != nil {
+	if _, err := tx.Exec(ctx, strings.Join(s.base, ";")+";"+refuseCollision+"; SAVEPOINT base"); err != nil {
 		return err
 	}
 	path := firstPath
@@ -270,16 +278,18 @@ func (p *player) rehearse(t *testing.T, ctx context.Context, s *scene, random *r
 	t.Helper()
 	p.attempt(t, ctx, s, true, random.IntN(2) == 0)
 	hurried, missing := random.IntN(2) == 0, ""
-	err := wait.Until(ctx, 100*time.Millisecond, func() (bool, error) {
+	defer func() {
+		if missing != "" {
+			t.Errorf("the paused replica does not get %s", missing)
+		}
+	}()
+	pgtest.OK(t, wait.Until(ctx, 100*time.Millisecond, func() (bool, error) {
 		var unaffected bool
 		if missing, unaffected = p.attempt(t, ctx, s, false, hurried); missing == "" && narrow && !unaffected {
 			missing = readBystander + " after the write"
 		}
 		return missing == "", nil
-	})
-	if err != nil {
-		t.Fatalf("the paused replica does not get %s: %v", missing, err)
-	}
+	}))
 }
 
 // attempt pauses the replica, writes an unrelated table, and checks that reads still reach the replica.
