@@ -37,6 +37,7 @@ type useReader struct {
 	before, prev, cur, next token
 	frames                  []frame // with the flags inFrom and inCast
 	target                  bool    // whether the next name is a target
+	declares                bool    // whether cur is among the declarations of a block in PL/pgSQL
 	first                   word    // of the current statement; noWord before it
 
 	opaque    string // the first command with unknown effects
@@ -133,11 +134,15 @@ func (r *useReader) name() {
 		return
 	case lead.kind == cast, lead.word == wordAs && *r.frame()&inCast != 0:
 		r.add(RelationName, schema, r.identifier(), false)
+	case lead.kind == dot && r.next.kind != open: // (x).f may mean f(x)
+		r.add(FunctionName, "", r.identifier(), false)
 	case r.next.kind == open:
 		if (!bare || w < listWord) && !r.readsOwnSetting(schema) {
 			r.add(FunctionName, schema, r.identifier(), false)
 		}
 	case r.beginsRelation(lead) && (!bare || !r.is(r.cur, "SELECT", "WITH", "TABLE", "ONLY", "LATERAL")):
+		r.add(RelationName, schema, r.identifier(), false)
+	case r.declares && lead.isName(), r.next.isText(r.src) && (!bare || w < listWord): // the type of a variable or a constant
 		r.add(RelationName, schema, r.identifier(), false)
 	}
 	if bare {
@@ -169,6 +174,14 @@ func (r *useReader) readsOwnSetting(schema string) bool {
 func (r *useReader) keyword() {
 	w := r.cur.word
 	r.command()
+	r.declares = w == wordDeclare || r.declares && w != wordBegin
+	for _, k := range keywordOperators {
+		if r.is(r.cur, k.keywords...) {
+			for _, operator := range k.operators {
+				r.add(OperatorName, "", operator, false)
+			}
+		}
+	}
 	switch {
 	case w == wordFrom, r.is(r.cur, "JOIN", "USING"):
 		*r.frame() |= inFrom
@@ -180,7 +193,9 @@ func (r *useReader) keyword() {
 		r.queries = true
 	case w == wordUpdate:
 		r.target = r.next.word != wordSet || !r.is(r.prev, "DO", "THEN")
-	case w == wordSelect, w == wordTable, w == wordConflict:
+	case w == wordConflict: // it is not reserved
+		r.looks = true
+	case w == wordSelect, w == wordTable:
 		*r.frame() &^= inFrom
 		r.looks = true
 	case w == wordWhere, w == wordGroup, w == wordOrder, w == wordLimit, w == wordOffset, w == wordFetch, w == wordSetOperation:
@@ -189,6 +204,13 @@ func (r *useReader) keyword() {
 		*r.frame() &^= inFrom
 		r.returning = true
 	}
+}
+
+// keywordOperators has the operators that the parser looks up by name for a keyword (gram.y, parse_expr.c).
+var keywordOperators = []struct{ keywords, operators []string }{
+	{[]string{"IN", "CASE", "NULLIF", "DISTINCT", "USING", "NATURAL"}, []string{"=", "<>"}},
+	{[]string{"BETWEEN"}, []string{"<", "<=", ">", ">="}},
+	{[]string{"LIKE", "ILIKE", "SIMILAR"}, []string{"~~", "!~~", "~~*", "!~~*", "~", "!~"}},
 }
 
 // command notes what cur means at the beginning of a statement, in SQL or in PL/pgSQL.

@@ -143,8 +143,8 @@ func (w *walk) name(s step, o *object) {
 		w.enter("name "+s.name.Text, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
 	case l.many:
 		w.readsAll, w.writesAll = true, w.writesAll || s.change
-	case s.change && len(l.relations) == 0: // the target may be created until the statement runs
-		w.writesAll = true
+	case s.change && len(l.relations) == 0: // the target may be created until the statement runs, or UPDATE was the name of a column
+		w.readsAll, w.writesAll = true, true
 	}
 	if s.name.Kind == router.OperatorName {
 		w.enter("operator "+s.name.Text, func() { w.follow(s, l, false) })
@@ -195,7 +195,7 @@ func (w *walk) relation(s step, o *object) {
 		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it")
 	}
 	if s.oid < firstUserOID || o.has("f") || o.has(flagMethods) { // a foreign table may be one of this database
-		w.readsAll, w.writesAll = true, w.writesAll || s.change
+		w.readsAll, w.writesAll = true, w.writesAll || s.change || o.has(flagMethods)
 	}
 	if s.oid < firstUserOID {
 		return

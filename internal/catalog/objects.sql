@@ -30,12 +30,15 @@ WITH asked AS MATERIALIZED (
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
     FROM pg_type WHERE typname = name AND typrelid = 0))
   -- The types of the arguments choose among functions and operators, so all count. Of the built-in ones, the most volatile is enough.
-  WHEN kind LIKE 'F%' THEN
+  -- The name of a domain in a call means a cast (func_get_detail in parse_func.c).
+  WHEN kind LIKE 'F%' THEN concat(
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
+    FROM pg_type WHERE typname = name AND typtype = 'd' AND (anywhere OR typnamespace = ANY (spaces))),
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
     (SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 < 16384 AND pronamespace = ANY (spaces) ORDER BY provolatile DESC, oid LIMIT 1)
     UNION ALL
     (SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind <> 'p'
-     AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1)) p)
+     AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1)) p))
   ELSE
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
     SELECT oprcode::oid AS code FROM pg_operator WHERE oprname = name AND oid::int8 >= 16384
@@ -48,6 +51,7 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
   ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
   ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
+  ARRAY(SELECT xmin FROM pg_index WHERE indrelid = id AND (indexprs IS NOT NULL OR indpred IS NOT NULL)),
   ARRAY(SELECT xmin FROM pg_rewrite WHERE ev_class = id),
   ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = id),
   ARRAY(SELECT xmin FROM pg_policy WHERE polrelid = id),
@@ -84,6 +88,8 @@ SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relname
    FROM pg_policy WHERE polrelid = r.oid AND relrowsecurity),
   (SELECT string_agg(adbin::text, ' ') FROM pg_attrdef WHERE adrelid = r.oid),
   (SELECT string_agg(conbin::text, ' ') FROM pg_constraint WHERE conrelid = r.oid),
+  (SELECT string_agg(concat_ws(' ', indexprs::text, indpred::text), ' ') FROM pg_index WHERE indrelid = r.oid),
+  (SELECT string_agg((SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = relid), ' ') FROM pg_partition_ancestors(r.oid)),
   (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0),
   -- Internal triggers check constraints. Those for the actions of foreign keys write the other table (ri_triggers.c).
   (SELECT string_agg(CASE WHEN NOT tgisinternal OR tgfoid >= 16384 THEN concat(':funcid ', tgfoid, ' ', tgqual::text)
@@ -101,6 +107,7 @@ SELECT n, f.* FROM asked, LATERAL (
    (SELECT 'X' FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = id AND deptype = 'e' LIMIT 1)),
   -- The column prosqlbody exists from PostgreSQL 14 on.
   CASE WHEN id >= 16384 THEN left(concat_ws(' ', to_jsonb(p) ->> 'prosqlbody', proargdefaults::text,
+   array_to_string(ARRAY[0, prorettype]::oid[] || coalesce(proallargtypes, proargtypes::oid[]), ':resulttype '),
    (SELECT array_to_string(ARRAY[0, aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[], ':opfuncid ')
     FROM pg_aggregate WHERE aggfnoid = id)), MAX_DEFINITION) ELSE '' END,
   '', CASE WHEN id < 16384 THEN 'internal' ELSE (SELECT lanname::text FROM pg_language l WHERE l.oid = prolang) END,
