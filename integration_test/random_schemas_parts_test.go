@@ -41,6 +41,7 @@ const (
 	disguised   = writer + "CREATE FUNCTION {g}(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN {f}(); END $$;"
 	fired       = "CREATE FUNCTION {f}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {write}; RETURN coalesce(NEW, OLD); END $$;"
 	firing      = "CREATE FUNCTION {f}() RETURNS trigger LANGUAGE plpgsql "
+	idleTrigger = "CREATE FUNCTION {g}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;"
 	checked     = writer + "CREATE DOMAIN {a} AS int CHECK ({f}() = 1);"
 	afterRow    = "CREATE TRIGGER t AFTER {event} ON {new} FOR EACH ROW EXECUTE FUNCTION {f}();"
 	references  = "ALTER TABLE {low} ADD FOREIGN KEY (n) REFERENCES "
@@ -53,24 +54,24 @@ const (
 
 // writeLinks make a write of {new} change the relation below.
 var writeLinks = []part{
-	{name: "trigger", wide: true, base: newTable + fired, tie: afterRow},
-	{name: "statement trigger", wide: true, base: newTable + fired, tie: "CREATE TRIGGER t BEFORE {event} ON {new} EXECUTE FUNCTION {f}()"},
+	{name: "trigger", base: newTable + fired, tie: afterRow},
+	{name: "statement trigger", base: newTable + fired, tie: "CREATE TRIGGER t BEFORE {event} ON {new} EXECUTE FUNCTION {f}()"},
 	{
 		name: "trigger with EXECUTE", wide: true, tie: afterRow,
 		base: newTable + firing + "AS $$ BEGIN EXECUTE {hidden}; RETURN NULL; END $$",
 	},
 	{
-		name: "trigger that calls a function", wide: true, tie: afterRow,
+		name: "trigger that calls a function", tie: afterRow,
 		base: newTable + `CREATE FUNCTION {g}() RETURNS void LANGUAGE sql AS $$ {write} $$;
 			CREATE FUNCTION {f}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM {~g}(); RETURN NULL; END $$`,
 	},
 	{
-		name: "trigger whose function is replaced", wide: true,
+		name: "trigger whose function is replaced",
 		base: newTable + firing + "AS $$ BEGIN RETURN NULL; END $$;" + afterRow,
 		tie:  "CREATE OR REPLACE FUNCTION {f}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {write}; RETURN NULL; END $$",
 	},
 	{
-		name: "deferred trigger", wide: true, base: newTable + fired,
+		name: "deferred trigger", base: newTable + fired,
 		tie: "CREATE CONSTRAINT TRIGGER t AFTER {event} ON {new} INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION {f}()",
 	},
 	{
@@ -84,38 +85,42 @@ var writeLinks = []part{
 	{name: "trigger that truncates", wide: true, gives: "TRUNCATE", tie: afterRow, base: newTable + firing + "AS $$ BEGIN NULL; TRUNCATE {from}; RETURN NULL; END $$"},
 	{
 		name: "trigger with its own search_path", wide: true, tie: afterRow,
-		base: shadowed + "CREATE VIEW aside.{word} AS TABLE {low};" + firing + "SET search_path = aside, front, public AS $$ BEGIN {writeword}; RETURN NULL; END $$",
+		base: newTable + shadowed + "CREATE VIEW aside.{word} AS TABLE {low};" + firing + "SET search_path = aside, front, public AS $$ BEGIN {writeword}; RETURN NULL; END $$",
 	},
 	{
 		name: "trigger that changes the search_path", wide: true, tie: afterRow,
-		base: shadowed + "CREATE VIEW aside.{word} AS TABLE {low};" + firing + `AS $$ DECLARE path text := current_setting('search_path'); BEGIN
+		base: newTable + shadowed + "CREATE VIEW aside.{word} AS TABLE {low};" + firing + `AS $$ DECLARE path text := current_setting('search_path'); BEGIN
 			PERFORM set_config('search_path', 'aside,' || path, true); {writeword}; PERFORM set_config('search_path', path, true); RETURN NULL; END $$`,
 	},
 	{
 		name: "variable of a trigger", wide: true, tie: "CREATE TRIGGER t AFTER {event} ON {new} EXECUTE FUNCTION {g}()",
 		base: newTable + checked + "CREATE FUNCTION {g}() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE x {a} := 1; BEGIN RETURN NULL; END $$",
 	},
-	{name: "enabled trigger", wide: true, base: newTable + fired + afterRow + "ALTER TABLE {new} DISABLE TRIGGER t", tie: "ALTER TABLE {new} ENABLE TRIGGER t"},
 	{
-		name: "condition of a trigger", wide: true, takes: "UPDATE", base: newTable + writer,
-		tie: "CREATE TRIGGER t BEFORE UPDATE ON {new} FOR EACH ROW WHEN ({f}() = 1) EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+		name: "second trigger", tie: afterRow,
+		base: newTable + fired + idleTrigger + "CREATE TRIGGER u AFTER UPDATE ON {new} EXECUTE FUNCTION {g}()",
+	},
+	{name: "enabled trigger", base: newTable + fired + afterRow + "ALTER TABLE {new} DISABLE TRIGGER t", tie: "ALTER TABLE {new} ENABLE TRIGGER t"},
+	{
+		name: "condition of a trigger", base: newTable + writer + idleTrigger,
+		tie: "CREATE TRIGGER t AFTER {event} ON {new} FOR EACH ROW WHEN ({f}() = 1) EXECUTE FUNCTION {g}()",
 	},
 	{
-		name: "trigger of a partition", wide: true,
+		name: "trigger of a partition",
 		base: "CREATE TABLE {new} (id int, n int) PARTITION BY LIST (id); CREATE TABLE {a} PARTITION OF {new} DEFAULT;" + fired,
 		tie:  "CREATE TRIGGER t AFTER {event} ON {a} FOR EACH ROW EXECUTE FUNCTION {f}()",
 	},
 	{
-		name: "trigger after a cascade", wide: true, takes: "DELETE",
+		name: "trigger after a cascade", takes: "DELETE",
 		base: newParent + "CREATE TABLE {a} (id int, n int REFERENCES {new} (n) ON DELETE CASCADE);" + fired,
 		tie:  "CREATE TRIGGER t AFTER DELETE ON {a} FOR EACH ROW EXECUTE FUNCTION {f}()",
 	},
-	{name: "trigger below a view", wide: true, base: otherView + fired, tie: "CREATE TRIGGER t AFTER {event} ON {a} FOR EACH ROW EXECUTE FUNCTION {f}()"},
-	{name: "INSTEAD OF trigger", wide: true, base: otherView + fired, tie: "CREATE TRIGGER t INSTEAD OF {event} ON {new} FOR EACH ROW EXECUTE FUNCTION {f}()"},
-	{name: "trigger of an unlogged table", wide: true, base: "CREATE UNLOGGED TABLE {new} (id int, n int);" + fired, tie: afterRow},
+	{name: "trigger below a view", base: otherView + fired, tie: "CREATE TRIGGER t AFTER {event} ON {a} FOR EACH ROW EXECUTE FUNCTION {f}()"},
+	{name: "INSTEAD OF trigger", base: otherView + fired, tie: "CREATE TRIGGER t INSTEAD OF {event} ON {new} FOR EACH ROW EXECUTE FUNCTION {f}()"},
+	{name: "trigger of an unlogged table", base: "CREATE UNLOGGED TABLE {new} (id int, n int);" + fired, tie: afterRow},
 
-	{name: "rule", wide: true, base: newTable, tie: "CREATE RULE r AS ON {event} TO {new} DO ALSO {write}"},
-	{name: "rule of a view", wide: true, base: otherView, tie: "CREATE RULE r AS ON {event} TO {new} DO INSTEAD {write}"},
+	{name: "rule", base: newTable, tie: "CREATE RULE r AS ON {event} TO {new} DO ALSO {write}"},
+	{name: "rule of a view", base: otherView, tie: "CREATE RULE r AS ON {event} TO {new} DO INSTEAD {write}"},
 	{name: "rule that calls a function", wide: true, base: newTable + writer, tie: "CREATE RULE r AS ON {event} TO {new} DO ALSO SELECT {f}()"},
 
 	{name: "ON DELETE CASCADE", takes: "DELETE", base: newParent, tie: references + "{new} (n) ON DELETE CASCADE"},
@@ -141,9 +146,9 @@ var writeLinks = []part{
 	},
 	{name: "renamed table", base: shadowed + "CREATE VIEW public.{word}b AS TABLE {low}", tie: swapNames, text: "{word}"},
 
-	{name: "default", wide: true, takes: "INSERT", base: "CREATE TABLE {new} (id int, n int, x int);" + writer, tie: "ALTER TABLE {new} ALTER x SET DEFAULT {f}()"},
+	{name: "default", takes: "INSERT", base: "CREATE TABLE {new} (id int, n int, x int);" + writer, tie: "ALTER TABLE {new} ALTER x SET DEFAULT {f}()"},
 	{
-		name: "default of a view", wide: true, takes: "INSERT", tie: "ALTER VIEW {new} ALTER x SET DEFAULT {f}()",
+		name: "default of a view", takes: "INSERT", tie: "ALTER VIEW {new} ALTER x SET DEFAULT {f}()",
 		base: "CREATE TABLE {a} (id int, n int, x int); CREATE VIEW {new} AS TABLE {a};" + writer,
 	},
 	{
@@ -151,7 +156,7 @@ var writeLinks = []part{
 		base: "CREATE DOMAIN {a} AS int; CREATE TABLE {new} (id int, n int, x {a});" + writer,
 	},
 	{
-		name: "check of a domain", wide: true, takes: "INSERT UPDATE", tie: "ALTER DOMAIN {a} ADD CHECK ({f}() = 1) NOT VALID",
+		name: "check of a domain", takes: "INSERT UPDATE", tie: "ALTER DOMAIN {a} ADD CHECK ({f}() = 1) NOT VALID",
 		base: "CREATE DOMAIN {a} AS int; CREATE TABLE {new} (id int, n {a});" + writer,
 	},
 	{
@@ -162,7 +167,7 @@ var writeLinks = []part{
 		name: "check of a domain in an array", wide: true, takes: "INSERT",
 		base: checked + "CREATE TABLE {new} (id int, n int, x {a}[] DEFAULT '{1}'::text::int[])",
 	},
-	{name: "check", wide: true, takes: "INSERT UPDATE", base: newTable + writer, tie: "ALTER TABLE {new} ADD CHECK ({f}() = 1) NOT VALID"},
+	{name: "check", takes: "INSERT UPDATE", base: newTable + writer, tie: "ALTER TABLE {new} ADD CHECK ({f}() = 1) NOT VALID"},
 	{name: "check with an immutable function", wide: true, takes: "INSERT UPDATE", base: newTable + disguised, tie: "ALTER TABLE {new} ADD CHECK ({g}(n) = 1) NOT VALID"},
 	{name: "generated column", wide: true, takes: "INSERT UPDATE", base: disguised + "CREATE TABLE {new} (id int, n int, x int GENERATED ALWAYS AS ({g}(n)) STORED)"},
 	{name: "index", wide: true, takes: "INSERT UPDATE", base: disguised + newTable + "CREATE INDEX ON {new} ({g}(n))"},
@@ -209,28 +214,28 @@ var readLinks = []part{
 		name: "enabled policy", tie: "ALTER TABLE {new} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
 		base: newTable + "CREATE POLICY p ON {new} USING ((" + sumBelow + ") = 12)",
 	},
-	{name: "policy with a function", wide: true, base: withPolicy + "CREATE FUNCTION {f}()" + readsBelow, tie: "ALTER POLICY p ON {new} USING ({f}() = 12)"},
+	{name: "policy with a function", base: withPolicy + "CREATE FUNCTION {f}()" + readsBelow, tie: "ALTER POLICY p ON {new} USING ({f}() = 12)"},
 	{
 		name: "materialized view", wide: true, last: "REFRESH MATERIALIZED VIEW {~new}",
 		base: "CREATE MATERIALIZED VIEW {new} AS SELECT id, n + txid_current()::int AS n FROM {from} s",
 	},
 	{name: "unlogged table", wide: true, base: "CREATE UNLOGGED TABLE {a} (id int, n int); CREATE VIEW {new} AS TABLE {a} UNION ALL SELECT id, n FROM {from} s"},
 
-	{name: "SQL function", wide: true, base: "CREATE FUNCTION {f}()" + returnsInt + "'SELECT 1'", tie: "CREATE OR REPLACE FUNCTION {f}()" + readsBelow, text: callsReader},
+	{name: "SQL function", base: "CREATE FUNCTION {f}()" + returnsInt + "'SELECT 1'", tie: "CREATE OR REPLACE FUNCTION {f}()" + readsBelow, text: callsReader},
 	{
-		name: "BEGIN ATOMIC", since: 14, wide: true, text: callsReader, base: "CREATE FUNCTION {f}() RETURNS int STABLE RETURN 1",
+		name: "BEGIN ATOMIC", since: 14, text: callsReader, base: "CREATE FUNCTION {f}() RETURNS int STABLE RETURN 1",
 		tie: "CREATE OR REPLACE FUNCTION {f}() RETURNS int STABLE BEGIN ATOMIC " + sumBelow + "; END",
 	},
-	{name: "plpgsql", wide: true, text: callsReader, base: "CREATE FUNCTION {f}() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN (" + sumBelow + "); END $$"},
+	{name: "plpgsql", text: callsReader, base: "CREATE FUNCTION {f}() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN RETURN (" + sumBelow + "); END $$"},
 	{
 		name: "plpgsql with EXECUTE", wide: true, text: callsReader,
 		base: "CREATE FUNCTION {f}() RETURNS int STABLE LANGUAGE plpgsql AS $$ DECLARE r int; BEGIN EXECUTE $q$" + sumBelow + "$q$ INTO r; RETURN r; END $$",
 	},
 	{
-		name: "function in FROM", wide: true, text: "{~f}()",
+		name: "function in FROM", text: "{~f}()",
 		base: "CREATE FUNCTION {f}() RETURNS TABLE (id int, n int) STABLE LANGUAGE sql AS $$ SELECT id, n FROM {from} s $$",
 	},
-	{name: "function in a view", wide: true, base: otherView + "CREATE FUNCTION {f}()" + readsBelow, tie: "CREATE OR REPLACE VIEW {new} AS SELECT 1 AS id, {f}() AS n"},
+	{name: "function in a view", base: otherView + "CREATE FUNCTION {f}()" + readsBelow, tie: "CREATE OR REPLACE VIEW {new} AS SELECT 1 AS id, {f}() AS n"},
 	{
 		name: "immutable function", wide: true, text: "(SELECT id, {~f}(id) AS n FROM {~new})",
 		base: newTable + "CREATE FUNCTION {f}(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN (" + sumBelow + "); END $$",
@@ -262,7 +267,6 @@ var readLinks = []part{
 		base: newTable + "CREATE FUNCTION {f}({new})" + readsBelow + "CREATE CAST ({new} AS int) WITH FUNCTION {f}",
 	},
 	{name: "attribute notation of a value", wide: true, base: "CREATE FUNCTION public.{word}(int)" + readsBelow, text: "(SELECT id, (id).{word} AS n FROM constants)"},
-	{name: "attribute notation of any row", wide: true, base: "CREATE FUNCTION public.{word}(anyelement)" + readsBelow, text: "(SELECT id, c.{word} AS n FROM constants c)"},
 	{
 		name: "operator behind a keyword", wide: true, text: "(SELECT id, n::{a} LIKE 1 AS n FROM constants)",
 		base: "CREATE DOMAIN {a} AS int; CREATE FUNCTION {f}({a}, int)" + readsBelow + "CREATE OPERATOR public.~~ (leftarg = {a}, rightarg = int, function = {f})",
@@ -277,10 +281,12 @@ var readLinks = []part{
 		name: "ts_rewrite", wide: true,
 		text: "(SELECT 1 AS id, hashtext(ts_rewrite('a', $q$SELECT 'a'::tsquery, (" + sumBelow + ")::text::tsquery$q$)::text) AS n)",
 	},
+	{name: "column named like a command", wide: true, text: "(SELECT s.id, s.n, 1 AS update FROM constants c, {from} s)"},
 	{name: "query_to_xml", wide: true, text: "(SELECT 1 AS id, hashtext(query_to_xml($q$" + sumBelow + "$q$, true, true, '')::text) AS n)"},
 	{name: "table_to_xml", wide: true, text: "(SELECT 1 AS id, hashtext(table_to_xml($q${low}$q$, true, true, '')::text) AS n)"},
 
 	{name: "SET LOCAL search_path", wide: true, base: shadowed + "CREATE VIEW aside.{word} AS SELECT id, n FROM {from} s", text: "{word}", first: "SET LOCAL search_path = aside, front, public"},
+	{name: "second read of a transaction", wide: true, text: "{from}", first: readBystander},
 	{name: "earlier schema", base: shadowed + "CREATE VIEW front.{word} AS SELECT id, n FROM {from} s", text: "{word}"},
 }
 
@@ -300,13 +306,13 @@ var writeForms = []part{
 	{name: "UPDATE with FROM", takes: "UPDATE", text: "UPDATE {to} AS noise SET n = noise.n + 10 FROM constants c WHERE c.id = noise.id AND c.id = 1"},
 	{name: "UPDATE of ONLY", takes: "UPDATE", text: "UPDATE ONLY ({to}) SET n = 11 WHERE id = 1"},
 	{name: "DELETE with USING", takes: "DELETE", text: "DELETE FROM ONLY {to} t USING constants c, constants d WHERE t.id = 1"},
-	{name: "WITH before a write", text: "WITH noise AS (SELECT 1) {write}"},
-	{name: "WITH named like the target", text: "WITH {barelow} AS (SELECT 1) {write}"},
+	{name: "WITH before a write", wide: true, text: "WITH noise AS (SELECT 1) {write}"},
+	{name: "WITH named like the target", wide: true, text: "WITH {barelow} AS (SELECT 1) {write}"},
 	{name: "WITH that writes", wide: true, text: "WITH w AS ({write}) UPDATE noise SET n = n + 1"},
 	{name: "WITH that writes before SELECT", wide: true, text: "WITH w AS ({write}) SELECT 1"},
 	{name: "RETURNING", wide: true, text: "{write} RETURNING id"},
-	{name: "MERGE that inserts", since: 15, wide: true, takes: "INSERT", text: "MERGE INTO {to} t USING (SELECT 9 AS id) s ON t.id = s.id WHEN NOT MATCHED THEN INSERT (id, n) VALUES (9, 9)"},
-	{name: "MERGE that updates", since: 15, wide: true, takes: "UPDATE", text: "MERGE INTO {to} t USING constants c ON t.id = c.id WHEN MATCHED AND c.id = 1 THEN UPDATE SET n = 11"},
+	{name: "MERGE that inserts", since: 15, takes: "INSERT", text: "MERGE INTO {to} t USING (SELECT 9 AS id) s ON t.id = s.id WHEN NOT MATCHED THEN INSERT (id, n) VALUES (9, 9)"},
+	{name: "MERGE that updates", since: 15, takes: "UPDATE", text: "MERGE INTO {to} t USING constants c ON t.id = c.id WHEN MATCHED AND c.id = 1 THEN UPDATE SET n = 11"},
 	{name: "TRUNCATE", wide: true, takes: "DELETE", text: "TRUNCATE {to} CASCADE"},
 	{name: "EXPLAIN ANALYZE", wide: true, text: "EXPLAIN ANALYZE {write}"},
 	{name: "two statements", wide: true, text: "UPDATE noise SET n = n + 1; {write}"},

@@ -26,7 +26,7 @@ type scene struct {
 	writes []string // the statements of the write; more than one need a transaction
 	first  string   // statement that the transaction of each read begins with; "" for no transaction
 	reads  []string
-	table  string // the table as statements name it
+	table  string // a read of the table alone; "" if the driver need not understand its name
 	other  bool   // whether the second *sql.DB must execute the write
 
 	way    writeWay
@@ -99,12 +99,16 @@ func (a *author) draw() *scene {
 	s.wideWrite, s.wideRead = a.naming.wide || s.way.wide, a.naming.wide
 
 	table := a.object()
-	s.base, s.relations, s.table = []string{"CREATE TABLE " + table.declared + " (id int, n int)"}, []string{table.declared}, table.spelled
+	s.base, s.relations = []string{"CREATE TABLE " + table.declared + " (id int, n int)"}, []string{table.declared}
+	if !a.naming.wide {
+		s.table = "TABLE " + table.spelled
+	}
 	if !a.drawWrite(table) {
 		return nil
 	}
+	writeTied := len(s.tie) > 0
 	a.drawReads(table)
-	if a.focus.kind == "timing" && len(s.tie) == 0 || s.other && !s.way.other {
+	if a.focus.kind == "timing" && !writeTied || s.other && !s.way.other {
 		return nil
 	}
 	return s
@@ -241,7 +245,7 @@ type writeWay struct {
 // learnedBy returns a way in which another program writes. This one then executes statements that
 // could show it the write; more than one run in a transaction.
 func learnedBy(name string, texts ...string) writeWay {
-	return writeWay{part{name: name, wide: true, text: strings.Join(texts, "\n")}, func(ctx context.Context, p *player, writes []string) error {
+	return writeWay{part{name: name, wide: true}, func(ctx context.Context, p *player, writes []string) error {
 		if _, err := p.stranger.Exec(ctx, strings.Join(writes, "\n;")); err != nil {
 			return err
 		}
@@ -276,7 +280,7 @@ var writeWays = []writeWay{
 		defer conn.Close()
 		return executeEach(ctx, conn, slices.Concat([]string{"BEGIN"}, writes, []string{"COMMIT"}))
 	}},
-	{part{name: "batch", wide: true}, func(ctx context.Context, p *player, writes []string) error {
+	{part{name: "batch"}, func(ctx context.Context, p *player, writes []string) error {
 		var batch pgx.Batch
 		for _, text := range slices.Concat([]string{makeNoise}, writes, []string{makeNoise}) {
 			batch.Queue(text)
@@ -291,6 +295,7 @@ var writeWays = []writeWay{
 	learnedBy("told by a default", "INSERT INTO numbered DEFAULT VALUES RETURNING n"),
 	learnedBy("told by a function", "SELECT take_job()"),
 	learnedBy("told by FOR UPDATE", "SELECT n FROM jobs FOR UPDATE SKIP LOCKED"),
+	learnedBy("told by FOR UPDATE in a write", "UPDATE noise SET n = (SELECT n FROM jobs FOR UPDATE)"),
 	learnedBy("told by a read before a write", "SELECT n FROM jobs", makeNoise),
 	learnedBy("told by a read after a write", makeNoise, "SELECT n FROM jobs"),
 	learnedBy("told by LOCK", "LOCK jobs IN EXCLUSIVE MODE", makeNoise),
@@ -301,27 +306,32 @@ var writeWays = []writeWay{
 // A tieTiming is a way to execute the DDL that ties the links of a scene.
 type tieTiming struct {
 	part
-	foreign bool // whether another program executes it
-	run     func(ctx context.Context, p *player, ddl string) error
+	run func(ctx context.Context, p *player, ddl string) error
+	// The DDL of another program counts after a second. This time passes before the next write, or
+	// between it and the reads.
+	writeWaits, readsWait bool
+}
+
+func strangerDDL(ctx context.Context, p *player, ddl string) error {
+	_, err := p.stranger.Exec(ctx, ddl)
+	return err
 }
 
 var tieTimings = []tieTiming{
-	{part{name: "another program"}, true, func(ctx context.Context, p *player, ddl string) error {
-		_, err := p.stranger.Exec(ctx, ddl)
-		return err
-	}},
-	{part{name: "DDL"}, false, func(ctx context.Context, p *player, ddl string) error { return execute(ctx, p.db, false, ddl) }},
-	{part{name: "DDL in a transaction"}, false, func(ctx context.Context, p *player, ddl string) error {
+	{part: part{name: "another program"}, run: strangerDDL, writeWaits: true},
+	{part: part{name: "another program, just before the write", wide: true}, run: strangerDDL, readsWait: true},
+	{part: part{name: "DDL"}, run: func(ctx context.Context, p *player, ddl string) error { return execute(ctx, p.db, false, ddl) }},
+	{part: part{name: "DDL in a transaction"}, run: func(ctx context.Context, p *player, ddl string) error {
 		return execute(ctx, p.db, true, makeNoise, ddl, makeNoise)
 	}},
-	{part{name: "DDL of the second handle"}, false, func(ctx context.Context, p *player, ddl string) error {
+	{part: part{name: "DDL of the second handle"}, run: func(ctx context.Context, p *player, ddl string) error {
 		return execute(ctx, p.second, false, ddl)
 	}},
-	{part{name: "DDL in a function"}, false, func(ctx context.Context, p *player, ddl string) error {
+	{part: part{name: "DDL in a function"}, run: func(ctx context.Context, p *player, ddl string) error {
 		_, err := p.db.ExecContext(ctx, "SELECT migrate($1)", ddl)
 		return err
 	}},
-	{part{name: "DDL in a trigger"}, false, func(ctx context.Context, p *player, ddl string) error {
+	{part: part{name: "DDL in a trigger"}, run: func(ctx context.Context, p *player, ddl string) error {
 		_, err := p.db.ExecContext(ctx, "INSERT INTO migrations VALUES ($1)", ddl)
 		return err
 	}},

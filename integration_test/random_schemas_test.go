@@ -181,17 +181,12 @@ func (p *player) play(t *testing.T, a *author) {
 			t.Log(s)
 		}
 	}()
+	tr := trial{player: p, scene: s, hurried: a.random.IntN(2) == 0}
 	if len(s.tie) > 0 {
-		p.rehearse(t, ctx, s, a.random, false)
-		_, err := p.stranger.Exec(ctx, refill(s))
-		pgtest.OK(t, err)
-		pgtest.OK(t, s.timing.run(ctx, p, strings.Join(s.tie, ";")))
-		for tied := time.Now(); s.timing.foreign && time.Since(tied) <= time.Second; {
-			ask(ctx, p.db, readBystander)
-			pgtest.OK(t, wait.For(ctx, 100*time.Millisecond))
-		}
+		tr.rehearse(t, ctx, false)
+		tr.tieNext = true
 	}
-	p.rehearse(t, ctx, s, a.random, !s.wideWrite)
+	tr.rehearse(t, ctx, !s.wideWrite)
 }
 
 // create draws scenes until the server accepts one whose write changes the result of its first read.
@@ -271,13 +266,22 @@ func refill(s *scene) string {
 	END LOOP; END $do$; RESET session_replication_role; SET ROLE app`
 }
 
+// A trial executes the write and the reads of a scene, as often as necessary.
+type trial struct {
+	*player
+	*scene
+	hurried bool      // whether a write comes just before the scene's, whose position the driver then does not ask for
+	tieNext bool      // whether the next attempt begins with the DDL that ties the links
+	tiedAt  time.Time // when that DDL had ended
+}
+
 // rehearse executes the scene's write at once, and again when the driver sends reads of the scene to
 // the paused replica. If narrow is true, it repeats the write until a read of another table reaches
 // the paused replica after it.
-func (p *player) rehearse(t *testing.T, ctx context.Context, s *scene, random *rand.Rand, narrow bool) {
+func (tr *trial) rehearse(t *testing.T, ctx context.Context, narrow bool) {
 	t.Helper()
-	p.attempt(t, ctx, s, true, random.IntN(2) == 0)
-	hurried, missing := random.IntN(2) == 0, ""
+	tr.attempt(t, ctx, true)
+	var missing string
 	defer func() {
 		if missing != "" {
 			t.Errorf("the paused replica does not get %s", missing)
@@ -285,7 +289,7 @@ func (p *player) rehearse(t *testing.T, ctx context.Context, s *scene, random *r
 	}()
 	pgtest.OK(t, wait.Until(ctx, 100*time.Millisecond, func() (bool, error) {
 		var unaffected bool
-		if missing, unaffected = p.attempt(t, ctx, s, false, hurried); missing == "" && narrow && !unaffected {
+		if missing, unaffected = tr.attempt(t, ctx, false); missing == "" && narrow && !unaffected {
 			missing = readBystander + " after the write"
 		}
 		return missing == "", nil
@@ -295,42 +299,74 @@ func (p *player) rehearse(t *testing.T, ctx context.Context, s *scene, random *r
 // attempt pauses the replica, writes an unrelated table, and checks that reads still reach the replica.
 // If one does not, it is returned as missing, and the attempt ends unless always is true.
 //
-// It then executes the scene's write and compares the reads. With hurried, another write comes
-// directly before, so that the driver does not ask for the position of the scene's write. The result
-// unaffected reports whether a read of an unrelated table has reached the replica after the write.
-func (p *player) attempt(t *testing.T, ctx context.Context, s *scene, always, hurried bool) (missing string, unaffected bool) {
+// It then executes the scene's write and compares the reads. The result unaffected reports whether
+// a read of an unrelated table has reached the replica after the write.
+func (tr *trial) attempt(t *testing.T, ctx context.Context, always bool) (missing string, unaffected bool) {
 	t.Helper()
-	_, err := p.stranger.Exec(ctx, refill(s))
+	_, err := tr.stranger.Exec(ctx, refill(tr.scene))
 	pgtest.OK(t, err)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	pgtest.OK(t, p.catchUpLocked(ctx))
-
-	exec(t, ctx, p.db, makeNoise)
-	required := []string{readBystander, "TABLE " + s.table}
-	if !s.wideRead {
-		required = append(required, s.reads...)
+	if tr.timing.writeWaits {
+		tr.tieLinks(t, ctx)
+		tr.awaitDDL(t)
 	}
-	if i := slices.IndexFunc(required, func(read string) bool { return !p.reachesReplica(t, ctx, read) }); i >= 0 {
-		missing = required[i]
-	}
-	if missing != "" && !always {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.tieLinks(t, ctx) // with the lock held, so that no time passes before the write
+	pgtest.OK(t, tr.catchUpLocked(ctx))
+	if missing = tr.missingRead(t, ctx); missing != "" && !always {
 		return missing, false
 	}
 
-	if hurried {
-		exec(t, ctx, p.db, makeNoise)
+	if tr.hurried {
+		exec(t, ctx, tr.db, makeNoise)
 	}
-	pgtest.OK(t, s.way.run(ctx, p, s.writes))
-	p.compareRead(t, ctx, s.first, s.reads[0])
-	unaffected = p.reachesReplica(t, ctx, readBystander)
-	for _, read := range s.reads {
-		p.compareRead(t, ctx, s.first, read)
+	pgtest.OK(t, tr.way.run(ctx, tr.player, tr.writes))
+	if tr.timing.readsWait {
+		tr.awaitDDL(t)
 	}
-	for _, table := range ask(ctx, p.theirs, tablesOf(s)).rows {
-		p.compareRead(t, ctx, "", fmt.Sprint("SELECT id, n FROM ", table[0]))
+	if !tr.wideRead { // otherwise the driver may take the read for a write
+		tr.compareRead(t, ctx, tr.first, tr.reads[0])
+	}
+	unaffected = tr.reachesReplica(t, ctx, readBystander)
+	for _, read := range tr.reads {
+		tr.compareRead(t, ctx, tr.first, read)
+	}
+	for _, table := range ask(ctx, tr.theirs, tablesOf(tr.scene)).rows {
+		tr.compareRead(t, ctx, "", fmt.Sprint("SELECT id, n FROM ", table[0]))
 	}
 	return missing, unaffected
+}
+
+// tieLinks executes the DDL that ties the links, if it is due.
+func (tr *trial) tieLinks(t *testing.T, ctx context.Context) {
+	t.Helper()
+	if tr.tieNext {
+		pgtest.OK(t, tr.timing.run(ctx, tr.player, strings.Join(tr.tie, ";")))
+		tr.tieNext, tr.tiedAt = false, time.Now()
+	}
+}
+
+// awaitDDL returns when the DDL of another program must count.
+func (tr *trial) awaitDDL(t *testing.T) {
+	t.Helper()
+	await(t, "a second to pass", func() bool { return time.Since(tr.tiedAt) > time.Second })
+}
+
+// missingRead writes an unrelated table, and returns a read that does not reach the replica after
+// that; "" if there is none.
+func (tr *trial) missingRead(t *testing.T, ctx context.Context) string {
+	t.Helper()
+	exec(t, ctx, tr.db, makeNoise)
+	required := []string{readBystander, tr.table}
+	if !tr.wideRead {
+		required = append(required, tr.reads...)
+	}
+	for _, read := range required {
+		if read != "" && !tr.reachesReplica(t, ctx, read) {
+			return read
+		}
+	}
+	return ""
 }
 
 // reachesReplica reports whether the replica answers a read. It tries twice, because the first
