@@ -42,7 +42,7 @@ func TestRandomSchemasHaveNoStaleRead(t *testing.T) {
 	const programs = 16
 	idle := make(chan *player, programs)
 	for i := range programs {
-		idle <- newPlayer(t, replica, i)
+		idle <- &player{pausedReplica: replica, database: fmt.Sprint("program", i)}
 	}
 	var scenes sync.WaitGroup
 	defer scenes.Wait()
@@ -55,16 +55,27 @@ func TestRandomSchemasHaveNoStaleRead(t *testing.T) {
 			p := <-idle
 			scenes.Go(func() {
 				defer func() { idle <- p }()
-				t.Run(name, func(t *testing.T) {
+				t.Run(name, func(scene *testing.T) {
+					if p.pool == nil {
+						p.connect(outliving{scene, t})
+					}
 					hash := fnv.New32()
 					hash.Write([]byte(name))
 					a := &author{random: rand.New(rand.NewPCG(seed, uint64(hash.Sum32()))), focus: f, prefix: fmt.Sprintf("s%dx%d_", seed, i)}
-					p.play(t, a)
+					p.play(scene, a)
 				})
 			})
 		}
 	}
 }
+
+// outliving is a subtest whose cleanups run at the end of its parent.
+type outliving struct {
+	testing.TB
+	parent *testing.T
+}
+
+func (o outliving) Cleanup(f func()) { o.parent.Cleanup(f) }
 
 // A pausedReplica is a cluster whose replica replays only on request.
 type pausedReplica struct {
@@ -137,22 +148,24 @@ const (
 // A player is a program that uses helios, with its own database. It plays one scene at a time.
 type player struct {
 	*pausedReplica
+	database   string
 	db, second *sql.DB // with firstPath and secondPath
 	pool       *heliospgx.Pool
 	theirs     *sql.DB   // pgx on the primary
 	stranger   *pgx.Conn // another program; a superuser in the role of this one
 }
 
-func newPlayer(t *testing.T, r *pausedReplica, number int) *player {
+// connect creates the player's database, and opens it.
+func (p *player) connect(t testing.TB) {
 	t.Helper()
 	ctx := pgtest.Context(t)
-	name := fmt.Sprint("program", number)
-	_, err := r.primary.Exec(ctx, "CREATE DATABASE "+name+" OWNER app ENCODING 'UTF8' TEMPLATE template0")
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, err := p.primary.Exec(ctx, "CREATE DATABASE "+p.database+" OWNER app ENCODING 'UTF8' TEMPLATE template0")
 	pgtest.OK(t, err)
-	params := []string{"dbname=" + name, "search_path=" + firstPath}
-	p := &player{pausedReplica: r}
+	params := []string{"dbname=" + p.database, "search_path=" + firstPath}
 	// Without prepared statements, each statement resolves its names anew.
-	direct := r.cluster.Primary().DSN(append(params, "default_query_exec_mode=exec")...)
+	direct := p.cluster.Primary().DSN(append(params, "default_query_exec_mode=exec")...)
 	p.stranger, err = pgx.Connect(ctx, direct)
 	pgtest.OK(t, err)
 	t.Cleanup(func() { p.stranger.Close(context.WithoutCancel(ctx)) })
@@ -162,12 +175,11 @@ func newPlayer(t *testing.T, r *pausedReplica, number int) *player {
 	pgtest.OK(t, err)
 	t.Cleanup(func() { p.theirs.Close() })
 
-	pgtest.OK(t, r.catchUpLocked(ctx)) // no scene runs yet
-	p.db = openAs(t, r.cluster, "app", params...)
-	p.second = openAs(t, r.cluster, "app", append(params, "search_path="+secondPath)...)
+	pgtest.OK(t, p.catchUpLocked(ctx))
+	p.db = openAs(t, p.cluster, "app", params...)
+	p.second = openAs(t, p.cluster, "app", append(params, "search_path="+secondPath)...)
 	p.pool, err = heliospgx.FromDB(p.db)
 	pgtest.OK(t, err)
-	return p
 }
 
 // play draws a scene and plays it: first with the links not yet tied, so that the driver learns a
