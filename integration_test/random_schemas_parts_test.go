@@ -189,7 +189,7 @@ var writeLinks = []part{
 	{name: "search_path of the second handle", base: shadowed + "CREATE VIEW aside.{word} AS TABLE {low}", text: "{word}", other: true},
 	{name: "earlier schema", base: shadowed + "CREATE VIEW front.{word} AS TABLE {low}", text: "{word}"},
 	{name: "schema of the user", base: shadowed + "CREATE VIEW app.{word} AS TABLE {low}", text: "{word}"},
-	// A statement that is prepared goes on to use the table in public.
+	// Unless the driver prepares it again, a statement goes on to use the table in public.
 	{name: "new view in an earlier schema", wide: true, base: shadowed, tie: "CREATE VIEW front.{word} AS TABLE {low}", text: "{word}"},
 }
 

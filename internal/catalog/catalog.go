@@ -39,7 +39,7 @@ type Catalog struct {
 	anywhere   *router.Cache // for connections with an unknown search_path
 	onChange   func()
 
-	version atomic.Uint64 // counts changes of the schema by this program
+	version atomic.Uint64 // counts changes of the schema by this program, and of the meaning of a name
 	trusted atomic.Uint64 // the generation of the facts if they are known to be recent; otherwise 0
 	doubted atomic.Bool   // whether doubts has changed since a round has last read it
 	failing atomic.Bool   // whether the last look-up has failed or is late

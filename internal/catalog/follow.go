@@ -229,6 +229,11 @@ func (f *follower) fetch(ctx context.Context, keys []key) (changed bool, err err
 		switch old := f.objects[k]; {
 		case found[i] != nil:
 			f.objects[k], changed = found[i], changed || old != nil
+			if k.oid == 0 && old != nil && old.stamp != "" {
+				// A new object that hides another one invalidates no plan, so prepared statements would keep
+				// the old meaning of the name. See the notes of PREPARE in PostgreSQL's documentation.
+				f.version.Add(1)
+			}
 		case old == nil:
 			f.objects[k] = &object{}
 		}
