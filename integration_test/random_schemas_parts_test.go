@@ -385,7 +385,8 @@ var namings = []naming{
 	{part{name: "not ASCII", wide: true}, "public", `"Äß%s"`, "Äß%s", false},
 	{part{name: "Unicode escapes", wide: true}, "public", "a%s", `U&"\0061%s"`, false},
 	{
-		part{name: "truncated", wide: true}, "public", "%s_is_longer_than_the_63_bytes_that_postgresql_keeps_of_a_name",
+		part{name: "truncated", wide: true},
+		"public", "%s_is_longer_than_the_63_bytes_that_postgresql_keeps_of_a_name",
 		"%s_is_longer_than_the_63_bytes_that_postgresql_keeps_of_a_name_and_more", false,
 	},
 }
