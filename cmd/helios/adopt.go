@@ -94,7 +94,7 @@ without this node, run helios replicas remove there.`,
 func leave(ctx context.Context, s cli.Streams, loader *config.Loader) error {
 	effective, err := loader.Load(os.Environ())
 	if err != nil {
-		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("leave: %w", err), Hint: "use the flags or the --config of helios server"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("leave: %w", err), Hint: "use the flags or the --config of helios server"}
 	}
 	cfg := effective.Config
 	err = server.Withdraw(ctx, cfg, slog.New(slog.DiscardHandler))

@@ -81,7 +81,7 @@ func (m *certRun) check(args []string) error {
 
 // explain adds a hint to an error.
 func (m *certRun) explain(err error) error {
-	if _, done := errors.AsType[*cli.Failure](err); done || err == nil {
+	if _, done := errors.AsType[*cli.ExitError](err); done || err == nil {
 		return err
 	}
 	hint := ""

@@ -137,10 +137,10 @@ func (c *companion) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	if _, done := errors.AsType[*cli.Failure](err); done {
+	if _, done := errors.AsType[*cli.ExitError](err); done {
 		return err
 	}
-	f := &cli.Failure{Code: cli.ExitFailed, Err: fmt.Errorf("%s: %w", c.name, err)}
+	f := &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("%s: %w", c.name, err)}
 	told, refused := errors.AsType[*api.Error](err)
 	switch {
 	case refused:

@@ -52,7 +52,7 @@ func (e *doctorRun) run(ctx context.Context, s cli.Streams, args []string) error
 	}
 	request, err := e.request()
 	if err != nil {
-		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("doctor: --dsn: %w", cli.Unprefixed(err)), Hint: "helios help doctor"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("doctor: --dsn: %w", cli.Unprefixed(err)), Hint: "helios help doctor"}
 	}
 	findings := doctor.Look(ctx, request)
 	problems := 0

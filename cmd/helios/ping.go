@@ -53,7 +53,7 @@ func (p *ping) run(ctx context.Context, s cli.Streams, args []string) error {
 	}
 	cfg, err := helios.ParseDSN(args[0])
 	if err != nil {
-		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("ping: %w", cli.Unprefixed(err)), Hint: "helios help ping"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("ping: %w", cli.Unprefixed(err)), Hint: "helios help ping"}
 	}
 	status, err := p.ask(ctx, cfg)
 	if err != nil {

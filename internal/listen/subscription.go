@@ -89,7 +89,7 @@ func (l *Subscription) run(ctx context.Context) error {
 	for {
 		r := l.Nodes.Routes()
 		final, err := l.follow(ctx)
-		gap := time.Now().Sub(l.since)
+		gap := time.Since(l.since)
 		switch {
 		case errors.Is(context.Cause(ctx), fault.ErrClosed):
 			return fault.Unsent("", fault.ErrClosed)

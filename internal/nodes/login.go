@@ -168,7 +168,7 @@ func (s *Set) TurnedAway(r *Routes, t *Patience) (news <-chan struct{}, why erro
 			s.prober.Kick("")
 		}
 		return nil, fault.Unsent(r.View.Nodes[0].Name, fault.Permanent(causes[0]))
-	case reachable || time.Now().Sub(t.since) < s.cfg.ProbeTimeout:
+	case reachable || time.Since(t.since) < s.cfg.ProbeTimeout:
 		return r.Replaced, nil
 	}
 	return nil, fault.Unsent("", &unreachableError{causes})

@@ -55,7 +55,7 @@ func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until
 			return false
 		}
 	}
-	timer := time.NewTimer(until.Sub(time.Now()))
+	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	select {
 	case <-ready:

@@ -113,7 +113,7 @@ func (b *bench) run(ctx context.Context, s cli.Streams, args []string) error {
 	r, err := b.measure(ctx, s, cfg)
 	switch {
 	case ctx.Err() != nil && (err == nil || b.target == nil || b.target.remains == nil):
-		return &cli.Failure{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted; the schema was removed")}
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted; the schema was removed")}
 	case err != nil:
 		return b.failed(err)
 	}

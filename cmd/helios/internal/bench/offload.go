@@ -81,7 +81,7 @@ func (b *bench) runOffload(ctx context.Context, s cli.Streams, params []string) 
 	err = r.measure(ctx, b.duration, s.Err)
 	switch {
 	case ctx.Err() != nil:
-		return &cli.Failure{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
 	case err != nil:
 		return b.failed(err)
 	}

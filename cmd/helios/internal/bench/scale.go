@@ -69,7 +69,7 @@ func (b *bench) runScale(ctx context.Context, s cli.Streams, args []string) erro
 		err := r.measure(ctx, setup, b.duration/time.Duration(len(scaleBalances)))
 		switch {
 		case ctx.Err() != nil:
-			return &cli.Failure{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
+			return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
 		case err != nil:
 			return cli.Failed(fmt.Errorf("bench: %w", err), "")
 		}

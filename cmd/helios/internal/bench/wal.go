@@ -47,7 +47,7 @@ func (b *bench) runWAL(ctx context.Context, s cli.Streams, args []string) error 
 	}
 	switch {
 	case ctx.Err() != nil:
-		return &cli.Failure{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("bench: interrupted")}
 	case errors.Is(err, pgtest.ErrUnavailable):
 		return cli.Failed(fmt.Errorf("bench: %w", cli.NoPostgres()), cli.HintNoPostgres)
 	case err != nil:

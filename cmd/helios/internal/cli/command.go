@@ -48,9 +48,9 @@ func Run(ctx context.Context, all []Command, args []string, s Streams) int {
 	if err == nil {
 		return ExitOK
 	}
-	f, ok := errors.AsType[*Failure](err)
+	f, ok := errors.AsType[*ExitError](err)
 	if !ok {
-		f = &Failure{Code: ExitFailed, Err: err}
+		f = &ExitError{Code: ExitFailed, Err: err}
 	}
 	f.print(s.Err)
 	return f.Code
@@ -142,21 +142,21 @@ func underscored(fs *flag.FlagSet, args []string) []string {
 	return args
 }
 
-// A Failure is an error with its exit code and a hint.
-type Failure struct {
+// A ExitError is an error with its exit code and a hint.
+type ExitError struct {
 	Code int
 	Err  error
 	Hint string // "" for none
 }
 
 // Error returns the text of the error.
-func (f *Failure) Error() string { return f.Err.Error() }
+func (f *ExitError) Error() string { return f.Err.Error() }
 
 // Unwrap returns the error.
-func (f *Failure) Unwrap() error { return f.Err }
+func (f *ExitError) Unwrap() error { return f.Err }
 
 // print writes the failure for users. The error is always one line.
-func (f *Failure) print(w io.Writer) {
+func (f *ExitError) print(w io.Writer) {
 	w = PlainText(w)
 	text := strings.ReplaceAll(f.Err.Error(), "\n", "; ")
 	fmt.Fprintf(w, "helios: %s\n", strings.TrimPrefix(text, "helios: "))
@@ -167,12 +167,12 @@ func (f *Failure) print(w io.Writer) {
 
 // UsageError returns the error for a wrong command line.
 func UsageError(what, hint string) error {
-	return &Failure{Code: ExitUsage, Err: errors.New(what), Hint: hint}
+	return &ExitError{Code: ExitUsage, Err: errors.New(what), Hint: hint}
 }
 
 // Failed returns the error for a command that could not do its work.
 func Failed(err error, hint string) error {
-	return &Failure{Code: ExitFailed, Err: err, Hint: hint}
+	return &ExitError{Code: ExitFailed, Err: err, Hint: hint}
 }
 
 // Unprefixed removes the prefix "helios: " from an error of the driver, because this program adds the

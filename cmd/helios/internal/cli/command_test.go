@@ -34,7 +34,7 @@ func TestFlagsAtAnyPosition(t *testing.T) {
 
 func TestFailureIsPrintedOnOneLineWithAHint(t *testing.T) {
 	var out bytes.Buffer
-	f := &Failure{Err: errors.Join(errors.New("helios: node n1: gone"), errors.New("and n2")), Hint: "wait"}
+	f := &ExitError{Err: errors.Join(errors.New("helios: node n1: gone"), errors.New("and n2")), Hint: "wait"}
 	f.print(&out)
 	if want := "helios: node n1: gone; and n2\nhint: wait\n"; out.String() != want {
 		t.Errorf("print wrote %q, want %q", out.String(), want)

@@ -20,7 +20,7 @@ func TestTextOfOthersDoesNotControlTheTerminal(t *testing.T) {
 	for name, write := range map[string]func(*strings.Builder) error{
 		"a table": func(b *strings.Builder) error { return table.Write(b) },
 		"an error": func(b *strings.Builder) error {
-			(&Failure{Err: errors.New(hostile), Hint: hostile}).print(b)
+			(&ExitError{Err: errors.New(hostile), Hint: hostile}).print(b)
 			return nil
 		},
 		"plain text": func(b *strings.Builder) error { _, err := PlainText(b).Write([]byte(hostile)); return err },

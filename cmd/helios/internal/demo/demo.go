@@ -154,7 +154,7 @@ func (d *demo) run(ctx context.Context, s cli.Streams, args []string) error {
 	d.screen.finish()
 	switch {
 	case ctx.Err() != nil:
-		return &cli.Failure{Code: cli.ExitInterrupted, Err: d.interrupted()}
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: d.interrupted()}
 	case errors.Is(err, pgtest.ErrUnavailable):
 		return cli.Failed(fmt.Errorf("demo: %w", cli.NoPostgres()), cli.HintNoPostgres)
 	case err != nil:

@@ -177,7 +177,7 @@ func (l *load) write(ctx context.Context, w *writer, n int64) bool {
 		case err == nil:
 			l.terms.acknowledged(timeline, began)
 		case !l.settled(ctx, w, n, err):
-			wait.For(ctx, writePause) //nolint:errcheck // the loop checks ctx
+			wait.For(ctx, writePause)
 			continue
 		}
 		if ctx.Err() == nil {

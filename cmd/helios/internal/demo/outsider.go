@@ -41,7 +41,7 @@ func (o *outsider) start(ctx context.Context) {
 	o.running.Go(func() {
 		for next := int64(1); ctx.Err() == nil; {
 			next = o.visit(ctx, next)
-			wait.For(ctx, outsiderPause) //nolint:errcheck // the loop checks ctx
+			wait.For(ctx, outsiderPause)
 		}
 	})
 }
@@ -72,7 +72,7 @@ func (o *outsider) visit(ctx context.Context, next int64) int64 {
 		o.mu.Lock()
 		o.acked = append(o.acked, next)
 		o.mu.Unlock()
-		wait.For(ctx, writePause) //nolint:errcheck // the next write checks ctx
+		wait.For(ctx, writePause)
 	}
 }
 

@@ -82,7 +82,7 @@ func (d *walDump) run(ctx context.Context, s cli.Streams, args []string) (err er
 	}
 	switch {
 	case ctx.Err() != nil:
-		return &cli.Failure{Code: cli.ExitInterrupted, Err: errors.New("wal dump: interrupted")}
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("wal dump: interrupted")}
 	case errors.Is(err, syscall.EPIPE): // the reader of the output has ended, such as head
 		return nil
 	}
@@ -122,7 +122,7 @@ func (d *walDump) open(ctx context.Context, s cli.Streams, args []string) (logSo
 	}
 	cfg, err := helios.ParseDSN(args[0])
 	if err != nil {
-		return nil, &cli.Failure{Code: cli.ExitUsage, Err: cli.Unprefixed(err), Hint: "helios help wal dump"}
+		return nil, &cli.ExitError{Code: cli.ExitUsage, Err: cli.Unprefixed(err), Hint: "helios help wal dump"}
 	}
 	stream, err := openStream(ctx, cfg, d.from, d.follow)
 	if err != nil {
@@ -181,9 +181,9 @@ func (d *walDump) failed(err error) error {
 	if err == nil {
 		return nil
 	}
-	f, ok := errors.AsType[*cli.Failure](err)
+	f, ok := errors.AsType[*cli.ExitError](err)
 	if !ok {
-		f = &cli.Failure{Code: cli.ExitFailed, Err: err}
+		f = &cli.ExitError{Code: cli.ExitFailed, Err: err}
 	}
 	hint := f.Hint
 	if _, ok := errors.AsType[*wal.VersionError](err); ok {
@@ -192,7 +192,7 @@ func (d *walDump) failed(err error) error {
 	if _, ok := errors.AsType[*wal.CorruptError](err); ok {
 		hint = "compare the segment with that of another node or of the archive, or check it with pg_waldump"
 	}
-	return &cli.Failure{Code: f.Code, Err: fmt.Errorf("wal dump: %w", trimmed(f.Err)), Hint: hint}
+	return &cli.ExitError{Code: f.Code, Err: fmt.Errorf("wal dump: %w", trimmed(f.Err)), Hint: hint}
 }
 
 // trimmed removes the name of package wal from its errors.

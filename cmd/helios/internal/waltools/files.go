@@ -39,9 +39,9 @@ func openFiles(args []string, from wal.LSN) (*logFiles, error) {
 	}
 	switch {
 	case len(files) == 0:
-		return nil, &cli.Failure{Code: cli.ExitFailed, Err: fmt.Errorf("no WAL from %s on in %s", from, args[0])}
+		return nil, &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("no WAL from %s on in %s", from, args[0])}
 	case from != 0 && files[0].start > from:
-		return nil, &cli.Failure{Code: cli.ExitFailed, Err: fmt.Errorf("the WAL in %s begins at %s, after %s", args[0], files[0].start, from)}
+		return nil, &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("the WAL in %s begins at %s, after %s", args[0], files[0].start, from)}
 	}
 	for i, f := range files[1:] {
 		if want := size.End(files[i].start); f.start != want {

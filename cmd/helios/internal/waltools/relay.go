@@ -107,11 +107,11 @@ func (w *walRelay) run(ctx context.Context, s cli.Streams, args []string) error 
 		return cli.UsageError(fmt.Sprintf("wal relay: unexpected argument %q", args[0]), "helios help wal relay")
 	}
 	if err := w.configure(s.Err); err != nil {
-		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("wal relay: %w", plainWAL(err)), Hint: "helios help wal relay"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("wal relay: %w", plainWAL(err)), Hint: "helios help wal relay"}
 	}
 	r, err := relay.New(w.cfg)
 	if err != nil {
-		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("wal relay: %w", plainWAL(err)), Hint: "helios help wal relay"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("wal relay: %w", plainWAL(err)), Hint: "helios help wal relay"}
 	}
 	var network net.ListenConfig
 	listener, err := network.Listen(ctx, "tcp", w.listen)

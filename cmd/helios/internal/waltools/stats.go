@@ -54,7 +54,7 @@ func (w *walStats) run(ctx context.Context, s cli.Streams, args []string) error 
 	}
 	source, err := relay.ParseSource(args[0])
 	if err != nil {
-		return &cli.Failure{Code: cli.ExitUsage, Err: fmt.Errorf("wal stats: %w", plainWAL(err)), Hint: "helios help wal stats"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("wal stats: %w", plainWAL(err)), Hint: "helios help wal stats"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
