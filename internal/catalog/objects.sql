@@ -30,14 +30,17 @@ WITH asked AS MATERIALIZED (
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
     FROM pg_type WHERE typname = name AND typrelid = 0))
   -- The types of the arguments choose among functions and operators, so all count. Of the built-in ones, the most volatile is enough.
-  WHEN kind LIKE 'F%' THEN
+  -- The name of a domain in a call means a cast (func_get_detail in parse_func.c).
+  WHEN kind LIKE 'F%' THEN concat(
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
+    FROM pg_type WHERE typname = name AND typtype = 'd' AND (anywhere OR typnamespace = ANY (spaces))),
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
     SELECT DISTINCT ON (CASE WHEN oid >= 16384 THEN oid END) oid FROM (
      (SELECT oid, provolatile FROM unnest(spaces) AS space, LATERAL (
        SELECT oid, provolatile FROM pg_proc WHERE proname = name AND pronamespace = space AND prokind <> 'p' OFFSET 0) p WHERE NOT anywhere)
      UNION ALL
      (SELECT oid, provolatile FROM pg_proc WHERE anywhere AND proname = name AND prokind <> 'p' LIMIT 2 * MAX_VARIANTS)) p
-    ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p)
+    ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p))
   ELSE
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
     SELECT oprcode::oid AS code FROM pg_operator WHERE oprname = name AND oid::int8 >= 16384
@@ -50,6 +53,7 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
   ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
   ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
+  ARRAY(SELECT xmin FROM pg_index WHERE indrelid = id AND (indexprs IS NOT NULL OR indpred IS NOT NULL)),
   ARRAY(SELECT xmin FROM pg_rewrite WHERE ev_class = id),
   ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = id),
   ARRAY(SELECT xmin FROM pg_policy WHERE polrelid = id),
@@ -86,6 +90,8 @@ SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relname
    FROM pg_policy WHERE polrelid = r.oid AND relrowsecurity),
   (SELECT string_agg(adbin::text, ' ') FROM pg_attrdef WHERE adrelid = r.oid),
   (SELECT string_agg(conbin::text, ' ') FROM pg_constraint WHERE conrelid = r.oid),
+  (SELECT string_agg(concat_ws(' ', indexprs::text, indpred::text), ' ') FROM pg_index WHERE indrelid = r.oid),
+  (SELECT string_agg((SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = relid), ' ') FROM pg_partition_ancestors(r.oid)),
   (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0),
   -- Internal triggers check constraints. Those for the actions of foreign keys write the other table (ri_triggers.c).
   (SELECT string_agg(CASE WHEN NOT tgisinternal OR tgfoid >= 16384 THEN concat(':funcid ', tgfoid, ' ', tgqual::text)
@@ -103,6 +109,7 @@ SELECT n, f.* FROM asked, LATERAL (
    (SELECT 'X' FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = id AND deptype = 'e' LIMIT 1)),
   -- The column prosqlbody exists from PostgreSQL 14 on.
   CASE WHEN id >= 16384 THEN left(concat_ws(' ', to_jsonb(p) ->> 'prosqlbody', proargdefaults::text,
+   array_to_string(ARRAY[0, prorettype]::oid[] || coalesce(proallargtypes, proargtypes::oid[]), ':resulttype '),
    (SELECT array_to_string(ARRAY[0, aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[], ':opfuncid ')
     FROM pg_aggregate WHERE aggfnoid = id)), MAX_DEFINITION) ELSE '' END,
   '', CASE WHEN id < 16384 THEN 'internal' ELSE (SELECT lanname::text FROM pg_language l WHERE l.oid = prolang) END,
