@@ -128,7 +128,7 @@ func (r *useReader) name() {
 		r.cur.word = noWord
 	}
 	switch w := r.cur.word; {
-	case r.target && !(bare && r.is(r.cur, "ONLY")):
+	case r.target && (!bare || !r.is(r.cur, "ONLY")):
 		r.add(RelationName, schema, r.identifier(), true)
 		r.target = false
 		return

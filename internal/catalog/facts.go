@@ -178,7 +178,7 @@ func (w *walk) object(s step, o *object) {
 		w.relation(s, o)
 	case function:
 		w.function(s, o)
-	default:
+	case dataType:
 		w.follow(s, &o.onUse, false)
 	}
 }

@@ -142,7 +142,7 @@ func underscored(fs *flag.FlagSet, args []string) []string {
 	return args
 }
 
-// A ExitError is an error with its exit code and a hint.
+// An ExitError is an error with its exit code and a hint.
 type ExitError struct {
 	Code int
 	Err  error
