@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/internal/share"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
@@ -34,6 +35,7 @@ type Config struct {
 	NoFallback             bool   // replica_fallback=error
 	TrackAll               bool
 	RetryOff               bool
+	ShareReads             bool
 	ResolveAll, ResolveOff bool
 
 	Tracer    func(context.Context, Execution) // may be nil
@@ -53,6 +55,7 @@ type Cluster struct {
 	chooser chooser
 	strong  *strong.Checker
 	lost    *lostcall.Resolver
+	sharing sharing
 	tally   *offload.Tally
 
 	database string            // name of the database
@@ -88,6 +91,9 @@ func New(cfg *Config) *Cluster {
 	c.ledger = ledger.New(book, c.nodes, c.catalog)
 	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes)}
 	c.strong = strong.New(c.nodes, cfg.Pool.MaxConns)
+	if cfg.ShareReads && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
+		c.sharing.Sharer = share.New(c.nodes, cfg.Pool.MaxConns, c.catalog.Version)
+	}
 	c.lost = lostcall.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
 	c.tally = offload.NewTally(cfg.Log, func() bool { return c.nodes.Routes().Healthy(cfg.MaxLag) > 0 })
 	return c
