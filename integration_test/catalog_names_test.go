@@ -23,6 +23,7 @@ func TestUnusualNamesAreNotTakenForHarmless(t *testing.T) {
 		CREATE FUNCTION repeat(int) RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)';
 		CREATE FUNCTION q.equal(int, text) RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)';
 		CREATE OPERATOR public.^@ (leftarg = int, rightarg = text, function = q.equal);
+		CREATE FUNCTION grab(anyelement) RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)';
 		CREATE VIEW q.port AS SELECT current_setting('port');
 		CREATE VIEW q.tenant AS SELECT current_setting('app.tenant', true), now() + interval '1 day' AS day, now()::date::text AS today;
 		CREATE SEQUENCE numbers; CREATE UNLOGGED TABLE cache (i int); CREATE TABLE plain (i int); CREATE TABLE filter (i int);
@@ -31,6 +32,7 @@ func TestUnusualNamesAreNotTakenForHarmless(t *testing.T) {
 		`SELECT * FROM q."Job Lock"`, `SELECT * FROM q."order"`, "SELECT q.remark()", "SELECT q.job()", "SELECT repeat(1)", "SELECT 1 ^@ 'a'::text",
 		"SELECT * FROM q.port", "SELECT * FROM numbers", "SELECT * FROM cache", "SELECT * FROM plain; SELECT * FROM cache",
 		"SELECT 1 FROM ((numbers CROSS JOIN plain) CROSS JOIN filter)", "TABLE ONLY postgres.q.filter", "SELECT * FROM t149.leader",
+		"SELECT p.grab FROM plain p",
 	}
 	for i, name := range []string{`"take-lock"`, `"check"`, `"2lock"`, "length"} {
 		fmt.Fprintf(&schema, "CREATE FUNCTION q.%s(int) RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(1)'; CREATE VIEW q.v%d AS SELECT q.%[1]s(1);", name, i)

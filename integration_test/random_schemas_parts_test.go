@@ -266,6 +266,7 @@ var readLinks = []part{
 		name: "cast", wide: true, text: "(SELECT id, r::int AS n FROM {~new} r)",
 		base: newTable + "CREATE FUNCTION {f}({new})" + readsBelow + "CREATE CAST ({new} AS int) WITH FUNCTION {f}",
 	},
+	{name: "attribute notation for any type", wide: true, base: "CREATE FUNCTION public.{word}(anyelement)" + readsBelow, text: "(SELECT id, c.{word} AS n FROM constants c)"},
 	{name: "attribute notation of a value", wide: true, base: "CREATE FUNCTION public.{word}(int)" + readsBelow, text: "(SELECT id, (id).{word} AS n FROM constants)"},
 	{
 		name: "operator behind a keyword", wide: true, text: "(SELECT id, n::{a} LIKE 1 AS n FROM constants)",

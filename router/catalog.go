@@ -16,6 +16,8 @@ const (
 	RelationName
 	// OperatorName is an operator, such as ===.
 	OperatorName
+	// AttributeName is the name after a dot. It is usually a column, but t.f may also mean f(t).
+	AttributeName
 
 	nameKinds
 )

@@ -145,6 +145,7 @@ func (c *classifier) applyFact(use Use) Fact {
 	case use.Target || c.class >= Write && c.lasting:
 	case use.Kind != FunctionName:
 		c.use(f.verdict())
+		c.s.ByCatalog = c.s.ByCatalog || use.Kind == AttributeName && f.Exists
 	case use.Schema == "" && lookupFunction(use.Text, true) != nil: // the application may have a function with this name too
 		c.use(f.verdict())
 		c.s.ByCatalog = c.s.ByCatalog || f.Use.Derived

@@ -103,7 +103,7 @@ func (q *Inquiry) Add(objects ...Object) {
 
 // describe returns the kind and the name of the object.
 func (o *Object) describe() string {
-	return [nameKinds]string{"function ", "relation ", "operator "}[o.Kind] + o.Text
+	return [nameKinds]string{"function ", "relation ", "operator ", "attribute "}[o.Kind] + o.Text
 }
 
 // inspect finds the names in the definition, and judges those that are built in.
@@ -183,7 +183,7 @@ func builtInHarm(name Name) (harm, bool) {
 			return harmless, false
 		}
 		return perNode, true
-	case FunctionName, nameKinds:
+	case FunctionName, AttributeName, nameKinds:
 	}
 	f := lookupFunction(name.Text, true)
 	switch {

@@ -145,6 +145,9 @@ func (r *useReader) name() {
 	case r.declares && lead.isName(), r.next.isText(r.src) && (!bare || w < listWord): // the type of a variable or a constant
 		r.add(RelationName, schema, r.identifier(), false)
 	}
+	if schema != "" && r.next.kind != open {
+		r.add(AttributeName, "", r.identifier(), false)
+	}
 	if bare {
 		r.keyword()
 	}

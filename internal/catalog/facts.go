@@ -194,8 +194,8 @@ func (w *walk) relation(s step, o *object) {
 	case o.has(flagUnlogged):
 		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it")
 	}
-	if s.oid < firstUserOID || o.has("f") || o.has(flagMethods) { // a foreign table may be one of this database
-		w.readsAll, w.writesAll = true, w.writesAll || s.change || o.has(flagMethods)
+	if s.oid < firstUserOID || o.has("f") || o.has(flagCasts) { // a foreign table may be one of this database
+		w.readsAll, w.writesAll = true, w.writesAll || s.change || o.has(flagCasts)
 	}
 	if s.oid < firstUserOID {
 		return

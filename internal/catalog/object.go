@@ -20,7 +20,7 @@ const (
 	function kind = 'f'
 	dataType kind = 't'
 
-	nameKinds = "FRO" // for each router.NameKind
+	nameKinds = "FROA" // for each router.NameKind
 )
 
 // A key names something that the query can look up: an object by its OID, or the objects with a name.
@@ -48,7 +48,7 @@ type object struct {
 // Flags of an object. A relation also has its relkind, and a function its provolatile.
 const (
 	flagUnlogged  = "U" // or temporary
-	flagMethods   = "M" // functions or casts take its rows, and SQL can call them without naming them as such
+	flagCasts     = "M" // its rows have casts, which SQL can call without naming them
 	flagExtension = "X"
 	flagOwnPath   = "P" // the function runs with another search_path or role than its caller
 )

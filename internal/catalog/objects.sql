@@ -41,6 +41,11 @@ WITH asked AS MATERIALIZED (
      UNION ALL
      (SELECT oid, provolatile FROM pg_proc WHERE anywhere AND proname = name AND prokind <> 'p' LIMIT 2 * MAX_VARIANTS)) p
     ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p))
+  -- t.f calls a function with one argument if t has no such column (ParseFuncOrColumn in parse_func.c).
+  WHEN kind LIKE 'A%' THEN
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
+    SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind = 'f' AND 1 BETWEEN pronargs - pronargdefaults AND pronargs
+     AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1) p)
   ELSE
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
     SELECT oprcode::oid AS code FROM pg_operator WHERE oprname = name AND oid::int8 >= 16384
@@ -49,7 +54,7 @@ WITH asked AS MATERIALIZED (
  FROM named
 ), relations AS MATERIALIZED (
  -- DDL replaces rows of the catalog, and so changes their xmin. VACUUM and ANALYZE change pg_class in place.
- SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, methods,
+ SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, casts,
   ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
   ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
   ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
@@ -61,8 +66,7 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)), 0)::text AS stamp
  FROM asked, LATERAL (
   SELECT oid, xmin, relname, relnamespace, relkind, relpersistence, relrowsecurity,
-   (SELECT true FROM pg_depend d WHERE refclassid = 'pg_type'::regclass AND refobjid = reltype AND (classid = 'pg_cast'::regclass
-    OR classid = 'pg_proc'::regclass AND (SELECT proargtypes[0] = reltype FROM pg_proc p WHERE p.oid = objid)) LIMIT 1) AS methods
+   (SELECT true FROM pg_depend d WHERE refclassid = 'pg_type'::regclass AND refobjid = reltype AND classid = 'pg_cast'::regclass LIMIT 1) AS casts
   FROM pg_class WHERE oid = id OFFSET 0) c
  WHERE kind = 'r'
 ), types AS MATERIALIZED (
@@ -78,7 +82,7 @@ WITH asked AS MATERIALIZED (
 SELECT n, links, '', '', '', links, '', '', '' FROM names WHERE links <> old
 UNION ALL
 SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relnamespace), relname::text,
- concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN methods THEN 'M' END),
+ concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN casts THEN 'M' END),
  left(concat_ws(' ',
   (SELECT string_agg(':parent ' || inhparent, '') FROM pg_inherits WHERE inhrelid = r.oid),
   (SELECT string_agg(':child ' || inhrelid, '') FROM pg_inherits WHERE inhparent = r.oid),
