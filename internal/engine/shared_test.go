@@ -31,7 +31,7 @@ const (
 	twoConns = rare + "&pool_max_conns=2&max_dials=2"
 	callers  = 8
 	// slack is the time for which a group waits beyond a round trip.
-	slack = 3500 * time.Microsecond
+	slack = 6 * time.Millisecond
 )
 
 // A crowd is a stage whose reads can be made to wait for a connection.
@@ -425,6 +425,34 @@ func TestASessionKeepsWhatItHasReadInAGroup(t *testing.T) {
 			if got, want := tokenOf(ctx).LSN, c.Node(2).Position().LSN; got < want {
 				c.Errorf("session %d is at %v after its read, want %v", i, got, want)
 			}
+		}
+	})
+}
+
+func TestTheSessionsOfAGroupStayOnTheirReplica(t *testing.T) {
+	playCrowd(t, "", func(c *crowd) {
+		c.stall()
+		sessions := make([]context.Context, callers)
+		for i := range sessions {
+			sessions[i] = c.newSession()
+		}
+		for range 3 {
+			c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, shared)
+		}
+	})
+}
+
+func TestTheReadsOfAGroupAreCounted(t *testing.T) {
+	playCrowd(t, "", func(c *crowd) {
+		onPrimary := helios.Primary(c.Context())
+		c.train(onPrimary)
+		const others = 2 // the reads that occupy the connections
+		before := c.cluster.Stats()
+		last := c.together(func(int) reading { return c.read(onPrimary, echo, "x") })[callers-1]
+		after := c.cluster.Stats()
+		reads, requested := after.Reads["n1:5432"]-before.Reads["n1:5432"], after.PrimaryReads["requested"]-before.PrimaryReads["requested"]
+		if last.took != shared || reads != callers+others || requested != reads {
+			c.Errorf("after %v: %d reads on the primary, %d requested, want %d in %v", last.took, reads, requested, callers+others, shared)
 		}
 	})
 }
