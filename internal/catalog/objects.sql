@@ -30,14 +30,22 @@ WITH asked AS MATERIALIZED (
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
     FROM pg_type WHERE typname = name AND typrelid = 0))
   -- The types of the arguments choose among functions and operators, so all count. Of the built-in ones, the most volatile is enough.
-  WHEN kind LIKE 'F%' THEN
+  -- The name of a domain in a call means a cast (func_get_detail in parse_func.c).
+  WHEN kind LIKE 'F%' THEN concat(
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
+    FROM pg_type WHERE typname = name AND typtype = 'd' AND (anywhere OR typnamespace = ANY (spaces))),
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
     SELECT DISTINCT ON (CASE WHEN oid >= 16384 THEN oid END) oid FROM (
      (SELECT oid, provolatile FROM unnest(spaces) AS space, LATERAL (
        SELECT oid, provolatile FROM pg_proc WHERE proname = name AND pronamespace = space AND prokind <> 'p' OFFSET 0) p WHERE NOT anywhere)
      UNION ALL
      (SELECT oid, provolatile FROM pg_proc WHERE anywhere AND proname = name AND prokind <> 'p' LIMIT 2 * MAX_VARIANTS)) p
-    ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p)
+    ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p))
+  -- t.f calls a function with one argument if t has no such column (ParseFuncOrColumn in parse_func.c).
+  WHEN kind LIKE 'A%' THEN
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
+    SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind = 'f' AND 1 BETWEEN pronargs - pronargdefaults AND pronargs
+     AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1) p)
   ELSE
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
     SELECT oprcode::oid AS code FROM pg_operator WHERE oprname = name AND oid::int8 >= 16384
@@ -46,10 +54,11 @@ WITH asked AS MATERIALIZED (
  FROM named
 ), relations AS MATERIALIZED (
  -- DDL replaces rows of the catalog, and so changes their xmin. VACUUM and ANALYZE change pg_class in place.
- SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, methods,
+ SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, casts,
   ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
   ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
   ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
+  ARRAY(SELECT xmin FROM pg_index WHERE indrelid = id AND (indexprs IS NOT NULL OR indpred IS NOT NULL)),
   ARRAY(SELECT xmin FROM pg_rewrite WHERE ev_class = id),
   ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = id),
   ARRAY(SELECT xmin FROM pg_policy WHERE polrelid = id),
@@ -57,8 +66,7 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)), 0)::text AS stamp
  FROM asked, LATERAL (
   SELECT oid, xmin, relname, relnamespace, relkind, relpersistence, relrowsecurity,
-   (SELECT true FROM pg_depend d WHERE refclassid = 'pg_type'::regclass AND refobjid = reltype AND (classid = 'pg_cast'::regclass
-    OR classid = 'pg_proc'::regclass AND (SELECT proargtypes[0] = reltype FROM pg_proc p WHERE p.oid = objid)) LIMIT 1) AS methods
+   (SELECT true FROM pg_depend d WHERE refclassid = 'pg_type'::regclass AND refobjid = reltype AND classid = 'pg_cast'::regclass LIMIT 1) AS casts
   FROM pg_class WHERE oid = id OFFSET 0) c
  WHERE kind = 'r'
 ), types AS MATERIALIZED (
@@ -74,7 +82,7 @@ WITH asked AS MATERIALIZED (
 SELECT n, links, '', '', '', links, '', '', '' FROM names WHERE links <> old
 UNION ALL
 SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relnamespace), relname::text,
- concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN methods THEN 'M' END),
+ concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN casts THEN 'M' END),
  left(concat_ws(' ',
   (SELECT string_agg(':parent ' || inhparent, '') FROM pg_inherits WHERE inhrelid = r.oid),
   (SELECT string_agg(':child ' || inhrelid, '') FROM pg_inherits WHERE inhparent = r.oid),
@@ -86,6 +94,8 @@ SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relname
    FROM pg_policy WHERE polrelid = r.oid AND relrowsecurity),
   (SELECT string_agg(adbin::text, ' ') FROM pg_attrdef WHERE adrelid = r.oid),
   (SELECT string_agg(conbin::text, ' ') FROM pg_constraint WHERE conrelid = r.oid),
+  (SELECT string_agg(concat_ws(' ', indexprs::text, indpred::text), ' ') FROM pg_index WHERE indrelid = r.oid),
+  (SELECT string_agg((SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = relid), ' ') FROM pg_partition_ancestors(r.oid)),
   (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0),
   -- Internal triggers check constraints. Those for the actions of foreign keys write the other table (ri_triggers.c).
   (SELECT string_agg(CASE WHEN NOT tgisinternal OR tgfoid >= 16384 THEN concat(':funcid ', tgfoid, ' ', tgqual::text)
@@ -103,6 +113,7 @@ SELECT n, f.* FROM asked, LATERAL (
    (SELECT 'X' FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = id AND deptype = 'e' LIMIT 1)),
   -- The column prosqlbody exists from PostgreSQL 14 on.
   CASE WHEN id >= 16384 THEN left(concat_ws(' ', to_jsonb(p) ->> 'prosqlbody', proargdefaults::text,
+   array_to_string(ARRAY[0, prorettype]::oid[] || coalesce(proallargtypes, proargtypes::oid[]), ':resulttype '),
    (SELECT array_to_string(ARRAY[0, aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[], ':opfuncid ')
     FROM pg_aggregate WHERE aggfnoid = id)), MAX_DEFINITION) ELSE '' END,
   '', CASE WHEN id < 16384 THEN 'internal' ELSE (SELECT lanname::text FROM pg_language l WHERE l.oid = prolang) END,
