@@ -11,7 +11,7 @@ import (
 func TestStatementsThatWaitForAConnectionCountAsLoad(t *testing.T) {
 	for _, balance := range []string{"least_conns", "round_robin", "random"} {
 		t.Run(balance, func(t *testing.T) {
-			play(t, 3, rare+"&pool_max_conns=1&balance="+balance, func(s *stage) {
+			play(t, 3, rare+"&share_reads=off&pool_max_conns=1&balance="+balance, func(s *stage) {
 				for _, replica := range s.Nodes()[1:] {
 					one[string](s, s.Context(), s.db, where, helios.OnNode(replica.Name)) // makes the only connection
 				}
