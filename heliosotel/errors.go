@@ -3,6 +3,7 @@ package heliosotel
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -49,8 +50,11 @@ func classify(err error) []attribute.KeyValue {
 	if answered {
 		return append(code, semconv.ErrorTypeKey.String(answer.Code))
 	}
-	return append(code, semconv.ErrorType(err))
+	return append(code, semconv.ErrorTypeKey.String(publicTypes.Replace(semconv.ErrorType(err).Value.AsString())))
 }
+
+// publicTypes names the driver's errors by package helios, whichever package declares them.
+var publicTypes = strings.NewReplacer("*engine.argumentError", "*helios.argumentError", "*router.RouteError", "*helios.RouteError")
 
 // explain returns the text of err for the status of a span; "" if the text may contain data. Messages
 // of PostgreSQL and errors about arguments can quote a value. Other errors of the driver are about

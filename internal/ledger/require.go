@@ -32,7 +32,7 @@ type Reader struct {
 	Stmt       *router.Statement
 	Session    *session.State
 	OwnSession bool // whether Session belongs to the application
-	Alone      bool // whether no other statement will use its snapshot or node, as those of a transaction do
+	Alone      bool // false for the first statement of a transaction, whose later ones may read any table
 	Located    bool // whether Locate has succeeded for this statement; writes after that do not count
 }
 
