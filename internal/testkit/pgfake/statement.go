@@ -82,10 +82,14 @@ func until(sql string, from int, end string) int {
 
 // words returns the first n words of a statement in upper case.
 func words(sql string, n int) []string {
-	fields := strings.FieldsFunc(strings.ToUpper(sql), func(r rune) bool {
-		return r == ' ' || r == '(' || r == ')' || r == '=' || r == ','
-	})
-	return fields[:min(n, len(fields))]
+	var first []string
+	for word := range strings.FieldsFuncSeq(sql, func(r rune) bool { return strings.ContainsRune(" ()=,", r) }) {
+		if len(first) == n {
+			break
+		}
+		first = append(first, strings.ToUpper(word))
+	}
+	return first
 }
 
 // verb returns the first word in upper case, or "" for an empty statement.
@@ -107,6 +111,9 @@ var (
 // writes() reports whether a statement writes, according to its text. Such a statement fails on a
 // replica with 25006.
 func writes(sql string) bool {
+	if IsCatalogQuery(sql) { // frequent, and too long for the regular expression
+		return false
+	}
 	return slices.Contains(writeVerbs, verb(sql)) || hidden.MatchString(sql)
 }
 
