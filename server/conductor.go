@@ -306,7 +306,7 @@ func (c *conductor) callMember(ctx context.Context, budget time.Duration, node, 
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, fmt.Errorf("no answer within %v", budget))
 	defer cancel()
-	return c.peers.call(ctx, m.Companion, path, in, out)
+	return c.peers.callMember(ctx, m, path, in, out)
 }
 
 func (c *conductor) probe(ctx context.Context, p failover.Probe) failover.Observed {

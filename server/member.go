@@ -247,5 +247,5 @@ func (s *Server) answersAs(ctx context.Context, m failover.Member, budget time.D
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
 	as := failover.Assignment{Node: m.Name} // m ignores an assignment without a term; any other node refuses this one
-	return s.peers.call(ctx, m.Companion, pathAssign, as, &empty{}) == nil
+	return s.peers.callMember(ctx, m, pathAssign, as, &empty{}) == nil
 }

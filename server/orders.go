@@ -138,7 +138,7 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 		return s.reinit(ctx, o.Reinit, o.ForceReinit)
 	case o.CancelReinit != "":
 		m, _ := state.Member(o.CancelReinit)
-		return s.peers.call(ctx, m.Companion, pathCancelReinit, empty{}, &empty{})
+		return s.peers.callMember(ctx, m, pathCancelReinit, empty{}, &empty{})
 	case o.Remove != "":
 		return s.remove(ctx, o.Remove)
 	}
@@ -300,7 +300,7 @@ func (s *Server) reinit(ctx context.Context, node string, force bool) error {
 	if m.Witness {
 		return refused("", "%s is a witness and has no data", node)
 	}
-	return s.peers.call(ctx, m.Companion, pathReinit, reinitCall{state.Epoch, force}, &empty{})
+	return s.peers.callMember(ctx, m, pathReinit, reinitCall{state.Epoch, force}, &empty{})
 }
 
 // A reinitCall orders a node to clone the primary. Earlier releases neither send nor read Force.

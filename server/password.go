@@ -145,7 +145,7 @@ func (s *Server) learnPassword(ctx context.Context, m failover.Member) error {
 		return nil
 	}
 	var place passwordPlace
-	err := s.peers.call(ctx, m.Companion, pathPassword, empty{}, &place)
+	err := s.peers.callMember(ctx, m, pathPassword, empty{}, &place)
 	if errors.Is(err, &api.Error{Code: codeOlder}) {
 		return nil // a companion of the first release, whose cluster has no password
 	}

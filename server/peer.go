@@ -97,8 +97,19 @@ func (c *peerClient) withoutKeepAlives() *peerClient {
 
 func (c *peerClient) close() { c.client.CloseIdleConnections() }
 
-// call sends a request to a companion and decodes its answer into out.
+// call sends a request to whichever companion has the address, and decodes its answer into out.
 func (c *peerClient) call(ctx context.Context, addr, path string, in, out any) error {
+	return c.callMember(ctx, failover.Member{Companion: addr}, path, in, out)
+}
+
+// headerAddressee has the name of the member that a call is meant for. Earlier releases neither send
+// nor check it.
+const headerAddressee = "Helios-Addressee"
+
+// callMember is like call, but a companion with another name refuses the request. The address in the
+// log may belong to another node by now, which must not be promoted or cloned in the member's place.
+func (c *peerClient) callMember(ctx context.Context, m failover.Member, path string, in, out any) error {
+	addr := m.Companion
 	body, err := json.Marshal(in)
 	if err != nil {
 		return err
@@ -108,6 +119,9 @@ func (c *peerClient) call(ctx context.Context, addr, path string, in, out any) e
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
+	if m.Name != "" {
+		req.Header.Set(headerAddressee, m.Name)
+	}
 	res, err := c.send(req)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
@@ -231,7 +245,7 @@ func handlePark(closing <-chan struct{}) http.HandlerFunc {
 // Config.Insecure is set. They then also need the cluster's token, if it has one.
 func (s *Server) peersOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
+		switch addressee := r.Header.Get(headerAddressee); {
 		case s.cfg.TLS != nil && !isNode(r.TLS):
 			writeError(w, &api.Error{Code: api.CodeForbidden, Message: "only members of the cluster may make this call: it needs the certificate of a node", Hint: "create one with helios cert node"})
 		case s.cfg.TLS == nil && !s.cfg.Insecure && !fromLoopback(r):
@@ -246,6 +260,11 @@ func (s *Server) peersOnly(next http.Handler) http.Handler {
 			writeError(w, &api.Error{
 				Code: api.CodeUnauthorized, Message: "calls between companions need the token of the cluster", Leader: s.cfg.Self.Companion,
 				Hint: "use the same token_file for all companions",
+			})
+		case addressee != "" && addressee != s.cfg.Self.Name:
+			writeError(w, &api.Error{
+				Code: codeWrongNode, Message: fmt.Sprintf("the call is for %q, but %s has this address now", addressee, s.cfg.Self.Name),
+				Hint: "try again when that node's companion runs and has reported its new address",
 			})
 		default:
 			next.ServeHTTP(w, r)
