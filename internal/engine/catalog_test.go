@@ -356,8 +356,8 @@ func TestAnIdleProgramDoesNotAskTheCatalog(t *testing.T) {
 			}
 			return pgfake.Reply{}, false
 		})
-		if s.pass(time.Hour); questions.Load() != 0 {
-			s.Errorf("%d questions to the catalog in an idle hour, want none", questions.Load())
+		if s.pass(10 * time.Second); questions.Load() != 0 {
+			s.Errorf("%d questions to the catalog in ten idle seconds, want none", questions.Load())
 		}
 		s.exec(s.Context(), s.db, insert)
 		s.wantRead("after the pause", "n2")

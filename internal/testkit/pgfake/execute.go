@@ -88,7 +88,7 @@ func (s *session) attempt(q Query) (Reply, error) {
 // reports whether there is a reply for the statement. Without a reply, only writes and statements
 // such as SET succeed.
 func (s *session) effect(sql string, r Reply, known bool) (Reply, error) {
-	if writing := r.Writes || writes(sql); writing {
+	if r.Writes || writes(sql) {
 		if s.readOnly() {
 			return Reply{}, &Error{Code: "25006", Message: "cannot execute " + verb(sql) + " in a read-only transaction", File: "utility.c"}
 		}

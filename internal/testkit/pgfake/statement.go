@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5/pgtype"
 )
@@ -111,11 +112,17 @@ var (
 // writes() reports whether a statement writes, according to its text. Such a statement fails on a
 // replica with 25006.
 func writes(sql string) bool {
-	if IsCatalogQuery(sql) { // frequent, and too long for the regular expression
-		return false
+	if known, ok := writing.Load(sql); ok {
+		return known == true
 	}
-	return slices.Contains(writeVerbs, verb(sql)) || hidden.MatchString(sql)
+	w := slices.Contains(writeVerbs, verb(sql)) || hidden.MatchString(sql)
+	writing.Store(sql, w)
+	return w
 }
+
+// writing has the results of writes(). Probes repeat their long queries many thousand times in a test,
+// and the regular expression is slow under the race detector.
+var writing sync.Map
 
 // growsWAL reports whether the commit of a writing statement adds WAL.
 func growsWAL(sql string) bool { return verb(sql) != "LISTEN" && verb(sql) != "NOTIFY" }
