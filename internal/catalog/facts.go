@@ -123,7 +123,7 @@ func (w *walk) visit(s step) {
 	case s.oid == 0:
 		w.name(s, o)
 	default:
-		w.enter(map[kind]string{relation: "relation ", function: "function ", dataType: "type "}[s.kind]+o.name, func() { w.object(s, o) })
+		w.enter(kindNames[s.kind]+" "+o.name, func() { w.object(s, o) })
 	}
 }
 

@@ -84,15 +84,15 @@ type round struct {
 func (f *follower) step(r *nodes.Routes) (pause time.Duration, wake <-chan struct{}) {
 	f.dropUnused()
 	primary := cmp.Or(r.Primary, r.ReadablePrimary)
-	todo, pause := f.plan(primary != nil && !r.Guess)
-	if len(r.Replicas) == 0 || len(todo.names) == 0 { // nothing depends on the catalog
-		if f.link.close(); len(todo.names) == 0 {
+	due, pause := f.plan(primary != nil && !r.Guess)
+	if len(r.Replicas) == 0 || len(due.names) == 0 { // nothing depends on the catalog
+		if f.link.close(); len(due.names) == 0 {
 			clear(f.objects)
 		}
 		f.endRound(false)
 		return keptFor, f.wake
 	}
-	if !todo.check && len(todo.unknown) == 0 {
+	if !due.check && len(due.unknown) == 0 {
 		f.endRound(false)
 		return pause, f.wake
 	}
@@ -100,10 +100,10 @@ func (f *follower) step(r *nodes.Routes) (pause time.Duration, wake <-chan struc
 	if n == nil || r.Guess {
 		n = replica
 	}
-	err := f.perform(n, n == primary, todo)
-	if n == primary && pool.Counts(err) && len(todo.unknown) > 0 { // the prober may not have noticed yet that it is down
-		todo.check = false
-		err = f.perform(replica, false, todo)
+	err := f.perform(n, n == primary, due)
+	if n == primary && pool.Counts(err) && len(due.unknown) > 0 { // the prober may not have noticed yet that it is down
+		due.check = false
+		err = f.perform(replica, false, due)
 	}
 	f.endRound(err != nil)
 	if err == nil {
@@ -130,15 +130,15 @@ func (f *follower) endRound(failed bool) {
 }
 
 // plan returns the round that is due, and the time until the next check.
-func (f *follower) plan(hasPrimary bool) (todo round, pause time.Duration) {
+func (f *follower) plan(hasPrimary bool) (due round, pause time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	todo.doubts, todo.version = f.doubts, f.version.Load()
+	due.doubts, due.version = f.doubts, f.version.Load()
 	f.doubted.Store(false)
 	for n, e := range f.names {
-		todo.names = append(todo.names, n)
+		due.names = append(due.names, n)
 		if !e.known {
-			todo.unknown = append(todo.unknown, n)
+			due.unknown = append(due.unknown, n)
 		}
 	}
 	interval := keptFor
@@ -151,12 +151,12 @@ func (f *follower) plan(hasPrimary bool) (todo round, pause time.Duration) {
 	if pause = time.Until(f.checkedAt.Add(max(interval, checkShare*f.checkTook))); !hasPrimary {
 		pause = keptFor // a replica does not show changes in time
 	}
-	todo.check = pause <= 0 || f.outdated
-	return todo, min(pause, keptFor)
+	due.check = pause <= 0 || f.outdated
+	return due, min(pause, keptFor)
 }
 
 // perform carries out a round on the node n.
-func (f *follower) perform(n *nodes.Node, primary bool, todo round) error {
+func (f *follower) perform(n *nodes.Node, primary bool, due round) error {
 	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), roundLimit, errTimeout)
 	defer cancel()
 	if primary {
@@ -172,7 +172,7 @@ func (f *follower) perform(n *nodes.Node, primary bool, todo round) error {
 	}
 	defer f.link.release()
 	begun, changed := time.Now(), false
-	if todo.check {
+	if due.check {
 		var err error
 		if changed, err = f.fetch(ctx, f.changeable()); err != nil {
 			return err
@@ -181,13 +181,13 @@ func (f *follower) perform(n *nodes.Node, primary bool, todo round) error {
 	}
 	if changed {
 		f.newGeneration()
-		todo.unknown = todo.names
+		due.unknown = due.names
 	}
-	facts, err := f.resolve(ctx, todo.unknown, len(todo.unknown) == len(todo.names))
+	facts, err := f.resolve(ctx, due.unknown, len(due.unknown) == len(due.names))
 	if err != nil {
 		return err
 	}
-	f.publish(todo, facts, begun, primary)
+	f.publish(due, facts, begun, primary)
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (f *follower) resolve(ctx context.Context, names []name, all bool) (map[nam
 }
 
 // publish makes the result of a round known. begun is a time before its first query.
-func (f *follower) publish(todo round, facts map[name]router.Fact, begun time.Time, onPrimary bool) {
+func (f *follower) publish(due round, facts map[name]router.Fact, begun time.Time, onPrimary bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	news := len(facts) > 0
@@ -276,12 +276,12 @@ func (f *follower) publish(todo round, facts map[name]router.Fact, begun time.Ti
 		}
 		f.names[n].fact, f.names[n].known = fact, true
 	}
-	if todo.check {
-		f.confirmed = todo.doubts
-		if f.outdated && f.version.Load() == todo.version {
+	if due.check {
+		f.confirmed = due.doubts
+		if f.outdated && f.version.Load() == due.version {
 			f.outdated, news = false, true
 		}
-		if left := trustedFor - time.Since(begun); onPrimary && f.cfg.Tables && f.doubts == todo.doubts && left > 0 {
+		if left := trustedFor - time.Since(begun); onPrimary && f.cfg.Tables && f.doubts == due.doubts && left > 0 {
 			f.expiry.Reset(left)
 			f.trusted.Store(f.generation)
 		}

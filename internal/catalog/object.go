@@ -23,6 +23,9 @@ const (
 	nameKinds = "FROA" // for each router.NameKind
 )
 
+// kindNames has the words for the kinds in the reason of a route.
+var kindNames = map[kind]string{relation: "relation", function: "function", dataType: "type"}
+
 // A key names something that the query can look up: an object by its OID, or the objects with a name.
 type key struct {
 	kind kind
