@@ -24,10 +24,10 @@ import (
 
 var schemaSeed = flag.Uint64("schema-seed", 0, "first seed of TestRandomSchemasHaveNoStaleRead")
 
-// A read without a session sees all writes of its process, whatever connects the relation that was
-// written with the one that is read. The replica's replay is paused during each write and the reads
-// after it, and pgx reads the same on the primary. Reads that the write cannot affect must reach the
-// paused replica.
+// A read without a session sees all writes of its process, also those that reach its tables through
+// triggers, rules, cascades or views. The replica's replay is paused during each write and the reads
+// after it. Each result is compared with that of pgx on the primary. Reads that the write cannot
+// affect must run on the paused replica.
 //
 // Each part of random_schemas_parts_test.go gets a scene of its own, and further scenes mix all
 // parts. scripts/test-rules checks that this test notices the removal of each rule of the driver.

@@ -328,7 +328,7 @@ func (s *Server) handleReport(ctx context.Context, r failover.Report) (failover.
 // handleAssignment gives the node an assignment that the leader has sent on its own, not as the
 // answer to a report. Such an assignment grants no lease.
 func (s *Server) handleAssignment(_ context.Context, as failover.Assignment) (empty, error) {
-	if as.Node != s.cfg.Self.Name {
+	if as.Node != s.cfg.Self.Name { // leaders of earlier releases send no headerAddressee
 		return empty{}, &api.Error{Code: codeWrongNode, Message: fmt.Sprintf("this is the companion of %s, not of %s: two members have the same address", s.cfg.Self.Name, as.Node)}
 	}
 	if as.Lease = 0; s.isAdmitted() {

@@ -6,12 +6,12 @@
 //	query.go   its text is classified, and its options are applied
 //	run.go     attempts follow each other until one succeeds or must not be repeated
 //	wait.go    the chooser names a node for each attempt, or waits for one
-//	route.go   its rules
+//	route.go   the rules by which the chooser selects a node
 //	shared.go  on a crowded node, a read first tries to share a round trip with others
 //	send.go    the statement and the driver's own queries are sent through a pool.Conn
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows
-//	finish.go  the ledger learns what was written or read
+//	finish.go  the WAL position of the commit or the read is recorded in package ledger
 //
 // hold.go and tx.go take the place of the chooser and of retry.go while the Conn keeps a physical connection.
 //

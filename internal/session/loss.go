@@ -117,7 +117,7 @@ func abandoned(view *topology.View, t wal.Timeline) (fork wal.LSN, gone bool) {
 	return fork, true
 }
 
-// dropLost makes the session forget what was lost, and continue from the given position. It returns
+// dropLost replaces cur, a WAL position that a failover has lost, with the position at. It returns
 // wal.Lost to the one caller that must report the loss, and wal.Kept to all others.
 func (s *State) dropLost(cur *seenPosition, at wal.Position) wal.Verdict {
 	if s.replaceSeen(cur, at, nil) {

@@ -33,9 +33,8 @@ func (a User) WithPassword(password string) User {
 	return a
 }
 
-// Server returns this process's own user. If this process is root, it returns the user
-// "postgres", because PostgreSQL refuses to run as root. If there is no such user, it returns the
-// user "nobody".
+// Server returns the account under which PostgreSQL runs: that of this process, unless it is root.
+// PostgreSQL refuses to run as root, so root gets the account postgres, or nobody if that is missing.
 var Server = sync.OnceValues(func() (User, error) {
 	if os.Geteuid() != 0 {
 		return User{UID: os.Getuid(), GID: os.Getgid()}, nil
