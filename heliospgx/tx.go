@@ -2,7 +2,6 @@ package heliospgx
 
 import (
 	"context"
-	"database/sql/driver"
 	"fmt"
 	"strconv"
 
@@ -10,12 +9,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/engine"
 )
 
 // A block is a transaction of the server, with everything that its savepoints share.
 type block struct {
 	conn       *Conn
-	tx         driver.Tx // nil after the end
+	tx         engine.Tx // nil after the end
 	ownsConn   bool      // whether the end of the transaction releases conn
 	savepoints int
 	prepared   map[string]string // texts of the statements from Prepare, by name
@@ -50,8 +50,8 @@ func (t *transaction) Begin(ctx context.Context) (pgx.Tx, error) {
 	return &transaction{block: t.block, savepoint: name}, nil
 }
 
-// Commit implements pgx.Tx. If ctx has ended before, the transaction is rolled back. Otherwise
-// Commit waits for the answer, because the end of ctx could not undo the COMMIT.
+// Commit implements pgx.Tx. If ctx has ended before, the transaction is rolled back. If it ends
+// while Commit waits for the answer, the error is [helios.ErrOutcomeUnknown].
 func (t *transaction) Commit(ctx context.Context) error {
 	switch {
 	case t.open() != nil:
@@ -64,7 +64,7 @@ func (t *transaction) Commit(ctx context.Context) error {
 	}
 	defer t.end()
 	t.conn.finishLast()
-	return t.tx.Commit()
+	return t.tx.CommitContext(ctx)
 }
 
 // Rollback implements pgx.Tx. The end of a transaction does not need ctx: if the server does not

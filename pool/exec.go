@@ -263,9 +263,7 @@ func (c *Conn) take(msg pgproto3.BackendMessage) error {
 			c.describing[0].desc.ParamOIDs = slices.Clone(m.ParameterOIDs)
 		}
 	case *pgproto3.NotificationResponse:
-		if c.hooks.OnNotification != nil {
-			c.hooks.OnNotification(c.pg, &pgconn.Notification{PID: m.PID, Channel: m.Channel, Payload: m.Payload})
-		}
+		c.takeNotification(m)
 	case *pgproto3.CopyInResponse:
 		return c.refuseCopy()
 	case *pgproto3.CopyOutResponse, *pgproto3.CopyBothResponse:
@@ -375,41 +373,6 @@ func (r *Call) stage() Stage {
 		}
 	}
 	return StageAfter
-}
-
-// takeNotice handles two warnings: a commit has not waited for its standbys, or the server ends the
-// session.
-func (c *Conn) takeNotice(m *pgproto3.NoticeResponse) {
-	// "The transaction has already committed locally, but might not have been
-	// replicated to the standby" (syncrep.c). The code is 57P01 if the session is
-	// terminated, and 01000 if the wait was cancelled. The text is translated, the name
-	// of the routine is not.
-	if m.Routine == "SyncRepWaitForLSN" {
-		c.call.Warned = true
-	}
-	if strings.HasPrefix(m.Code, "57P") { // a crash or an immediate shutdown ends sessions with a warning (quickdie in postgres.c)
-		c.call.endReason = pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))
-	}
-	if c.hooks.OnNotice != nil {
-		c.hooks.OnNotice(c.pg, (*pgconn.Notice)(pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))))
-	}
-}
-
-// takeStatus notes a changed role.
-func (c *Conn) takeStatus(m *pgproto3.ParameterStatus) {
-	switch m.Name {
-	case "in_hot_standby":
-		c.inRecovery = m.Value == "on"
-	case "default_transaction_read_only":
-		// A session that has changed its state may have switched this on itself. The value then says
-		// nothing about the server.
-		c.readOnly, c.readOnlyByRole = m.Value == "on" && !c.dirty, false
-	default:
-		return
-	}
-	if c.status != nil {
-		c.status(c)
-	}
 }
 
 // affected returns the row count at the end of a command tag, such as UPDATE 3 or INSERT 0 1; 0

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"strings"
@@ -97,7 +96,7 @@ func (r *RawRows) Close() (pgconn.CommandTag, error) {
 
 // Begin begins a transaction. It refuses BeginQuery and CommitQuery, because the driver itself
 // sends BEGIN and COMMIT together with other statements.
-func (dc *Conn) Begin(ctx context.Context, o pgx.TxOptions) (driver.Tx, error) {
+func (dc *Conn) Begin(ctx context.Context, o pgx.TxOptions) (Tx, error) {
 	if o.BeginQuery != "" || o.CommitQuery != "" {
 		return nil, errors.New("helios: BeginQuery and CommitQuery are not supported: use the other fields of pgx.TxOptions")
 	}

@@ -7,20 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/fault"
-	"github.com/heliosdb/helios/internal/ledger"
-	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
-	"github.com/heliosdb/helios/wal"
 )
 
 // A tx is a transaction of database/sql. Its BEGIN is sent with the first statement, and COMMIT is
@@ -56,17 +51,6 @@ type tx struct {
 	identity     pool.Identity // the transaction ID and a position after its last write; zero if they are not known
 	unidentified bool          // whether a statement may have written after that position
 }
-
-// Time limits for Commit and Rollback, which have no context.
-const (
-	commitTimeout   = 30 * time.Second
-	rollbackTimeout = 5 * time.Second
-)
-
-var (
-	errCommitTimeout   = fmt.Errorf("no answer to COMMIT within %v", commitTimeout)
-	errRollbackTimeout = fmt.Errorf("no answer to ROLLBACK within %v", rollbackTimeout)
-)
 
 // errAborted returns PostgreSQL's error for a statement in a failed transaction.
 func errAborted() error {
@@ -119,7 +103,7 @@ func (t *tx) declareReadOnly(serializable bool) {
 }
 
 // open makes t the transaction of dc. It sends nothing.
-func (dc *Conn) open(ctx context.Context, t *tx) (driver.Tx, error) {
+func (dc *Conn) open(ctx context.Context, t *tx) (Tx, error) {
 	switch {
 	case dc.tx != nil:
 		return nil, errInTx
@@ -301,101 +285,6 @@ func (t *tx) newTrace(sql string) *trace {
 	return trace
 }
 
-// tryCommit is Commit without the tracer.
-func (t *tx) tryCommit() error {
-	dc := t.dc
-	defer t.end()
-	t.leaveReplica()
-	switch {
-	case !t.begun && !t.failed:
-		return nil
-	case dc.held == nil:
-		return fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNotCommitted, fault.ErrSessionLost))
-	case t.failed:
-		t.rollback()
-		return pgx.ErrTxCommitRollback
-	}
-	ctx := context.Background()
-	if err := dc.settle(ctx); err != nil {
-		return err
-	}
-	if dc.held.TxStatus() == 'E' {
-		t.rollback()
-		return pgx.ErrTxCommitRollback
-	}
-	return t.commit(ctx)
-}
-
-// commit sends COMMIT, with the queries about the commit, and returns the result.
-func (t *tx) commit(ctx context.Context) error {
-	dc := t.dc
-	conn, n := dc.held, dc.heldNode
-	call := n.NewCall(conn)
-	call.End = pool.HelperCommit
-	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager
-	var deferredOn wal.Timeline
-	if routes := dc.cluster.nodes.Routes(); call.Committed && !t.invalidates && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
-		call.Committed, deferredOn = false, routes.View.Timeline
-	}
-	call.Shown = dc.cluster.nodes.PrimarySnapshot().Requested()
-	call.Durability = t.wrote && t.setsLocal
-	call.Confirm = t.wrote && (conn.Touched() || !conn.Warns())
-	var asked ledger.Question
-	if call.Committed {
-		asked = dc.cluster.ledger.Ask()
-	}
-	conn.Limit(commitTimeout, errCommitTimeout)
-	err := conn.Send(ctx)
-	if err == nil {
-		err = conn.Drain(ctx)
-	}
-	conn.Unlimit()
-	defer t.releaseConn()
-	t.setsLocal = t.setsLocal || conn.Touched()
-	switch {
-	case err != nil:
-		result := t.lostCommit(ctx, n, call, err)
-		t.invalidatePrepared(n, call)
-		return result
-	case lostcall.Failed(call):
-		return call.Err
-	case call.EndTag != "COMMIT":
-		return pgx.ErrTxCommitRollback
-	}
-	t.invalidatePrepared(n, call)
-	t.stateOnReplica = t.onReplica && t.setsSession
-	if !t.wrote {
-		return nil
-	}
-	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Relaxed: t.setsLocal, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})
-}
-
-// lostCommit returns the result of a COMMIT that ended with err, without its complete answer.
-func (t *tx) lostCommit(ctx context.Context, n *nodes.Node, call *pool.Call, err error) error {
-	c := t.dc.cluster
-	l := lostcall.Call{Node: n, Session: t.session, Answers: call, Effect: lostcall.CommitsAtEnd, EndsTx: true, PID: t.dc.held.PID(), OwnSyncCommit: t.setsLocal}
-	if !t.wrote {
-		l.Effect = lostcall.CommitsNothing
-	}
-	if !t.unidentified {
-		l.ID = t.identity
-	}
-	if _, broken := errors.AsType[*pool.LostError](err); broken {
-		n.Blame(err)
-		t.loseConn(err)
-	}
-	return c.lost.Outcome(ctx, &l, err)
-}
-
-// invalidatePrepared makes all connections prepare their statements again if the transaction has
-// changed a table. Call it after the COMMIT: until then, other connections can still prepare
-// statements for the old table.
-func (t *tx) invalidatePrepared(n *nodes.Node, commit *pool.Call) {
-	if t.invalidates {
-		t.dc.cluster.ledger.SchemaChanged(n, commit)
-	}
-}
-
 // tryRollback is Rollback without the tracer.
 func (t *tx) tryRollback() {
 	defer t.end()
@@ -462,44 +351,4 @@ func (t *tx) releaseConn() {
 	conn, n := dc.held, dc.heldNode
 	dc.held, dc.heldNode = nil, nil
 	n.GiveBack(conn, &dc.hints)
-}
-
-// A txHandle implements driver.Tx. When the transaction has ended, the Conn reuses its tx. The handle
-// therefore drops the tx, so that a late Commit or Rollback cannot end another transaction.
-type txHandle struct {
-	tx *tx // nil after Commit or Rollback
-}
-
-// Commit implements driver.Tx. After the end of the transaction it returns sql.ErrTxDone.
-func (h *txHandle) Commit() error {
-	t := h.tx
-	if t == nil {
-		return sql.ErrTxDone
-	}
-	trace := t.newTrace("COMMIT")
-	err := t.tryCommit()
-	trace.end(t.ctx, err)
-	h.release()
-	return err
-}
-
-// Rollback implements driver.Tx. It always succeeds. If the server does not answer, the driver
-// closes the connection, and the server rolls the transaction back.
-func (h *txHandle) Rollback() error {
-	t := h.tx
-	if t == nil {
-		return nil
-	}
-	trace := t.newTrace("ROLLBACK")
-	t.tryRollback()
-	trace.end(t.ctx, nil)
-	h.release()
-	return nil
-}
-
-// release empties the ended transaction and keeps it in the Conn for reuse.
-func (h *txHandle) release() {
-	dc := h.tx.dc
-	*h.tx = tx{}
-	dc.freeTx, h.tx = h.tx, nil
 }
