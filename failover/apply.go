@@ -202,6 +202,7 @@ func (s *State) elect(e Elect) error {
 		return err
 	}
 	again := e.Node == s.Primary && s.hasAllCommits()
+	s.last().Lossless = !s.last().Forced && (again || s.SyncSet.Need() > 0 || s.anyComplete(e.Sealed))
 	s.Phase, s.Primary, s.Until = PhaseElected, e.Node, e.Until
 	if !again {
 		s.LongestLease = s.Settings.Lease // the leases of all earlier primaries have surely ended

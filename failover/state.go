@@ -204,8 +204,9 @@ type Transition struct {
 	Timeline  wal.Timeline `json:"timeline,omitempty"`
 	SwitchLSN wal.LSN      `json:"switch_lsn,omitempty"`
 	Timing    Timing       `json:"timing"`
-	Sealed    []Sealed     `json:"sealed,omitempty"`  // the standbys that answered, with their positions
-	Aborted   string       `json:"aborted,omitempty"` // why the epoch's primary did not become ready
+	Lossless  bool         `json:"lossless,omitempty"` // To was shown to have every commit that the previous primary had acknowledged
+	Sealed    []Sealed     `json:"sealed,omitempty"`   // the standbys that answered, with their positions
+	Aborted   string       `json:"aborted,omitempty"`  // why the epoch's primary did not become ready
 }
 
 // Timing shows how long each step of a transition took.

@@ -93,7 +93,7 @@ func TestBatchAfterAFault(t *testing.T) {
 		"write, connection lost after the first statement":  {[]string{insert, other}, insert, pgfake.Fault{Then: pgfake.Cut}, helios.ErrOutcomeUnknown, ""},
 		"write, connection lost after the second statement": {[]string{insert, other}, other, pgfake.Fault{Then: pgfake.Cut}, helios.ErrOutcomeUnknown, "n1"},
 		"write, server shut down before the first result":   {[]string{insert, other}, insert, shutdown, nil, "n1"},
-		"write, server shut down after the first result":    {[]string{insert, other}, other, shutdown, helios.ErrNotCommitted, ""},
+		"write, server shut down after the first result":    {[]string{insert, other}, other, shutdown, nil, "n1"},
 		"write, prepared statement is invalid":              {[]string{insert, other}, insert, void, nil, "n1"},
 	} {
 		t.Run(name, func(t *testing.T) {

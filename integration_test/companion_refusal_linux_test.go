@@ -35,7 +35,7 @@ func postmasterOf(t *testing.T, n *companions.Node) (pid int) {
 func startupOf(postmaster int) int {
 	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", postmaster))
 	for child := range strings.FieldsSeq(string(children)) {
-		if title, _ := os.ReadFile("/proc/" + child + "/cmdline"); bytes.Contains(title, []byte(" startup")) {
+		if title, _ := os.ReadFile("/proc/" + child + "/cmdline"); bytes.Contains(title, []byte(": startup")) { // the title of a new backend ends with the same word
 			pid, _ := strconv.Atoi(child)
 			return pid
 		}

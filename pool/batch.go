@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -28,14 +29,19 @@ func (b *Bound) Encode(c *Conn, p *Prepared, args []any, formats []int16) (err e
 		formats = p.formats
 	}
 	b.Prepared, b.formats = p, formats
-	b.messages, err = c.appendBound(b.messages[:0], p, args, formats)
-	return err
+	out := outbox{buf: b.messages[:0]}
+	if p.text != "" {
+		out.parse("", p.text)
+	}
+	b.messages, err = c.appendBound(out.buf, p, args, formats)
+	return cmp.Or(err, out.err)
 }
 
 // Size returns the number of bytes that are sent for b.
 func (b *Bound) Size() int { return len(b.messages) }
 
-// Fields describes the result columns, with the format in which they are sent.
+// Fields describes the result columns, with the format in which they are sent. For a OneShot, they come
+// with the answer, in [Call.Fields].
 func (b *Bound) Fields() []pgconn.FieldDescription {
 	fields := slices.Clone(b.Prepared.Fields)
 	for i := range fields {

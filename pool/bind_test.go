@@ -80,7 +80,6 @@ func TestMessagesOfTheOutbox(t *testing.T) {
 	o.forget("b")
 	o.executeBinary("c")
 	o.add(describePortal)
-	o.add(flushMessage)
 	o.add(syncMessage)
 	o.addTexts('Q', "SELECT 1")
 	o.addTexts('f', "no")
@@ -92,7 +91,7 @@ func TestMessagesOfTheOutbox(t *testing.T) {
 	for _, m := range []pgproto3.FrontendMessage{
 		&pgproto3.Parse{Name: "a", Query: "SELECT $1"}, &pgproto3.Describe{ObjectType: 'S', Name: "a"},
 		&pgproto3.Close{ObjectType: 'S', Name: "b"}, &pgproto3.Bind{PreparedStatement: "c", ResultFormatCodes: []int16{1}},
-		&pgproto3.Execute{}, &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Flush{}, &pgproto3.Sync{},
+		&pgproto3.Execute{}, &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Sync{},
 		&pgproto3.Query{String: "SELECT 1"}, &pgproto3.CopyFail{Message: "no"}, &pgproto3.Terminate{},
 	} {
 		var err error

@@ -24,21 +24,27 @@ type Call struct {
 	CheckApart  bool      // with Check: HelperPosition has its own Sync, so that the statement's snapshot is newer than the answer
 	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, with its own Sync
 	Begin       string    // the BEGIN of a transaction; "" for none
-	EarlyAnswer bool      // with Identify: also send HelperAssign before Main, and make the server answer both helpers without waiting for the Sync
 	Main        *Prepared // the application's statement, for which Bind was called; nil if there is none
 	Batch       []*Bound  // instead of Main: several statements, executed in one transaction
 	Text        string    // instead of Main: a text with several statements, for the simple protocol
 	Look        bool      // send HelperSight
 	Identify    bool      // send HelperIdentity
+	Assign      bool      // with Identify: send HelperAssign instead
+	CommitApart bool      // send the following helpers in a second flush, when those before have succeeded
 	Durability  bool      // send HelperDurability
 	End         Helper    // HelperCommit or HelperRollback; HelperNone to send neither
-	Confirm     bool      // send helperConfirm; needed if the call commits a write and Conn.Warns reports false
+	Confirm     bool      // check that the commit has waited for its standbys; needed if the call commits a write and Conn.Warns reports false
 	Committed   bool      // send HelperCommitted or HelperShown after Main and End
 	Locks       bool      // send HelperLocks
 
 	Shown        bool // for Committed and ReadLSN: true sends HelperShown, false sends HelperCommitted
 	ApartFromEnd bool // Main has its own Sync, which commits Main; the later helpers are executed even if Main fails
-	Whole        bool // Next returns the rows of Main only after the commit
+	Whole        bool // Next returns the results only after the end of the call
+
+	// EarlyAnswer has no effect.
+	//
+	// Deprecated: use CommitApart.
+	EarlyAnswer bool
 
 	// CommitsNothing means that the call commits no write, so that it may be cancelled at any moment.
 	CommitsNothing bool
@@ -72,15 +78,21 @@ type Call struct {
 	Fatal          bool                      // the server has ended the session
 	Warned         bool                      // a commit may not have waited for its standbys: the server has sent a warning, or was not able to send one
 	Unconfirmed    bool                      // the answer to Confirm is still missing
+	Withheld       bool                      // with CommitApart: the call was lost or interrupted, and End was not sent
+	Commit         CommitMode                // answer to HelperDurability, or else to HelperCommitted: what the commit has waited for
+	Inserted       bool                      // CommitLSN is the insert position, which also covers commits that are not flushed
 
-	endKnown   bool            // findEnd was called
-	dropped    []byte          // rows that Next does not return, and the messages after them, because the connection broke before the commit was answered
-	recalled   bool            // Recall has made the dropped rows available
+	gathered   bool            // keepResults was called
+	recalled   bool            // Recall has made the kept results available
+	unread     []byte          // those of them that Next has not returned
+	last       []byte          // the body of one more message, which is still in the inbox; nil for none
+	lastKind   byte            // its type
+	lost       bool            // the connection broke
+	due        bool            // sendDue must be called when all answers so far have arrived
 	left       int             // number of statements of Batch that are not completed
 	size       int             // about the number of bytes of Batch
 	copying    bool            // Main is a COPY FROM STDIN, which was refused
 	confirmed  bool            // helperConfirm was executed; the next Sync commits it
-	relaxed    bool            // answer to HelperDurability: the commit does not wait for its flush
 	sentBefore int64           // bytes sent on the connection before this call
 	endReason  *pgconn.PgError // the error or warning with which the server ended the session
 	lastWords  *pgconn.PgError // like endReason, but nil unless the server has certainly rolled back the open transaction
@@ -105,7 +117,7 @@ const (
 )
 
 // maxSteps is the maximum number of steps in a call.
-const maxSteps = 16
+const maxSteps = 18
 
 // A step is a part of a call that has its own answer.
 type step struct {
@@ -158,6 +170,8 @@ func (e *LostError) Unwrap() error { return e.Err }
 type InterruptedError struct {
 	Sent bool  // at least one byte of the statement was sent
 	Err  error // cause of the context's end, or the reason given to Limit
+
+	Withheld bool // as in the Call: its COMMIT was not sent, and never will be
 }
 
 // Error names the reason.
@@ -213,8 +227,7 @@ func (c *Conn) sendBefore(r *Call) {
 		if r.CheckApart {
 			c.avoidSerializable(r)
 		}
-		c.add(r, step{kind: stepHelper, helper: HelperPosition})
-		c.sendHelper(HelperPosition)
+		c.sendStep(r, HelperPosition)
 		if r.CheckApart {
 			c.sendSync(r)
 		}
@@ -226,8 +239,7 @@ func (c *Conn) sendBefore(r *Call) {
 	switch {
 	case r.Begin == "" || r.Text != "": // sendMain sends BEGIN and Text together
 	case r.Begin == "BEGIN":
-		c.add(r, step{kind: stepHelper, helper: HelperBegin})
-		c.sendHelper(HelperBegin)
+		c.sendStep(r, HelperBegin)
 	default:
 		c.add(r, step{kind: stepBegin})
 		c.sendBegin(r.Begin)
@@ -252,11 +264,6 @@ func (c *Conn) sendMain(r *Call) {
 	case r.Main == nil && r.Batch == nil:
 		return
 	}
-	if r.EarlyAnswer && r.Identify {
-		c.add(r, step{kind: stepHelper, helper: HelperAssign})
-		c.sendHelper(HelperAssign)
-		c.out.add(flushMessage)
-	}
 	if r.Batch != nil {
 		c.sendBatch(r)
 	} else {
@@ -271,23 +278,28 @@ func (c *Conn) sendMain(r *Call) {
 // sendAfter sends the helpers after the statement, and the last Sync.
 func (c *Conn) sendAfter(r *Call) {
 	if r.Look {
-		c.add(r, step{kind: stepHelper, helper: HelperSight})
-		c.sendHelper(HelperSight)
+		c.sendStep(r, HelperSight)
 	}
-	if r.Identify {
-		c.add(r, step{kind: stepHelper, helper: HelperIdentity})
-		c.sendHelper(HelperIdentity)
-		if r.EarlyAnswer {
-			c.out.add(flushMessage)
-		}
+	switch {
+	case r.Assign:
+		c.sendStep(r, HelperAssign)
+	case r.Identify:
+		c.sendStep(r, HelperIdentity)
 	}
+	if r.due = r.CommitApart; r.due {
+		c.sendSync(r)
+		return
+	}
+	c.sendEnd(r)
+}
+
+// sendEnd sends the end of the transaction, the helpers around it, and the last Sync.
+func (c *Conn) sendEnd(r *Call) {
 	if r.Durability {
-		c.add(r, step{kind: stepHelper, helper: HelperDurability})
-		c.sendHelper(HelperDurability)
+		c.sendStep(r, HelperDurability)
 	}
 	if r.End != HelperNone {
-		c.add(r, step{kind: stepHelper, helper: r.End})
-		c.sendHelper(r.End)
+		c.sendStep(r, r.End)
 	}
 	if r.Confirm {
 		c.sendConfirm(r)
@@ -296,12 +308,35 @@ func (c *Conn) sendAfter(r *Call) {
 		c.sendCommitted(r)
 	}
 	if r.Locks {
-		c.add(r, step{kind: stepHelper, helper: HelperLocks})
-		c.sendHelper(HelperLocks)
+		c.sendStep(r, HelperLocks)
 	}
 	if r.n == 0 || r.steps[r.n-1].kind < stepSync {
 		c.sendSync(r)
 	}
+}
+
+// sendDue sends the part of the call that depends on the answers so far: the end of a call with
+// CommitApart, or a helperConfirm that has turned out to be necessary.
+func (c *Conn) sendDue() error {
+	r := &c.call
+	r.due = false
+	c.written()
+	if r.Unconfirmed {
+		c.sendStep(r, helperConfirm)
+		c.sendSync(r)
+	} else {
+		c.sendEnd(r)
+	}
+	if err := c.out.send(); err != nil {
+		return fmt.Errorf("sending the end of the call: %v", err) //nolint:errorlint // after a partial write, a timeout is no mere interruption
+	}
+	return nil
+}
+
+// sendStep sends a helper as the next step of the call.
+func (c *Conn) sendStep(r *Call, h Helper) {
+	c.add(r, step{kind: stepHelper, helper: h})
+	c.sendHelper(h)
 }
 
 // sendCommitted sends HelperCommitted or HelperShown.
@@ -310,19 +345,21 @@ func (c *Conn) sendCommitted(r *Call) {
 	if r.Shown {
 		helper = HelperShown
 	}
-	c.add(r, step{kind: stepHelper, helper: helper})
-	c.sendHelper(helper)
+	c.sendStep(r, helper)
 }
 
-// sendConfirm sends helperConfirm, which must follow the commit. Without an End, a Sync commits the
+// sendConfirm sends helperWarns or helperConfirm, which must follow the commit. Without an End, a Sync commits the
 // statement, so sendConfirm sends this Sync first if necessary.
 func (c *Conn) sendConfirm(r *Call) {
 	if r.End == HelperNone && r.steps[r.n-1].kind < stepSync {
 		c.sendSync(r)
 	}
 	r.Unconfirmed = true
-	c.add(r, step{kind: stepHelper, helper: helperConfirm})
-	c.sendHelper(helperConfirm)
+	if c.helpers.silent {
+		c.sendStep(r, helperConfirm)
+	} else {
+		c.sendStep(r, helperWarns)
+	}
 }
 
 // add appends a step.
@@ -343,6 +380,8 @@ func (c *Conn) sendSync(r *Call) {
 func (c *Conn) failure(ctx context.Context, err error) error {
 	sent := c.describing == nil && // Parse and Describe execute nothing
 		c.wire.sent.Load() != c.call.sentBefore
+	r := &c.call
+	r.Withheld, r.due = r.Withheld || r.due && !r.Unconfirmed, false
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		c.Abort(nil) // this also ends write
 	}
@@ -351,12 +390,13 @@ func (c *Conn) failure(ctx context.Context, err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		switch {
 		case ctx.Err() != nil:
-			return &InterruptedError{Sent: sent, Err: context.Cause(ctx)}
+			return &InterruptedError{Sent: sent, Err: context.Cause(ctx), Withheld: r.Withheld}
 		case c.limit.cause != nil:
-			return &InterruptedError{Sent: sent, Err: c.limit.cause}
+			return &InterruptedError{Sent: sent, Err: c.limit.cause, Withheld: r.Withheld}
 		}
 	}
 	c.Abort(nil)
+	r.lost = true
 	if cause := c.cause.Load(); cause != nil {
 		err = *cause
 	}

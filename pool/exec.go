@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -33,96 +32,55 @@ const (
 // field Err. Next returns a *[LostError], [ErrCopy], or an *[InterruptedError] if the context given
 // to Send has ended.
 //
-// If Whole is set, Next returns the rows only after the call is known to be committed. Without a
-// commit it returns no row, so that the call may be executed again. If the answer is longer than
-// 64 KiB, Next returns the rows as they arrive.
+// If Whole is set, Next returns the first event only when the call has ended, or when its results are longer
+// than 64 KiB. Idle tells which. If the connection breaks before, it returns no result, so that the call may be
+// executed again.
 func (c *Conn) Next(ctx context.Context) (Event, error) {
-	switch {
-	case c.call.recalled:
-		return c.recall()
-	case c.owed == 0:
-		return EventEnd, nil
+	if r := &c.call; r.Whole {
+		if !r.gathered {
+			if err := c.keepResults(ctx); err != nil {
+				return EventEnd, err
+			}
+		}
+		if event, found, err := c.recall(); found {
+			return event, err
+		}
+		if r.recalled && r.lost {
+			return EventEnd, nil
+		}
 	}
-	for {
+	for c.owed > 0 {
 		kind, body, err := c.in.next()
 		if err != nil {
 			return EventEnd, c.failure(ctx, err)
 		}
-		if r := &c.call; kind == kindDataRow && r.Whole && !r.endKnown && c.current().kind == stepMain {
-			c.in.unread(body)
-			c.findEnd(r)
-			continue
-		}
-		event, found, err := c.receive(kind, body)
-		switch {
-		case err == ErrCopy: //nolint:errorlint // take returns it unwrapped
-			c.disarm()
-			return EventEnd, err
-		case err != nil:
-			c.Abort(err)
-			return EventEnd, c.failure(ctx, err)
-		case !found:
-		case event == EventEnd:
-			c.written()
-			c.disarm()
-			if c.call.copying {
-				return event, ErrCopy
-			}
-			return event, nil
-		default:
+		switch event, found, err := c.receive(kind, body); {
+		case err != nil || found && event == EventEnd:
+			return EventEnd, c.ended(ctx, err)
+		case found:
 			return event, nil
 		}
 	}
+	return EventEnd, nil
 }
 
-// mostWhole is the maximum size of an answer that is kept until its commit is known.
-const mostWhole = 64 << 10
-
-// findEnd finds out how a call with Whole ends, before Next returns its first row. A server that is
-// being shut down can send the rows of a write, and then a FATAL error instead of the commit. If
-// the application had these rows, the write could not be sent again. The wait costs little, because
-// the server sends a short answer in one piece, at the Sync.
-func (c *Conn) findEnd(r *Call) {
-	// If the call has no End, its last Sync commits. r.n+1 is more than the number of statements, so
-	// that the method ahead reads up to the answer to this Sync.
-	statements := r.n + 1
-	for i := r.at; i < r.n && r.End != HelperNone; i++ {
-		if r.steps[i] == (step{kind: stepHelper, helper: r.End}) {
-			statements = i - r.at + 1
-		}
+// ended returns the result of Next after the last message of the call, or after receive has returned err.
+func (c *Conn) ended(ctx context.Context, err error) error {
+	switch {
+	case err == ErrCopy: //nolint:errorlint // take returns it unwrapped
+		c.disarm()
+		c.call.Withheld, c.call.due = c.call.due, false
+		return err
+	case err != nil:
+		c.Abort(err)
+		return c.failure(ctx, err)
 	}
-	r.endKnown = true
-	if c.in.ahead(statements, mostWhole) == broken {
-		r.dropped = c.in.rest()
+	c.written()
+	c.disarm()
+	if c.call.copying {
+		return ErrCopy
 	}
-}
-
-// Recall makes the dropped rows of a call with Whole available: Next returns them, and then the
-// end. Call it if this connection was lost, and another one has shown that the call was committed.
-// Recall returns false, and does nothing, if no rows were dropped.
-func (c *Conn) Recall() bool {
-	r := &c.call
-	if r.dropped == nil {
-		return false
-	}
-	c.in = inbox{from: strings.NewReader(""), buf: r.dropped, wp: len(r.dropped)}
-	r.recalled, r.dropped = true, nil
-	return true
-}
-
-// recall returns the next of the dropped rows.
-func (c *Conn) recall() (Event, error) {
-	for {
-		kind, body, err := c.in.next()
-		switch {
-		case err != nil || kind == kindCommandComplete:
-			c.in.rp = c.in.wp    // drop later messages, which do not belong to Main, or an incomplete message
-			return EventEnd, nil //nolint:nilerr // see above
-		case kind == kindDataRow:
-			c.row, err = readRow(c.row, body)
-			return EventRow, err
-		}
-	}
+	return nil
 }
 
 // receive handles one message. found reports whether the message is an event for the application.
@@ -150,29 +108,33 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 		if len(body) != 1 {
 			return EventEnd, false, errors.New("the server sent an invalid ReadyForQuery")
 		}
-		found = c.takeReady(body[0])
+		if found = c.takeReady(body[0]); found && c.call.due {
+			return EventEnd, false, c.sendDue()
+		}
 		if c.in.release() {
 			clear(c.row[:cap(c.row)]) // the columns were parts of the released buffer
 		}
 		return EventEnd, found, nil
+	case kindDescription:
+		err = c.takeFields(body)
+		c.takeDescription(c.call.Fields)
+		return EventResult, c.current().kind == stepSimple, err
 	default:
-		return c.receiveRare(kind, body)
+		msg, err := decode(kind, body)
+		if err == nil {
+			err = c.take(msg)
+		}
+		return EventEnd, false, err
 	}
 	return EventEnd, false, nil
 }
 
-// receiveRare is receive() for the messages that pgproto3 decodes.
-func (c *Conn) receiveRare(kind byte, body []byte) (event Event, found bool, err error) {
-	msg, err := decode(kind, body)
-	if err != nil {
-		return EventEnd, false, err
-	}
-	if m, ok := msg.(*pgproto3.RowDescription); ok {
-		c.call.Fields = fieldDescriptions(m)
-		c.takeDescription(c.call.Fields)
-		return EventResult, c.current().kind == stepSimple, nil
-	}
-	return EventEnd, false, c.take(msg)
+// takeFields stores the columns of a RowDescription in the call.
+func (c *Conn) takeFields(body []byte) error {
+	var m pgproto3.RowDescription
+	err := m.Decode(body)
+	c.call.Fields = fieldDescriptions(&m)
+	return err
 }
 
 // AwaitPosition reads the answer to a HelperPosition that has a Sync of its own. Next reads the
@@ -215,7 +177,7 @@ func (c *Conn) current() step {
 // takeRow handles a row, and reports whether it is for the application.
 func (c *Conn) takeRow(body []byte) (bool, error) {
 	s := c.current()
-	if s.kind == stepBegin || s.kind == stepSync || s.kind == stepMain && c.call.dropped != nil {
+	if s.kind == stepBegin || s.kind == stepSync {
 		return false, nil
 	}
 	row, err := readRow(c.row, body)
@@ -235,13 +197,13 @@ func (c *Conn) takeReady(txStatus byte) bool {
 	c.txStatus = txStatus
 	c.owed--
 	r := &c.call
-	if c.owed == 0 && r.Unconfirmed {
+	if c.owed == 0 && r.Unconfirmed && !r.due {
 		r.Unconfirmed, r.Warned = false, r.Warned || !r.confirmed
 	}
 	for r.at < r.n {
 		kind := r.steps[r.at].kind
 		r.at++
-		r.Answered = r.Answered || r.Completed
+		r.Answered = r.Answered || r.Completed && !r.CommitApart
 		if kind >= stepSync {
 			break
 		}
@@ -337,7 +299,7 @@ func (c *Conn) takeParsed() {
 func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	r := &c.call
 	answer, at, atBind := pgconn.ErrorResponseToPgError(m), r.stage(), r.binding()
-	r.confirmed = false
+	r.confirmed, r.due = false, false
 	if r.Err == nil {
 		r.Err, r.ErrAt, r.ErrAtBind = answer, at, atBind
 	}

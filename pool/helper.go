@@ -39,9 +39,7 @@ const (
 	// It is sent after a write. If the answer to the COMMIT is lost, these show whether the
 	// transaction was committed.
 	HelperIdentity
-	// HelperAssign is like HelperIdentity, but also makes the server assign the transaction ID. It is
-	// sent before a write that is committed in the same flush. Its answer arrives while the write is
-	// still running.
+	// HelperAssign is like HelperIdentity, but makes the server assign a transaction ID if there is none.
 	HelperAssign
 	// HelperSight asks for the upper bound of the WAL that the read before it can have seen. It
 	// runs after the read, so the bound is never too low.
@@ -63,6 +61,9 @@ const (
 	// helperReadCommitted sets the isolation level until the next Sync. Each transaction begins with the
 	// default level again (StartTransaction in xact.c). SET TRANSACTION would cause a warning outside a block.
 	helperReadCommitted
+	// helperWarns finds out the CommitMode, and whether helperConfirm is needed. The server checks the privilege for all
+	// functions of a query, also in a CASE (ExecInitFunc in execExpr.c), and administrators revoke that for messages.
+	helperWarns
 
 	helperCount
 )
@@ -77,6 +78,7 @@ var helperSQL = [helperCount]string{
 	HelperShown:     committedSQL + `, pg_catalog.pg_current_snapshot()::pg_catalog.text`,
 	HelperDurability: `SELECT pg_catalog.current_setting('synchronous_commit'),` +
 		` CASE WHEN ` + warningsOff + ` THEN pg_catalog.set_config('client_min_messages', 'warning', true) END`,
+	helperWarns: `SELECT ` + warningsOff + `, pg_catalog.current_setting('synchronous_standby_names'), pg_catalog.current_setting('synchronous_commit')`,
 	helperConfirm: `SELECT ` + warningsOff + `, CASE WHEN ` + warningsOff +
 		` AND NOT pg_catalog.texteq(pg_catalog.current_setting('synchronous_standby_names'), '')` +
 		` THEN pg_catalog.pg_logical_emit_message(true, 'helios', pg_catalog.set_config('client_min_messages', 'warning', true)) END`,
@@ -113,6 +115,8 @@ type helpers struct {
 	prepared      [helperCount]bool   // whether the server has accepted the last Parse message
 	execute       [helperCount]string // the messages that execute the statement of the last Parse message
 	generation    int                 // part of the names, so that they are not reused after ForgetAll
+	silent        bool                // the last answer has shown that warnings are off, and that there are synchronous standbys
+	commit        CommitMode          // of the connection, unless a session has changed it
 	sendsWarnings bool                // the server sends warnings, unless a session has changed client_min_messages
 }
 
@@ -132,8 +136,7 @@ func (c *Conn) sendHelper(h Helper) {
 // avoidSerializable sends helperReadCommitted if AvoidSerializable asks for it. The last message must be a Sync.
 func (c *Conn) avoidSerializable(r *Call) {
 	if c.AvoidSerializable && c.txStatus == 'I' {
-		c.add(r, step{kind: stepHelper, helper: helperReadCommitted})
-		c.sendHelper(helperReadCommitted)
+		c.sendStep(r, helperReadCommitted)
 	}
 }
 
@@ -162,26 +165,28 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		}
 	case HelperCommitted:
 		if len(row) == 4 {
-			c.call.readCommitPosition(row)
+			c.readCommitPosition(row)
 		}
 	case HelperShown:
 		if len(row) == 5 {
-			c.call.readCommitPosition(row)
+			c.readCommitPosition(row)
 			c.snapshot = append(c.snapshot[:0], row[4]...)
 			c.call.Snapshot = c.snapshot
 		}
 	case HelperDurability:
-		c.call.relaxed = len(row) == 2 && string(row[0]) == "off"
-	case helperConfirm:
-		warns := len(row) == 2 && len(row[0]) == 1 && row[0][0] == 0
-		c.call.Unconfirmed = !warns
-		// If the session has changed its state, it may have switched warnings on. The answer then does
-		// not prove that warnings stay on after a reset.
-		c.helpers.sendsWarnings = warns && (c.helpers.sendsWarnings || !c.dirty)
+		if len(row) == 2 {
+			c.call.Commit = commitModeOf(row[0])
+		}
+	case helperWarns, helperConfirm:
+		if len(row) >= 2 {
+			c.takeWarns(h, len(row[0]) == 1 && row[0][0] == 0, len(row[1]) > 0)
+		}
+		if len(row) == 3 {
+			c.takeCommitMode(row[2])
+		}
 	case HelperAssign, HelperIdentity:
 		if len(row) == 5 {
 			c.call.Identity = readIdentity(row)
-			c.call.Identity.Early = h == HelperAssign
 		}
 	case HelperSight:
 		if len(row) == 6 && len(row[0]) == 1 {
@@ -194,12 +199,61 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 	}
 }
 
+// takeWarns handles the answer to helperWarns or helperConfirm. standbys is valid only if warns is false.
+func (c *Conn) takeWarns(h Helper, warns, standbys bool) {
+	c.helpers.silent = !warns && standbys
+	c.call.Unconfirmed = c.helpers.silent
+	c.call.due = c.helpers.silent && h == helperWarns
+	// If the session has changed its state, it may have switched warnings on. The answer then does
+	// not prove that warnings stay on after a reset.
+	c.helpers.sendsWarnings = warns && (c.helpers.sendsWarnings || !c.dirty)
+}
+
+// A CommitMode says what a commit waits for. It follows from synchronous_commit.
+type CommitMode uint8
+
+// The modes.
+const (
+	CommitUnknown    CommitMode = iota
+	CommitUnflushed             // off
+	CommitFlushed               // local
+	CommitReplicated            // all other values: it also waits for synchronous standbys
+)
+
+func commitModeOf(setting []byte) CommitMode {
+	switch string(setting) {
+	case "off":
+		return CommitUnflushed
+	case "local":
+		return CommitFlushed
+	default:
+		return CommitReplicated
+	}
+}
+
+// takeCommitMode handles the value of synchronous_commit outside a transaction.
+func (c *Conn) takeCommitMode(setting []byte) CommitMode {
+	mode := commitModeOf(setting)
+	if !c.dirty {
+		c.helpers.commit = mode
+	}
+	if c.call.Commit == CommitUnknown {
+		c.call.Commit = mode
+	}
+	return mode
+}
+
+// CommitMode returns the mode that the last answer to Confirm or Committed has shown. It does not hold for
+// a session that has changed its settings.
+func (c *Conn) CommitMode() CommitMode { return c.helpers.commit }
+
 // readCommitPosition reads CommitLSN from the answer to HelperCommitted or HelperShown. If the
 // commit has waited for its flush, the flush position is exact. Otherwise only the insert position
 // is certainly after the commit record.
-func (r *Call) readCommitPosition(row [][]byte) {
+func (c *Conn) readCommitPosition(row [][]byte) {
+	r, mode := &c.call, c.takeCommitMode(row[2])
 	r.CommitLSN = binaryLSN(row[0])
-	if r.Relaxed || r.relaxed || string(row[2]) == "off" {
+	if r.Inserted = r.Relaxed || r.Commit == CommitUnflushed || mode == CommitUnflushed; r.Inserted {
 		r.CommitLSN = binaryLSN(row[1]).EndOfRecord(r.SegmentSize)
 	}
 	r.CommitTimeline = fileTimeline(row[3])
@@ -258,9 +312,9 @@ type Identity struct {
 	At  wal.Position // at or after the WAL of the transaction, but before its commit record
 	Run Run          // the run of the server
 
-	// Early means that At is before the WAL of the transaction. After a crash or a failover, the
-	// server may have all WAL up to At, but not that of the transaction. It may then reuse XID for
-	// another transaction.
+	// Early is always false.
+	//
+	// Deprecated: the driver asks for the transaction ID only after a write.
 	Early bool
 }
 

@@ -1,7 +1,6 @@
 package pool
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,6 +21,8 @@ type inbox struct {
 	from   io.Reader
 	buf    []byte
 	rp, wp int // buf[rp:wp] was received and not handled yet
+
+	kept []byte // the results of a call with Whole, as messages
 }
 
 const (
@@ -62,52 +63,6 @@ func messageSize(have []byte) int {
 	}
 	return 1 + int(binary.BigEndian.Uint32(have[1:headerSize])) // the length includes its own four bytes, but not the type
 }
-
-// unread undoes the last call of next. body must be what next has returned.
-func (in *inbox) unread(body []byte) { in.rp -= headerSize + len(body) }
-
-// foresight is the result of the method ahead.
-type foresight uint8
-
-const (
-	unforeseen foresight = iota // not known within the limit
-	completed                   // the statements, or the whole call, are completed
-	broken                      // the server sends an error first, or the connection fails
-)
-
-// ahead reads until it is known whether the given number of statements are completed. The
-// messages stay in the buffer. It reads at most limit bytes, and the rest of one message.
-func (in *inbox) ahead(statements, limit int) foresight {
-	for at := 0; ; { // relative to rp, which changes with the buffer
-		have := in.buf[in.rp+at : in.wp]
-		need := messageSize(have)
-		switch {
-		case at+need > limit:
-			return unforeseen
-		case len(have) < need:
-			if in.fill(1<<bits.Len(uint(at+need))) != nil {
-				return broken
-			}
-			continue
-		case need < headerSize:
-			return broken // the method next returns the error
-		}
-		switch have[0] {
-		case kindReady:
-			return completed
-		case kindError:
-			return broken
-		case kindCommandComplete, kindEmptyQuery:
-			if statements--; statements == 0 {
-				return completed
-			}
-		}
-		at += need
-	}
-}
-
-// rest returns a copy of the data that was received and not handled yet.
-func (in *inbox) rest() []byte { return bytes.Clone(in.buf[in.rp:in.wp]) }
 
 // fill reads more data. Above trustedSize, the buffer grows with the data that arrives, not with the
 // length in a message's header.
@@ -156,7 +111,7 @@ func (in *inbox) releaseIfEmpty() bool {
 		return false
 	}
 	reuseBuffer(in.buf)
-	*in = inbox{from: in.from}
+	*in = inbox{from: in.from, kept: in.kept}
 	return true
 }
 
@@ -192,6 +147,7 @@ const (
 	kindCopyData        = 'd'
 	kindCopyDone        = 'c'
 	kindDataRow         = 'D'
+	kindDescription     = 'T'
 	kindEmptyQuery      = 'I'
 	kindError           = 'E'
 	kindNoData          = 'n'
@@ -214,8 +170,6 @@ func decode(kind byte, body []byte) (pgproto3.BackendMessage, error) {
 		msg = new(pgproto3.NoticeResponse)
 	case 'S':
 		msg = new(pgproto3.ParameterStatus)
-	case 'T':
-		msg = new(pgproto3.RowDescription)
 	case 'W':
 		msg = new(pgproto3.CopyBothResponse)
 	case 't':

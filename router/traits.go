@@ -53,6 +53,9 @@ const (
 	// MayChangeNames means that the same name may mean another object afterwards on this connection, for
 	// example because the text may set search_path or the role.
 	MayChangeNames
+	// MayNotify means that the text may send a notification. A transaction that does nothing else gets its
+	// ID only during its commit (PreCommit_Notify in async.c).
+	MayNotify
 
 	traitsKnown Trait = 1 << 31
 )
@@ -92,6 +95,7 @@ func (s *Statement) findTraits() uint32 {
 		(s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET") ||
 			s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary "))))
 	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || s.SetsLocal && s.setsBuiltInParameter())
+	set(MayNotify, all&Opaque != 0 || s.Class >= Write && s.hasName("notify", "pg_notify"))
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }

@@ -27,16 +27,20 @@ type Announcement struct {
 	SystemID uint64       // of the cluster that they report about; 0 if not known
 	Epoch    uint64       // the highest epoch that was reported
 	Timeline wal.Timeline // of the last primary that they know
-	Heard    bool         // bulletins are arriving; if not, the fields above keep their values, and those below are not set
-	Ready    bool         // there is a primary that accepts writes
-	Hold     bool         // new writes wait: there is no primary, or it is about to change
-	Primary  string       // Name of the primary; "" if there is none, or if it is not in the view
-	Stranger string       // address of a primary that is not in the view; "" if there is none
+
+	KeptSince    wal.Timeline // as in the Bulletin
+	Acknowledged wal.LSN      // likewise; it is not kept without bulletins
+
+	Heard    bool   // bulletins are arriving; if not, the fields above keep their values, and those below are not set
+	Ready    bool   // there is a primary that accepts writes
+	Hold     bool   // new writes wait: there is no primary, or it is about to change
+	Primary  string // Name of the primary; "" if there is none, or if it is not in the view
+	Stranger string // address of a primary that is not in the view; "" if there is none
 }
 
 // unheard returns the part of the announcement that stays when no companion is heard any more.
 func (a Announcement) unheard() Announcement {
-	return Announcement{SystemID: a.SystemID, Epoch: a.Epoch, Timeline: a.Timeline}
+	return Announcement{SystemID: a.SystemID, Epoch: a.Epoch, Timeline: a.Timeline, KeptSince: a.KeptSince}
 }
 
 // of returns the announcement if it may be about the cluster with the given system identifier.
@@ -62,6 +66,9 @@ func announce(prev *View, b *Bulletin, at time.Time) *View {
 	from.Told = Announcement{
 		SystemID: b.SystemID, Epoch: b.Epoch, Timeline: max(b.Timeline, prev.Told.Timeline), Heard: true,
 		Hold: b.Hold || b.Phase == phaseFenced || b.Phase == phaseElected, Ready: b.Phase == phaseReady,
+	}
+	if b.Timeline == from.Told.Timeline {
+		from.Told.KeptSince, from.Told.Acknowledged = b.KeptSince, b.Acknowledged
 	}
 	nodes := slices.Clone(prev.Nodes)
 	if b.SystemID == prev.SystemID && b.SystemID != 0 {

@@ -19,6 +19,13 @@ type Bulletin struct {
 	Nodes    []Reported   `json:"nodes"`
 	Warnings []string     `json:"warnings,omitempty"` // problems that an operator should look at
 
+	// KeptSince is the oldest timeline of which Timeline has all commits that have waited for their standbys. It
+	// is 0 if that is not known.
+	KeptSince wal.Timeline `json:"kept_since,omitempty"`
+	// Acknowledged is set while a node is promoted that has all such commits. They end at or before this
+	// position on Timeline.
+	Acknowledged wal.LSN `json:"acknowledged_lsn,omitempty"`
+
 	Companion string `json:"companion"` // which companion sent the bulletin
 	Term      uint64 `json:"term"`      // of the consensus protocol; Term and Seq together order the bulletins of different companions
 	Seq       uint64 `json:"seq"`       // grows within a term

@@ -92,6 +92,9 @@ type Node struct {
 	// the same system identifier and start time are one server.
 	StartedAt time.Time
 
+	InsertLSN  wal.LSN // primary: end of its WAL, also of the part that is not flushed; 0 if not known
+	XMin, XMax uint64  // bounds of the snapshot of the last probe; 0 if not known
+
 	heardAt    time.Time   // when the newest accepted observation arrived, failed probes included
 	doubted    time.Time   // when Doubt was last called; answers to older probes do not remove the doubt
 	replayedAt time.Time   // when the node first reported ReplayLSN
@@ -137,6 +140,8 @@ type Observation struct {
 	History     wal.History // more beginnings of timelines, if reported
 	TimelineLSN wal.LSN     // as in Node; 0 means that Timeline holds for all WAL that the node has replayed
 	StartedAt   time.Time   // as in Node
+	InsertLSN   wal.LSN     // as in Node
+	XMin, XMax  uint64      // as in Node
 	Synchronous bool        // synchronous_standby_names is set, so that commits may wait for standbys
 
 	// Replayed is set if a replica has replayed the end of a transaction since the start of its

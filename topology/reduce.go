@@ -74,6 +74,7 @@ func (n *Node) updatePosition(o *Observation) {
 	if o.SystemID != 0 && n.SystemID != 0 && o.SystemID != n.SystemID {
 		n.forget() // another server has this address
 	}
+	n.InsertLSN, n.XMin, n.XMax = o.InsertLSN, o.XMin, o.XMax
 	if o.Role == RolePrimary {
 		n.CurrentLSN = cmp.Or(o.CurrentLSN, n.CurrentLSN)
 		n.ReceiveLSN, n.ReplayLSN = 0, n.CurrentLSN

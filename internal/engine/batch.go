@@ -84,11 +84,22 @@ func (dc *Conn) SendBatch(ctx context.Context, b *pgx.Batch) (*RawBatch, error) 
 // prepareBatch prepares the statements of the batch and encodes their arguments. If a replica must
 // prove its position and has not prepared all statements yet, the same round trip asks for the proof.
 func (r *run) prepareBatch(ctx context.Context, f *frame) error {
-	b, check := r.q.batch, (func(*pool.Call) bool)(nil)
-	if f.check && !r.conn.AllKnown(b.texts) {
+	b := r.q.batch
+	all, texts := make([]*pool.Prepared, len(b.texts)), make([]string, 0, len(b.texts))
+	for i, sql := range b.texts {
+		if r.oneShotInBatch(sql) {
+			all[i] = pool.OneShot(sql)
+			continue
+		}
+		if texts = append(texts, sql); r.q.unnamed() {
+			r.conn.Forget(sql)
+		}
+	}
+	var check func(*pool.Call) bool
+	if f.check && !r.conn.AllKnown(texts) {
 		check = r.provedFresh
 	}
-	all, err := r.conn.PrepareAll(ctx, b.texts, check)
+	prepared, err := r.conn.PrepareAll(ctx, texts, check)
 	switch {
 	case errors.Is(err, pool.ErrUnwanted):
 		return errBehind
@@ -97,8 +108,26 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 	case check != nil:
 		f.check, r.place.mustProve = false, false
 	}
+	for i := range all {
+		if all[i] == nil {
+			all[i], prepared = prepared[0], prepared[1:]
+		}
+	}
 	r.prepared = all[0]
 	return r.encode(func() error { return r.bindBatch(all) })
+}
+
+// oneShotInBatch reports whether a statement of the batch is parsed only for its execution. It then sees what the
+// earlier ones have done, and its columns come with its answer. Those of FETCH and EXECUTE depend on the session.
+func (r *run) oneShotInBatch(sql string) bool {
+	switch {
+	case r.q.mode == pgx.QueryExecModeExec || r.q.mode == pgx.QueryExecModeSimpleProtocol:
+		return true
+	case r.q.stmt.Class <= router.Write:
+		return false
+	}
+	verb := r.dc.cluster.catalog.Classify(sql, true).Verb
+	return verb == "FETCH" || verb == "EXECUTE"
 }
 
 // bindBatch encodes the arguments of the batch.
@@ -142,7 +171,17 @@ func (b *RawBatch) Fields() []pgconn.FieldDescription {
 	if b.cursor == nil || b.at >= len(b.cursor.run.q.batch.bound) {
 		return nil
 	}
-	return b.cursor.run.q.batch.bound[b.at].Fields()
+	c := b.cursor
+	if bound := c.run.q.batch.bound[b.at]; bound.Prepared.Fields != nil {
+		return bound.Fields()
+	}
+	if !b.done {
+		c.pending = c.advance() // the description precedes it
+	}
+	if c.ended {
+		return nil
+	}
+	return c.run.conn.Result().Fields
 }
 
 // TypeMap is like [RawRows.TypeMap].
@@ -162,7 +201,8 @@ func (b *RawBatch) EndResult() (pgconn.CommandTag, error) {
 		return tag, errNoMoreResults
 	}
 	if c.err == nil {
-		tag = pgconn.NewCommandTag(string(c.run.conn.Result().Tag))
+		call := c.run.conn.Result()
+		tag, call.Fields = pgconn.NewCommandTag(string(call.Tag)), nil
 	}
 	c.run.trace.batchQuery(b, tag, c.err)
 	b.at, b.done, b.begun = b.at+1, false, time.Now()

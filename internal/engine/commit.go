@@ -6,7 +6,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -16,17 +15,6 @@ import (
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
-)
-
-// Time limits for Commit and Rollback, which have no context.
-const (
-	commitTimeout   = 30 * time.Second
-	rollbackTimeout = 5 * time.Second
-)
-
-var (
-	errCommitTimeout   = fmt.Errorf("no answer to COMMIT within %v", commitTimeout)
-	errRollbackTimeout = fmt.Errorf("no answer to ROLLBACK within %v", rollbackTimeout)
 )
 
 // A Tx is a transaction whose commit can have a context.
@@ -41,10 +29,16 @@ type txHandle struct {
 	tx *tx // nil after Commit or Rollback
 }
 
-// Commit implements driver.Tx. After the end of the transaction it returns sql.ErrTxDone.
-func (h *txHandle) Commit() error { return h.CommitContext(context.Background()) }
+// Commit implements driver.Tx. Like pgx/stdlib, it waits until the context of BeginTx ends. After the end of the
+// transaction it returns sql.ErrTxDone.
+func (h *txHandle) Commit() error {
+	if h.tx == nil {
+		return sql.ErrTxDone
+	}
+	return h.CommitContext(h.tx.ctx)
+}
 
-// CommitContext is like Commit, but stops waiting when ctx ends.
+// CommitContext is like Commit, with another context.
 func (h *txHandle) CommitContext(ctx context.Context) error {
 	t := h.tx
 	if t == nil {
@@ -108,6 +102,9 @@ func (t *tx) commit(ctx context.Context) error {
 	conn, n := dc.held, dc.heldNode
 	call := n.NewCall(conn)
 	call.End = pool.HelperCommit
+	if t.wrote && dc.cluster.config.ResolveAll && (t.unidentified || t.identity.XID == 0 && (t.notifies || t.identity.At.LSN == 0)) {
+		call.Identify, call.Assign, call.CommitApart = true, t.notifies, true
+	}
 	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager
 	var deferredOn wal.Timeline
 	if routes := dc.cluster.nodes.Routes(); call.Committed && !t.invalidates && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
@@ -120,20 +117,21 @@ func (t *tx) commit(ctx context.Context) error {
 	if call.Committed {
 		asked = dc.cluster.ledger.Ask()
 	}
-	conn.Limit(commitTimeout, errCommitTimeout)
 	err := conn.Send(ctx)
 	if err == nil {
 		err = conn.Drain(ctx)
 	}
-	conn.Unlimit()
 	defer t.releaseConn()
+	mode := commitMode(conn, call, t.setsLocal)
 	t.setsLocal = t.setsLocal || conn.Touched()
 	switch {
 	case err != nil:
-		result := t.lostCommit(ctx, n, call, err)
+		dc.ownBlock = true // if COMMIT was not sent, the next statement rolls back
+		result := t.lostCommit(ctx, n, call, mode, err)
 		t.invalidatePrepared(n, call)
 		return result
 	case lostcall.Failed(call):
+		dc.ownBlock = call.CommitApart
 		return call.Err
 	case call.EndTag != "COMMIT":
 		return pgx.ErrTxCommitRollback
@@ -143,17 +141,20 @@ func (t *tx) commit(ctx context.Context) error {
 	if !t.wrote {
 		return nil
 	}
-	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Relaxed: t.setsLocal, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})
+	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})
 }
 
 // lostCommit returns the result of a COMMIT that ended with err, without its complete answer.
-func (t *tx) lostCommit(ctx context.Context, n *nodes.Node, call *pool.Call, err error) error {
+func (t *tx) lostCommit(ctx context.Context, n *nodes.Node, call *pool.Call, mode pool.CommitMode, err error) error {
 	c := t.dc.cluster
-	l := lostcall.Call{Node: n, Session: t.session, Answers: call, Effect: lostcall.CommitsAtEnd, EndsTx: true, PID: t.dc.held.PID(), OwnSyncCommit: t.setsLocal}
+	l := lostcall.Call{Node: n, Session: t.session, Answers: call, Effect: lostcall.CommitsAtEnd, EndsTx: true, PID: t.dc.held.PID(), OwnSyncCommit: t.setsLocal, Mode: mode}
 	if !t.wrote {
 		l.Effect = lostcall.CommitsNothing
 	}
-	if !t.unidentified {
+	switch {
+	case call.Identify:
+		l.ID = call.Identity
+	case !t.unidentified && (t.identity.XID != 0 || !t.notifies):
 		l.ID = t.identity
 	}
 	if _, broken := errors.AsType[*pool.LostError](err); broken {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,18 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
+// announce is called before the application gets the first result of a call. From then on, it may know of a
+// write, and expect to read it elsewhere.
+func (r *run) announce() {
+	switch {
+	case !r.conn.Result().Whole || r.place.replica || r.released:
+	case r.conn.Idle():
+		r.recorded, r.result = true, r.outcome(r.conn.Result())
+	default:
+		r.openIn = r.dc.cluster.ledger.BeginWrite(r.place.node, r.q.session)
+	}
+}
+
 // finish ends a call. err is nil if the call was read to its end. finish gives the connection back
 // and returns the result for the application.
 func (r *run) finish(ctx context.Context, err error) error {
@@ -21,11 +34,17 @@ func (r *run) finish(ctx context.Context, err error) error {
 	}
 	switch {
 	case r.released:
+	case r.recorded:
+		err = cmp.Or(err, r.result)
+		r.release()
 	case err != nil:
 		err = r.broke(ctx, err)
 	default:
 		err = r.outcome(r.conn.Result())
 		r.release()
+	}
+	for _, s := range r.openIn {
+		s.TakeBack()
 	}
 	r.trace.end(ctx, err)
 	return err
@@ -35,6 +54,9 @@ func (r *run) finish(ctx context.Context, err error) error {
 // has written and read.
 func (r *run) outcome(call *pool.Call) error {
 	if lostcall.Failed(call) {
+		if r.place.replica && fault.RefusedByStandby(call.Err) {
+			r.q.stmt.Learn() // too late for this call
+		}
 		if r.q.batch != nil {
 			r.recordServerError()
 		} else {
@@ -44,7 +66,7 @@ func (r *run) outcome(call *pool.Call) error {
 	}
 	r.recordExecution()
 	c, q, tx := r.dc.cluster, &r.q, r.dc.tx
-	if tx != nil && call.Identity.XID != 0 {
+	if tx != nil && call.Identify {
 		tx.identity = call.Identity
 	}
 	if call.Look {
@@ -62,23 +84,35 @@ func (r *run) outcome(call *pool.Call) error {
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
 			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint,
-			Relaxed: q.stmt.SetsLocal || r.conn.Touched() || call.Err != nil,
+			Commit: commitMode(r.conn, call, q.stmt.SetsLocal),
 		})
+	}
+}
+
+// commitMode returns what the commit in call has waited for. setsLocal means that its transaction may have
+// changed the setting.
+func commitMode(conn *pool.Conn, call *pool.Call, setsLocal bool) pool.CommitMode {
+	switch {
+	case setsLocal && !call.Durability:
+		return pool.CommitUnknown
+	case call.Commit != pool.CommitUnknown || conn.Touched():
+		return call.Commit
+	default:
+		return conn.CommitMode()
 	}
 }
 
 // calledFunctions returns the result of a statement on the primary that calls functions. According
 // to the catalog, these functions only read. If the statement has no transaction ID, it has written
 // nothing. Otherwise the catalog was wrong, and the text of the statement counts as a write from
-// then on. With resolve=all, the driver itself makes the server assign a transaction ID. The ID then
-// proves nothing.
+// then on. An ID that the driver has had assigned proves nothing.
 func (r *run) calledFunctions(call *pool.Call) error {
 	c, n, session := r.dc.cluster, r.place.node, r.q.session
 	if call.Identity.XID != 0 {
-		if !call.EarlyAnswer {
+		if !call.Assign {
 			r.q.stmt.Learn()
 		}
-		if err := c.ledger.Acknowledged(&ledger.Write{Node: n, Session: session, Call: call, Relaxed: true, Asked: r.asked}); err != nil {
+		if err := c.ledger.Acknowledged(&ledger.Write{Node: n, Session: session, Call: call, Commit: call.Commit, Asked: r.asked}); err != nil {
 			return err
 		}
 	}
@@ -164,7 +198,10 @@ func (r *run) lostCall() lostcall.Call {
 	stmt, call := r.q.stmt, r.conn.Result()
 	l := lostcall.Call{
 		Node: r.place.node, Session: r.q.session, Answers: call, Effect: lostcall.CommitsAtEnd, Listens: r.touchedBefore || stmt.UsesState,
-		ID: call.Identity, PID: r.conn.PID(), OwnSyncCommit: r.conn.Touched(),
+		ID: call.Identity, PID: r.conn.PID(), OwnSyncCommit: r.conn.Touched(), Mode: commitMode(r.conn, call, stmt.SetsLocal),
+	}
+	if l.ID.XID == 0 && stmt.Is(router.MayNotify) {
+		l.ID = pool.Identity{}
 	}
 	switch {
 	case r.q.repeatable():
@@ -173,7 +210,7 @@ func (r *run) lostCall() lostcall.Call {
 		l.Effect = lostcall.CommitsNothing
 	case stmt.Is(router.EndsWithSession):
 		l.Effect = lostcall.ChangesSession
-	case mayCommitEarly(stmt, call):
+	case call.End == pool.HelperNone && mayCommitEarly(stmt, call):
 		l.Effect = lostcall.CommitsOnTheWay
 	}
 	return l

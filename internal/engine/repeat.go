@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -44,6 +45,8 @@ func RepeatTx(ctx context.Context, readOnly bool, run func() error) error {
 // is run again.
 func mayRepeatTx(err error, readOnly bool) bool {
 	switch {
+	case errors.Is(err, session.ErrOnlyRead):
+		return readOnly // it writes nothing that depends on the lost data
 	case errors.Is(err, fault.ErrOutcomeUnknown), errors.Is(err, fault.ErrWriteLost), errors.Is(err, fault.ErrClosed):
 		return false
 	case errors.Is(err, fault.ErrNoPrimary), errors.Is(err, fault.ErrNoReplica), errors.Is(err, fault.ErrSplitBrain):

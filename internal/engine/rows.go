@@ -120,7 +120,9 @@ func (r *cursor) start(event pool.Event) {
 	case pool.EventResult:
 	case pool.EventEnd:
 		r.finish(nil)
+		return
 	}
+	r.run.announce()
 }
 
 // described returns the result columns if the caller chose their formats, or if the

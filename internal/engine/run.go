@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/share"
 	"github.com/heliosdb/helios/internal/strong"
 	"github.com/heliosdb/helios/pool"
@@ -39,6 +40,9 @@ type run struct {
 	committed  bool              // whether the statement has committed although its answer was lost
 	resultLost bool              // whether its rows and their number were lost, too
 	absentFrom *lostcall.History // set after a lost attempt: the statement may be repeated only on a primary with this history
+	recorded   bool              // whether announce has recorded the outcome
+	result     error             // the outcome, if recorded is true
+	openIn     []*session.State  // sessions whose reads use the primary until this write has ended
 	hiddenXIDs []uint64          // transactions for which the last attempt failed with errHidden
 }
 
@@ -47,6 +51,9 @@ type run struct {
 func (r *run) execute(ctx context.Context) (pool.Event, error) {
 	r.trace = r.dc.cluster.newTrace(r.q.stmt.SQL, len(r.q.args))
 	event, err := r.untilFirstEvent(ctx)
+	if r.committed && err == nil && !r.resultLost && r.conn.Recall() {
+		event, err = r.conn.Next(ctx)
+	}
 	if err != nil {
 		r.trace.end(ctx, err)
 	}
@@ -107,9 +114,6 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 		switch {
 		case err == nil && r.committed:
 			dc.lost = r.q.stmt.Is(router.TouchesState) // its session state ended with the connection
-			if !r.resultLost && r.conn.Recall() {
-				return r.conn.Next(ctx)
-			}
 			return pool.EventEnd, nil
 		case err == nil:
 			continue
@@ -179,7 +183,6 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		return r.send(ctx, &f)
 	}
 	f := r.autocommit()
-	f.bufferRows = !r.place.replica && r.q.atomic() // the statement may be repeated as long as the application has received no row
 	return r.send(ctx, &f)
 }
 

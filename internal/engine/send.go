@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/pool"
@@ -27,7 +29,6 @@ type frame struct {
 	end          pool.Helper // after: the COMMIT; HelperNone for none
 	commitLSN    bool        // after: ask for the position of the commit
 	separateSync bool        // the statement has its own Sync, which commits it
-	bufferRows   bool        // keep the rows until the commit is known
 }
 
 // autocommit returns the frame of a statement outside a transaction.
@@ -60,14 +61,14 @@ func (r *run) autocommit() frame {
 	case !eager && !all:
 		return frame{}
 	}
-	if eager && !q.stmt.Invalidates && !r.dc.cluster.ledger.WriteAsksPosition(q.session) {
+	if eager && !q.stmt.Invalidates && !r.dc.cluster.ledger.WriteAsksPosition(q.session) && !q.stmt.SetsLocal {
 		r.deferredOn, eager = routes.View.Timeline, false
 		if !all {
 			return frame{}
 		}
 	}
 	switch {
-	case q.atomic() && q.stmt.Verb != "LOCK":
+	case (q.atomic() || all && r.fitsBlock()) && q.stmt.Verb != "LOCK":
 		// LOCK gets no BEGIN, because it must fail outside a transaction block of the application. In a
 		// block of the driver it would succeed and lock nothing.
 		return frame{begin: "BEGIN", identify: all, durability: q.stmt.SetsLocal, end: pool.HelperCommit, commitLSN: eager}
@@ -80,6 +81,29 @@ func (r *run) autocommit() frame {
 	default:
 		return frame{commitLSN: true, separateSync: true}
 	}
+}
+
+// fitsBlock reports whether a write that is not atomic() does the same between BEGIN and COMMIT, as most DDL
+// and most batches do.
+func (r *run) fitsBlock() bool {
+	const unfit = router.MayCommitEarly | router.CopiesWithClient | router.EndsWithSession
+	q := &r.q
+	if q.batch == nil || q.stmt.TxControl {
+		return q.stmt.Count == 1 && !q.stmt.TxControl && !q.stmt.Is(unfit)
+	}
+	return q.stmt.Class <= router.Write || !slices.ContainsFunc(q.batch.texts, func(sql string) bool {
+		stmt := r.dc.cluster.catalog.Classify(sql, true)
+		return stmt.Is(unfit) && !stmt.Is(router.OnlySets)
+	})
+}
+
+// keepsResults reports whether the application gets the results only when the call has ended. Until then, a write
+// is not recorded for later reads, and a replica may still refuse a later statement or a function.
+func (r *run) keepsResults() bool {
+	if r.place.replica {
+		return r.dc.tx == nil && (r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write)
+	}
+	return r.q.writes() && !r.inOpenTx()
 }
 
 // heldFrame returns the frame of a statement on the connection that dc keeps.
@@ -127,8 +151,9 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	call.Check, call.CheckApart = f.check, f.checkApart
 	call.ReadLSN, call.Begin = f.primaryLSN, f.begin
 	call.Look, call.Identify = f.snapshotLSN, f.identify
-	call.EarlyAnswer = f.end != pool.HelperNone && r.dc.cluster.config.ResolveAll
-	call.Whole, call.CommitsNothing = f.bufferRows, r.commitsNothing()
+	call.CommitApart = f.end != pool.HelperNone && r.dc.cluster.config.ResolveAll
+	call.Assign = call.CommitApart && q.stmt.Is(router.MayNotify)
+	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
 	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.
 	call.Locks = q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock) && r.dc.tx == nil && conn.TxStatus() == 'I'
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
@@ -170,6 +195,7 @@ func (r *run) markState() {
 	}
 	if tx := r.dc.tx; tx != nil {
 		tx.beforeSend(&r.q)
+		tx.notifies = tx.notifies || stmt.Is(router.MayNotify)
 	}
 }
 
@@ -273,10 +299,23 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	case r.place.mustProve && (call.Err == nil || event != pool.EventEnd):
 		return event, errBehind
 	}
-	if event == pool.EventEnd && lostcall.Failed(call) {
-		return event, call.Err
+	if lostcall.Failed(call) && (event == pool.EventEnd || r.conn.Idle() && r.resultsAreVoid(call.Err)) {
+		return pool.EventEnd, call.Err
 	}
 	return event, nil
+}
+
+// resultsAreVoid reports whether the application gets the error of a call at once, and not the results before it.
+// That is so for a single write, and if another node may execute the call.
+func (r *run) resultsAreVoid(refused *pgconn.PgError) bool {
+	switch {
+	case r.place.replica:
+		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused)
+	case r.q.batch != nil:
+		return refused.Code == fault.CodeReadOnly && !r.q.stmt.TxControl && !r.q.stmt.Is(router.MayCommitEarly)
+	default:
+		return r.q.atomic()
+	}
 }
 
 // errBehind means that a replica has not replayed enough, so that its answer cannot be used.

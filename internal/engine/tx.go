@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -23,7 +24,7 @@ import (
 // therefore takes n+1 round trips.
 type tx struct {
 	dc      *Conn
-	ctx     context.Context //nolint:containedctx // the context of BeginTx, for the tracer
+	ctx     context.Context //nolint:containedctx // the context of BeginTx, for Commit and the tracer
 	session *session.State  // the session whose later reads must see the writes of the transaction
 	options *Options        // routing options of the context of BeginTx; nil if there are none
 	begin   string          // the BEGIN with its options
@@ -41,6 +42,7 @@ type tx struct {
 	// What its statements may have done.
 	wrote          bool // changed data
 	invalidates    bool // made prepared statements invalid, as DDL does
+	notifies       bool // sent a notification
 	setsLocal      bool // changed synchronous_commit for the transaction
 	setsSession    bool // changed a setting of the server session
 	stateOnReplica bool // changed a setting on a replica; the setting is lost after the COMMIT
@@ -51,6 +53,11 @@ type tx struct {
 	identity     pool.Identity // the transaction ID and a position after its last write; zero if they are not known
 	unidentified bool          // whether a statement may have written after that position
 }
+
+// rollbackTimeout limits a ROLLBACK. Closing the connection has the same effect.
+const rollbackTimeout = 5 * time.Second
+
+var errRollbackTimeout = fmt.Errorf("no answer to ROLLBACK within %v", rollbackTimeout)
 
 // errAborted returns PostgreSQL's error for a statement in a failed transaction.
 func errAborted() error {

@@ -7,6 +7,7 @@ import (
 	"github.com/heliosdb/helios/internal/catalog"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/router"
 )
 
 // Mode says when the driver learns the WAL position of a write. It has the values of helios.LSNMode.
@@ -36,6 +37,7 @@ type Ledger struct {
 	named    *session.Table
 	asking   chan struct{} // has an element while learnPosition asks for the position of the shared session
 	baseline session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
+	verdict  verdict
 	lost     atomic.Uint64 // number of returned ErrWriteLost
 
 	_       [64]byte      // writes change the next fields, so they get their own cache lines
@@ -59,6 +61,11 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 
 // Close ends the exchange with other ledgers. Call it after the nodes are closed.
 func (l *Ledger) Close() {
+	if l.pending.open(&l.shared) { // no answer will tell the relatives the position of these writes
+		for _, n := range l.nodes.All() {
+			l.relatives(n, func(o *Ledger) { o.shared.MustSee(l.shared.MayBeUnflushed(), true, router.Tables{}) })
+		}
+	}
 	started.remove(l)
 	l.named.Close()
 }

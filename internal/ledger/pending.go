@@ -24,7 +24,7 @@ const askInterval = time.Millisecond
 // writes of the shared session.
 //
 // If the cluster leaves the timeline of the pending writes before the next question, it is not known whether
-// the new timeline contains these writes. One caller then gets ErrWriteLost. The writes stay
+// the new timeline contains these writes. One caller then gets ErrWriteLost, unless the verdict knows better. The writes stay
 // pending until the new primary has returned a position: if they exist there, later reads must see them.
 type pending struct {
 	askedAt  atomic.Int64                    // when the last question was sent, as nodes.Set.Elapsed; 0 before the first
@@ -82,19 +82,22 @@ func (l *Ledger) primaryLoad() int {
 type Question struct {
 	askedAt time.Time // a time before it was sent
 	covers  uint64    // the answer covers this number of unlocated writes of the shared session
+
+	unconfirmed uint64 // likewise, of verdict.unconfirmed
 }
 
 // Ask returns a question that is about to be sent.
 func (l *Ledger) Ask() Question {
 	covers, _ := l.shared.UnlocatedWrites()
-	return Question{time.Now(), covers}
+	unconfirmed, _ := l.verdict.unconfirmed.UnlocatedWrites()
+	return Question{time.Now(), covers, unconfirmed}
 }
 
 // coverPending records that the position of the shared session includes the writes that q covers. It does
-// nothing if the answer came from another timeline than the pending writes, or if some of the writes may be
-// after the flush position.
-func (l *Ledger) coverPending(q Question, on wal.Timeline) {
-	if t := l.pending.timeline.Load(); t != nil && t.number == on && q.covers != 0 && !l.shared.MayBeUnflushed() {
+// nothing if the answer came from another timeline than the pending writes, or if it is the flush position and some of the
+// writes may be after it.
+func (l *Ledger) coverPending(q Question, on wal.Timeline, inserted bool) {
+	if t := l.pending.timeline.Load(); t != nil && t.number == on && q.covers != 0 && (inserted || !l.shared.MayBeUnflushed()) {
 		l.shared.Located(q.covers)
 		l.postponeSettling(q)
 	}
@@ -141,8 +144,11 @@ func (l *Ledger) lostPending(view *topology.View) error {
 	if l.pending.left.Load() == 0 {
 		return nil
 	}
+	if l.verdict.isDue(view) {
+		return errNoVerdict
+	}
 	left := l.pending.left.Swap(0)
-	if left == 0 {
+	if left == 0 || l.verdict.keeps(view, wal.Timeline(left)) {
 		return nil
 	}
 	// If writes with a known position are lost too, the shared session would report them with a second error.

@@ -3,6 +3,7 @@ package ledger
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/nodes"
@@ -18,8 +19,8 @@ import (
 type Write struct {
 	Node       *nodes.Node
 	Session    *session.State
-	Call       *pool.Call   // the answer to the commit
-	Relaxed    bool         // whether the commit may not have waited for its flush
+	Call       *pool.Call // the answer to the commit
+	Commit     pool.CommitMode
 	Asked      Question     // for the position in Call
 	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
 	Footprint  router.Footprint
@@ -57,26 +58,36 @@ func (l *Ledger) forgetTables() {
 
 // record does the work of Acknowledged, for a write that affects the given tables.
 func (l *Ledger) record(w *Write, tables router.Tables) error {
-	switch n, asked := w.Node, w.Asked; {
+	switch n, unflushed := w.Node, mayBeUnflushed(w.Commit); {
 	case w.Call.Warned:
 		l.MayHaveWritten(n, w.Session)
 		return fault.Unknown(n.Name(), errNotReplicated)
 	case w.Call.CommitLSN != 0:
-		if w.Relaxed {
-			// With its own synchronous_commit, the connection may report a position before the writes
-			// of other connections. The position then does not cover these writes.
-			asked.covers = 0
+		if w.Commit != pool.CommitReplicated {
+			l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
 		}
-		return l.position(n, w.Session, w.Call, 0, asked, tables)
+		return l.position(n, w.Session, w.Call, 0, w.Asked, tables)
 	case w.DeferredOn != 0:
-		l.addPending(w.DeferredOn, w.Relaxed, tables)
-		l.tellWrite(n, session.Token{}, w.Relaxed, tables)
+		l.verdict.wrote(w.Commit, session.Token{})
+		l.addPending(w.DeferredOn, unflushed, tables)
+		l.tellWrite(n, session.Token{}, unflushed, tables)
 	case l.cfg.Mode != Off:
-		l.wroteAtUnknownLSN(n, w.Session, w.Relaxed, tables)
+		l.wroteAtUnknownLSN(n, w.Session, w.Commit, tables)
 	default:
 		l.tellWrite(n, session.Token{}, true, tables) // other handles may have another lsn
 	}
 	return nil
+}
+
+// BeginWrite is called if the application gets results of a write on n before the write has ended. Until TakeBack is called for
+// each of the returned sessions, their reads use the primary.
+func (l *Ledger) BeginWrite(n *nodes.Node, s *session.State) []*session.State {
+	all := slices.Compact([]*session.State{&l.shared, s})
+	l.relatives(n, func(o *Ledger) { all = append(all, &o.shared) })
+	for _, s := range all {
+		s.Lend()
+	}
+	return all
 }
 
 // errNotReplicated is the meaning of the warning that PostgreSQL sends if a commit stops waiting
@@ -117,14 +128,19 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		if earlier != 0 {
 			return nil
 		}
-		l.lost.Add(1)
-		return fault.Sent(n.Name(), fmt.Errorf("%w: it was committed on timeline %s, the cluster is on %s", fault.ErrWriteLost, call.CommitTimeline, view.Timeline))
+		if !l.verdict.keeps(view, at.Timeline) {
+			l.lost.Add(1)
+			return fault.Sent(n.Name(), fmt.Errorf("%w: it was committed on timeline %s, the cluster is on %s", fault.ErrWriteLost, call.CommitTimeline, view.Timeline))
+		}
+		l.wroteAtUnknownLSN(n, s, pool.CommitReplicated, tables)
+		return nil
 	}
 	timeline := call.CommitTimeline
 	if timeline == 0 {
 		timeline = view.Timeline
 	}
 	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
+	l.verdict.answered(asked, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
 	if earlier != 0 {
 		if s.AdvanceUnlocated(token) && s == &l.shared {
 			l.tellWrite(n, token, false, tables)
@@ -135,7 +151,7 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 	switch {
 	case earlier == 0:
 		l.tellWrite(n, token, false, tables)
-		l.coverPending(asked, timeline)
+		l.coverPending(asked, timeline, call.Inserted)
 	case timeline != view.Timeline: // a former primary does not have the writes on the new one
 		l.nodes.ProbeAll()
 	default:
@@ -183,12 +199,14 @@ func recordRead(view *topology.View, node string, tenure uint64, s *session.Stat
 
 // WroteAtUnknownLSN records a successful write on n whose position is not known. Reads without a
 // session of their own learn of it only if the write had none either.
-func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, unflushed bool) {
+func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode) {
 	l.doubtCatalogs(n)
-	l.wroteAtUnknownLSN(n, s, unflushed, router.Tables{})
+	l.wroteAtUnknownLSN(n, s, mode, router.Tables{})
 }
 
-func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, unflushed bool, tables router.Tables) {
+func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode, tables router.Tables) {
+	unflushed := mayBeUnflushed(mode)
+	l.verdict.wrote(mode, session.Token{})
 	s.WroteAtUnknownLSN(unflushed, tables)
 	if s == &l.shared {
 		l.tellWrite(n, session.Token{}, unflushed, tables)

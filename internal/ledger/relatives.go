@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 // started holds the clusters of this process that have executed a statement and are not closed. A
@@ -58,6 +59,15 @@ func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
 	}
 }
 
+// relativesArePending reports whether another cluster has writes whose position it has not told yet.
+func (l *Ledger) relativesArePending() bool {
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	return slices.ContainsFunc(started.clusters, func(o *Ledger) bool {
+		return o != l && l.mayShareDatabase(o) && o.nodes.View().SystemID == l.nodes.View().SystemID && o.pending.open(&o.shared)
+	})
+}
+
 // mayShareDatabase reports whether the statements of l and o may use the same database.
 func (l *Ledger) mayShareDatabase(o *Ledger) bool {
 	return l.cfg.Database == o.cfg.Database || l.cfg.Database == "" || o.cfg.Database == ""
@@ -83,7 +93,7 @@ func (l *Ledger) FirstView(view *topology.View, publish func()) {
 
 // tellWrite makes reads through the relatives see a successful write on n. t is its position; the
 // zero Token if that is not known. Then the next read asks the primary. With lsn=eager, l soon tells the
-// position too, so that reads need no primary. If a failover loses the write, only l reports that.
+// position too, so that reads need a primary only until then. If a failover loses the write, only l reports that.
 func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool, tables router.Tables) {
 	l.relatives(n, func(o *Ledger) {
 		if t.LSN == 0 {
@@ -101,7 +111,7 @@ func (l *Ledger) raiseBaseline(view *topology.View) {
 	if view.Primary < 0 || !l.cfg.PrimaryReads {
 		return
 	}
-	at := view.Nodes[view.Primary].CurrentLSN
+	at := endOfCommits(view)
 	for i := range view.Nodes {
 		// Usually all replicas have this position already, and reads need no check.
 		if v := &view.Nodes[i]; i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
@@ -109,4 +119,17 @@ func (l *Ledger) raiseBaseline(view *topology.View) {
 			return
 		}
 	}
+}
+
+// endOfCommits returns a position after all commits on the primary of view. With synchronous_commit = off, they
+// may be after the flush position. But other WAL can stay unflushed for seconds, and no replica would have it.
+// So the insert position counts only if no replica shows that it has all transactions that have ended.
+func endOfCommits(view *topology.View) wal.LSN {
+	p := &view.Nodes[view.Primary]
+	for i := range view.Nodes {
+		if v := &view.Nodes[i]; nodes.IsUpReplica(v) && v.XMin >= p.XMax && v.ReceiveLSN <= p.CurrentLSN {
+			return p.CurrentLSN
+		}
+	}
+	return max(p.CurrentLSN, p.InsertLSN)
 }

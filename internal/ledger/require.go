@@ -46,23 +46,33 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 		}
 	}
 	enough, unlocated := l.affecting(r.View, read)
-	if unlocated && !read.Located && (r.Primary != nil || r.ReadablePrimary != nil || s.MustLocate()) {
+	var all wal.LSN
+	switch {
+	case !unlocated || read.Located:
+	case r.Primary != nil || r.ReadablePrimary != nil:
 		return 0, errNoPosition
+	case s.MustLocate() || s == &l.shared && l.relativesArePending():
+		if all = l.verdict.allWrites(r.View); all == 0 {
+			return 0, errNoPosition
+		}
 	}
 	if s.Ahead(r.View) {
 		l.nodes.ProbeAll()
 		return 0, fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, ErrNewerTimeline))
 	}
+	if l.awaitsVerdict(r.View, s) {
+		return 0, errNoVerdict
+	}
 	lsn, verdict, loss := s.RequiredLSN(r.View)
 	switch {
 	case verdict == wal.Undecided:
 		return 0, errNoSwitchPoint
-	case verdict == wal.Lost && (read.OwnSession || !loss.OnlyRead()):
+	case verdict == wal.Lost && (read.OwnSession || !loss.OnlyRead()) && !l.verdict.excuses(r.View, s, loss):
 		// The shared session reports only the loss of its own writes: the others are those of other
 		// programs, or other handles report them.
 		return 0, l.report(loss)
 	}
-	return max(min(lsn, enough), l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
+	return max(min(lsn, enough), all, l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
 }
 
 // affecting returns an upper bound of the writes that can affect a read, and whether some have an unknown position.
@@ -86,10 +96,22 @@ func (l *Ledger) affecting(view *topology.View, read Reader) (enough wal.LSN, un
 // Lost returns ErrWriteLost, once, if a failover has lost something that a session of the application
 // has seen.
 func (l *Ledger) Lost(view *topology.View, s *session.State) error {
-	if _, verdict, loss := s.RequiredLSN(view); verdict == wal.Lost {
+	if l.awaitsVerdict(view, s) {
+		return errNoVerdict
+	}
+	if _, verdict, loss := s.RequiredLSN(view); verdict == wal.Lost && !l.verdict.excuses(view, s, loss) {
 		return l.report(loss)
 	}
 	return nil
+}
+
+// awaitsVerdict reports whether s would report a loss that the next bulletin may disprove.
+func (l *Ledger) awaitsVerdict(view *topology.View, s *session.State) bool {
+	if !l.verdict.isDue(view) {
+		return false
+	}
+	t := s.Token()
+	return view.History.Holds(wal.Position{Timeline: t.Timeline, LSN: t.LSN}, view.Timeline) == wal.Lost
 }
 
 func (l *Ledger) report(loss *session.Loss) error {

@@ -26,6 +26,7 @@ type Call struct {
 	ID            pool.Identity // the transaction; zero if it is not known completely
 	PID           uint32        // process ID of the server process that executed the call
 	OwnSyncCommit bool          // whether the transaction may have set synchronous_commit
+	Mode          pool.CommitMode
 
 	// AbsentFrom is set by Outcome if the current primary lacks the transaction, but a later one may have it.
 	AbsentFrom   *History
@@ -55,6 +56,7 @@ const (
 //	nothing was sent                                 an error that is safe to retry
 //	the server has answered with an error            that error
 //	the call could not commit anything               the connection error, or ErrNotCommitted
+//	COMMIT was not sent, or there was no write       ErrNotCommitted
 //	the server ended the session before the commit   ErrNotCommitted
 //	the transaction ID is known                      resolve asks the primary
 //	otherwise                                        ErrOutcomeUnknown
@@ -67,7 +69,7 @@ func (c *Resolver) Outcome(ctx context.Context, l *Call, err error) error {
 	}
 	switch answer := l.answer(lost); {
 	case succeeded(l.Answers):
-		c.ledger.WroteAtUnknownLSN(l.Node, l.Session, true)
+		c.ledger.WroteAtUnknownLSN(l.Node, l.Session, l.Mode)
 		return nil
 	case !lost.Sent:
 		return l.withoutEffect(false, lost)
@@ -75,7 +77,7 @@ func (c *Resolver) Outcome(ctx context.Context, l *Call, err error) error {
 		return answer
 	case l.Effect == ReadsOnly:
 		return l.withoutEffect(true, lost)
-	case l.Effect == CommitsNothing, l.Effect == ChangesSession:
+	case l.Effect == CommitsNothing, l.Effect == ChangesSession, l.Answers.Withheld, l.wroteNothing():
 		return fault.Sent(l.Node.Name(), fmt.Errorf("%w: %w", fault.ErrNotCommitted, lost))
 	case lost.Unexecuted, l.Effect == CommitsAtEnd && l.endedBeforeCommit(lost):
 		return fault.Sent(l.Node.Name(), fmt.Errorf("%w: %w", fault.ErrNotCommitted, lost.LastWords))
@@ -100,7 +102,9 @@ func (c *Resolver) Outcome(ctx context.Context, l *Call, err error) error {
 func (c *Resolver) interruptedOutcome(ctx context.Context, l *Call, err error) error {
 	wasSent := true
 	if cut, ok := errors.AsType[*pool.InterruptedError](err); ok {
-		wasSent, err = cut.Sent, cut.Err
+		if wasSent, err = cut.Sent, cut.Err; cut.Withheld {
+			return fault.Sent(l.Node.Name(), fmt.Errorf("%w: %w", fault.ErrNotCommitted, fault.Interrupted(ctx, err)))
+		}
 	}
 	err = fault.Interrupted(ctx, err)
 	if !wasSent || l.Effect <= CommitsNothing {
@@ -108,6 +112,11 @@ func (c *Resolver) interruptedOutcome(ctx context.Context, l *Call, err error) e
 	}
 	c.ledger.MayHaveWritten(l.Node, l.Session)
 	return fault.Unknown(l.Node.Name(), err)
+}
+
+// wroteNothing reports whether the server has said after the last statement that the transaction has no ID.
+func (l *Call) wroteNothing() bool {
+	return l.Effect == CommitsAtEnd && l.ID.XID == 0 && l.ID.At.LSN != 0
 }
 
 // withoutEffect returns the error for a call that has committed nothing. For the COMMIT of a

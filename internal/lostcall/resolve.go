@@ -51,10 +51,6 @@ func (h *History) Matches(n *nodes.Node, r *nodes.Routes) bool {
 // no effect on the old primary, but the new primary may have executed it.
 var ErrOtherHistory = errors.New("the primary was replaced before the statement was repeated, and the new one may have executed it already")
 
-// errUnexecuted means that the last known position is before the WAL of the transaction. The new
-// primary may not have that WAL, and may have reused the transaction ID.
-var errUnexecuted = errors.New("the primary was replaced before the position of the transaction was known")
-
 // errCrashed means that the server may have reused the transaction ID.
 var errCrashed = errors.New("the server was restarted and may have reused the transaction ID")
 
@@ -116,10 +112,6 @@ func (c *Resolver) resolveOnce(ctx context.Context, r *nodes.Routes, l *Call, t 
 		c.nodes.ProbeAll()
 		return statusUnknown, true
 	case wal.Kept:
-		if l.ID.Early && at.Timeline != r.View.Timeline {
-			l.unresolvable = errUnexecuted
-			return statusUnknown, false
-		}
 	}
 	return c.askPrimary(ctx, n, l, t)
 }
@@ -137,15 +129,19 @@ func (c *Resolver) askPrimary(ctx context.Context, n *nodes.Node, l *Call, t *no
 	answer, err := queryStatus(ctx, n, conn, l)
 	call := conn.Result()
 	switch {
+	case isFuture(err) && n != l.Node:
+		l.AbsentFrom = &History{n, c.nodes.View().Timeline}
+		return statusAborted, false
+	case err != nil && !mayAnswerLater(err):
+		l.unresolvable = fmt.Errorf("the primary refuses the question for the outcome: %v", err) //nolint:errorlint // it is not the error of the write
+		return statusUnknown, false
 	case err != nil:
-		return statusUnknown, mayAnswerLater(err)
+		return statusUnknown, true
 	case call.EndTag != "COMMIT" || call.Warned || call.CommitLSN == 0 || call.CommitTimeline < l.ID.At.Timeline:
 		return statusUnknown, true
 	case call.CommitTimeline == l.ID.At.Timeline && call.Identity.Run != l.ID.Run:
 		l.unresolvable = errCrashed
 		return statusUnknown, false
-	case l.ID.Early && call.CommitTimeline != l.ID.At.Timeline:
-		return statusUnknown, true // n was promoted a moment ago, and the routes are older
 	case c.nodes.View().History.Holds(l.ID.At, call.CommitTimeline) != wal.Kept:
 		return statusUnknown, true // n was promoted a moment ago, and the routes are older
 	}
@@ -201,6 +197,13 @@ func queryStatus(ctx context.Context, n *nodes.Node, conn *pool.Conn, l *Call) (
 		err = call.Err
 	}
 	return status, err
+}
+
+// isFuture reports whether the server has never assigned the transaction ID (TransactionIdInRecentPast in
+// xid8funcs.c). A new primary does not know the ID of a transaction without WAL.
+func isFuture(err error) bool {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && refused.Code == "22023" // invalid_parameter_value
 }
 
 // mayAnswerLater reports whether the query for the status may succeed later, after it has failed

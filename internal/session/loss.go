@@ -1,6 +1,7 @@
 package session
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/heliosdb/helios/internal/fault"
@@ -30,13 +31,21 @@ func lossOf(history wal.History, at wal.Position, written wal.LSN, now wal.Timel
 // OnlyRead reports whether the session has only read the lost data, and not written it.
 func (l *Loss) OnlyRead() bool { return l.onlyRead }
 
+// Timeline returns the timeline of the lost position.
+func (l *Loss) Timeline() wal.Timeline { return l.at.Timeline }
+
+// ErrOnlyRead is part of the ErrWriteLost of a session that has lost none of its own writes.
+var ErrOnlyRead = errors.New("the session had read, but not written,")
+
+var errMayHaveWritten = errors.New("the session had written or read")
+
 // Err returns the ErrWriteLost for the application.
 func (l *Loss) Err() error {
-	seen := "the session had written or read"
+	seen := errMayHaveWritten
 	if l.onlyRead {
-		seen = "the session had read, but not written,"
+		seen = ErrOnlyRead
 	}
-	return fmt.Errorf("%w; this statement was not executed: %s up to %s on timeline %s; timeline %s begins at %s",
+	return fmt.Errorf("%w; this statement was not executed: %w up to %s on timeline %s; timeline %s begins at %s",
 		fault.ErrWriteLost, seen, l.at.LSN, l.at.Timeline, l.next.Timeline, l.next.LSN)
 }
 

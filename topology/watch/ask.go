@@ -59,8 +59,8 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint,` +
 	` pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('pg_catalog.pg_read_file(text,bigint,bigint,boolean)'), 'EXECUTE'),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
-	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_snapshot()::pg_catalog.text END,` +
-	` pg_catalog.current_setting('synchronous_standby_names')`
+	` pg_catalog.pg_current_snapshot()::pg_catalog.text, pg_catalog.current_setting('synchronous_standby_names'),` +
+	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END`
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +
@@ -84,6 +84,7 @@ const (
 	colReplayedEnd
 	colSnapshot
 	colStandbyNames
+	colInsert
 	columns // number of columns without those of the control file
 
 	colSystem = iota - 1
@@ -214,6 +215,7 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 	if !a.noControl {
 		o.SystemID = uint64(r.number(colSystem))
 	}
+	fmt.Sscanf(r.text(colSnapshot), "%d:%d", &o.XMin, &o.XMax) //nolint:errcheck // 0 means that they are not known
 	replay := r.lsn(colReplay)
 	if r.text(colRecovery) == "t" {
 		a.sawRecovery = true
@@ -226,7 +228,7 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 		return o, r.err
 	}
 	o.Role, a.hidden = topology.RolePrimary, false
-	o.CurrentLSN = r.lsn(colFlush)
+	o.CurrentLSN, o.InsertLSN = r.lsn(colFlush), r.lsn(colInsert).EndOfRecord(o.Settings.SegmentSize)
 	o.Snapshot = r.text(colSnapshot)
 	o.Timeline = wal.Timeline(r.hex(colTimeline))
 	if a.sawRecovery {

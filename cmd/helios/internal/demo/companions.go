@@ -123,8 +123,16 @@ func companionCommandLine(args ...string) *exec.Cmd {
 	return cmd
 }
 
+// dsn returns the connection string of the driver.
+func (s *companionScene) dsn() string {
+	if s.demo.semisync {
+		return s.cluster.DSN() + "&resolve=all"
+	}
+	return s.cluster.DSN()
+}
+
 func (s *companionScene) open() (*sql.DB, error) {
-	cfg, err := helios.ParseDSN(s.cluster.DSN())
+	cfg, err := helios.ParseDSN(s.dsn())
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +156,7 @@ func (s *companionScene) ready(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.demo.introduce(s.cluster.DSN(), s.demo.nemesis.story())
+	s.demo.introduce(s.dsn(), s.demo.nemesis.story())
 	s.demo.screen.say("commits  are %s; %s is the primary (epoch %d, timeline %s), and the companion of %s leads",
 		told.Settings.Mode, told.Primary, told.Epoch, told.Timeline, told.Leader.Name)
 	primary := s.cluster.Node(told.Primary)

@@ -52,7 +52,8 @@ Counted are:
   errors       all other errors that a call returned, except:
   unknown      writes in progress when the primary failed. The driver returns
                ErrOutcomeUnknown, so the writer looks for the row, and repeats the
-               write if it is missing
+               write if it is missing. With --semisync the driver has resolve=all,
+               and finds out the outcome itself
   write gap    longest time without an acknowledged write since the fault
 
 Besides the driver's clients there is an outsider, which writes directly to the

@@ -1,0 +1,112 @@
+package integration_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/heliospgx"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+)
+
+// withStoppedReplay returns a handle for which the replica is up to date, and then stops the replay there.
+func withStoppedReplay(t *testing.T, c *pgtest.Cluster, params ...string) *sql.DB {
+	t.Helper()
+	ctx, replica := pgtest.Context(t), c.Replicas()[0]
+	pgtest.OK(t, replica.Exec(ctx, "SELECT pg_wal_replay_resume()"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	db := open(t, c, params...)
+	await(t, "a read on the replica", func() bool {
+		route, err := clusterOf(t, db).Explain(ctx, "SELECT count(*) FROM t WHERE id = $1")
+		value[int](t, ctx, db, "SELECT count(*) FROM t WHERE id = $1", 0)
+		return err == nil && route.Role == "replica" && !route.Check
+	})
+	pgtest.OK(t, replica.Exec(ctx, "SELECT pg_wal_replay_pause()"))
+	return db
+}
+
+// A program knows of its write as soon as it has the first result. It need not close the results before it reads.
+func TestAWriteWithOpenResultsIsSeenByReads(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	ctx := pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t (id int);
+		CREATE PROCEDURE add(INOUT n int) LANGUAGE sql AS 'INSERT INTO t VALUES (n) RETURNING id'`))
+	query := func(text string) func(context.Context, *heliospgx.Pool, int) func() {
+		return func(ctx context.Context, p *heliospgx.Pool, id int) func() {
+			rows, err := p.DB().QueryContext(ctx, fmt.Sprintf(text, id))
+			pgtest.OK(t, err)
+			if !rows.Next() {
+				t.Fatalf("%s: no row: %v", text, rows.Err())
+			}
+			return func() { pgtest.OK(t, rows.Close()) }
+		}
+	}
+	id := 0
+	for name, write := range map[string]func(context.Context, *heliospgx.Pool, int) (end func()){
+		"RETURNING":          query("INSERT INTO t VALUES (%d) RETURNING id"),
+		"a large result":     query("INSERT INTO t VALUES (%d) RETURNING repeat('x', 100000)"),
+		"CALL":               query("CALL add(%d)"),
+		"several statements": query("SELECT 1; INSERT INTO t VALUES (%d)"),
+		"a batch": func(ctx context.Context, p *heliospgx.Pool, id int) func() {
+			var b pgx.Batch
+			b.Queue("SELECT 1")
+			b.Queue("INSERT INTO t VALUES ($1)", id)
+			results := p.SendBatch(ctx, &b)
+			_, err := results.Exec()
+			pgtest.OK(t, err)
+			return func() { pgtest.OK(t, results.Close()) }
+		},
+	} {
+		for _, ctx := range []context.Context{ctx, helios.WithSession(ctx, helios.NewSession())} {
+			db := withStoppedReplay(t, c)
+			pool, err := heliospgx.FromDB(db)
+			pgtest.OK(t, err)
+			id++
+			end := write(ctx, pool, id)
+			pgtest.OK(t, c.Primary().Await(ctx, "SELECT count(*) = 1 FROM t WHERE id = $1", id)) // a large result comes before its commit
+			if n := value[int](t, ctx, db, "SELECT count(*) FROM t WHERE id = $1", id); n != 1 {
+				t.Errorf("%s: a read finds %d rows while the results are open, want 1", name, n)
+			}
+			end()
+			pgtest.OK(t, db.Close())
+		}
+	}
+}
+
+// With synchronous_commit = off, a commit is visible before the flush position has reached it.
+func TestAnUnflushedCommitIsSeenThroughOtherHandles(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"wal_writer_delay": "10s"}})
+	ctx := pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (id int)"))
+	const count = "SELECT count(*) FROM t WHERE id = $1"
+	for id := range 3 {
+		pgtest.OK(t, c.WaitCaughtUp(ctx))
+		pgtest.OK(t, c.Primary().Exec(ctx, fmt.Sprintf("SET LOCAL synchronous_commit = off; INSERT INTO t VALUES (%d)", id)))
+		db := open(t, c)
+		for range 5 {
+			if n := value[int](t, ctx, db, count, id); n != 1 {
+				t.Fatalf("a new handle finds %d rows, want 1", n)
+			}
+		}
+		pgtest.OK(t, db.Close())
+		pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO t VALUES (-1)")) // flushes
+	}
+	for i, mode := range []string{"lazy", "eager"} {
+		reader, writer := withStoppedReplay(t, c), open(t, c, "synchronous_commit=off", "lsn="+mode)
+		pgtest.OK(t, c.Replicas()[0].Exec(ctx, "SELECT pg_wal_replay_resume()"))
+		for id := 100 * (i + 1); id%100 < 20; id++ {
+			exec(t, ctx, writer, "UPDATE t SET id = 0 WHERE false")
+			exec(t, ctx, writer, "INSERT INTO t VALUES ($1)", id)
+			for range 3 {
+				if n := value[int](t, ctx, reader, count, id); n != 1 {
+					t.Fatalf("lsn=%s: another handle finds %d rows, want 1", mode, n)
+				}
+			}
+		}
+		pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO t VALUES (-1)"))
+	}
+}
