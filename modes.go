@@ -203,8 +203,8 @@ const (
 	// ResolveTransactions finds out the outcome of transactions. It costs them no
 	// additional round trip.
 	ResolveTransactions ResolveMode = iota
-	// ResolveAll also finds out the outcome of statements outside a transaction. It costs
-	// them no additional round trip, but the server sends its answer in two parts.
+	// ResolveAll also finds out the outcome of statements and batches outside a transaction.
+	// It costs them a second round trip.
 	ResolveAll
 	// ResolveOff never finds out the outcome.
 	ResolveOff

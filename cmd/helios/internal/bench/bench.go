@@ -42,6 +42,7 @@ affects all of them. pgx uses the primary; helios reads from the nodes that the 
                one from any replica
   crowd        concurrent reads by --goroutines, all on the primary; takes
                three times --duration
+  resolve      helios: a write without and with resolve=all; runs only if named
 
 These run only if --workload names them, and compare with pgxpool. Use them with
 more clients than connections, as in --concurrency 64,512:

@@ -35,6 +35,7 @@ func workloads() []workload {
 		{name: "strong", open: strongReads},
 		{name: "check", alone: true, apart: true, open: checks},
 		{name: "crowd", crowded: true, open: crowd},
+		{name: "resolve", named: true, open: resolving},
 		{name: "share", named: true, open: sharing},
 		{name: "sleep", named: true, open: withSlowReads(sleeping)},
 		{name: "sleep-alike", named: true, open: withSlowReads(sleepingAlike)},
@@ -190,6 +191,18 @@ func strongReads(_ context.Context, a *benchTarget, clients int) (*driverSet, er
 		}
 		d, err := a.options(clients).Helios(func(cfg *helios.Config) { cfg.Consistency, cfg.CatchUp = way.level, way.catchUp })
 		if err := f.add(d, err, way.name, func(d *rivals.Driver) rivals.Operation { return d.Read }); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
+
+// resolving() compares writes whose outcome the driver can find out after a failure with plain ones.
+func resolving(_ context.Context, a *benchTarget, clients int) (*driverSet, error) {
+	f := &driverSet{}
+	for _, mode := range []helios.ResolveMode{helios.ResolveTransactions, helios.ResolveAll} {
+		d, err := a.options(clients).Helios(func(cfg *helios.Config) { cfg.Resolve = mode })
+		if err := f.add(d, err, "resolve="+mode.String(), func(d *rivals.Driver) rivals.Operation { return d.Write }); err != nil {
 			return f, err
 		}
 	}
