@@ -7,8 +7,11 @@ import (
 	"fmt"
 
 	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/listen"
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -40,28 +43,54 @@ func runTx(ctx context.Context, db *sql.DB, opts *sql.TxOptions, f func(ctx cont
 
 // Fresh returns a context whose reads see everything that was committed before this call, by any
 // process. The reads can run on replicas, even if ctx has the option [Primary], as in the handler of
-// [Listen]. Fresh asks the primary once.
+// [Listen], or the option [Node]. Fresh asks the primary once. If there is none, it waits like a write.
 //
 // A worker calls it for each job, before it reads what another process has written for this job. The
-// context has a new session with the level [PerSession].
+// context has the level [PerSession]. If ctx has a session, Fresh advances this session, and the
+// context keeps it. Otherwise the context has a new session.
 func Fresh(ctx context.Context, db *sql.DB) (context.Context, error) {
-	c, err := ClusterOf(db)
+	cluster, err := ClusterOf(db)
 	if err != nil {
 		return ctx, err
 	}
-	if c.inner().Config().LSN == ledger.Off {
+	c := cluster.inner()
+	switch cfg := c.Config(); {
+	case cfg.LSN == ledger.Off:
 		return ctx, errors.New("helios: Fresh needs WAL positions: use lsn=eager or lsn=lazy")
+	case cfg.ReplicasOnly:
+		return ctx, fmt.Errorf("helios: Fresh must ask the primary, which %s=%s excludes", sessionAttrsKey, cfg.Target)
 	}
-	fresh := engine.With(WithConsistency(WithSession(ctx, NewSession()), PerSession), func(o *engine.Options) {
-		if o.Hint == router.HintPrimary {
+	fresh := engine.With(WithConsistency(ctx, PerSession), func(o *engine.Options) {
+		if o.Node = ""; o.Hint == router.HintPrimary {
 			o.Hint = router.HintNone
 		}
+		if o.Session == nil && o.ID == "" {
+			o.Session = new(session.State)
+		}
 	})
-	if _, err := db.ExecContext(Primary(fresh), "SELECT 1"); err != nil { // the session then has the position of this read
+	if err := readOnPrimary(fresh, db, c.Nodes()); err != nil {
 		return ctx, err
 	}
 	return fresh, nil
 }
+
+// readOnPrimary gives the session of ctx the position of the primary. The level Strong excludes a
+// primary that accepts no writes, because it may have a successor.
+func readOnPrimary(ctx context.Context, db *sql.DB, set *nodes.Set) error {
+	ctx = Primary(WithConsistency(ctx, Strong))
+	var patience nodes.Patience
+	for {
+		var standby bool
+		if err := db.QueryRowContext(ctx, "SELECT pg_catalog.pg_is_in_recovery()").Scan(&standby); err != nil || !standby {
+			return err
+		}
+		if err := set.Wait(ctx, &patience, set.Routes().Replaced, errDemoted); err != nil {
+			return err
+		}
+	}
+}
+
+var errDemoted = fault.Unsent("", fmt.Errorf("%w: the last known primary has become a standby", ErrNoPrimary))
 
 // A Notification is a message that [Listen] has received. If Missed is set, it stands for messages
 // that may have been missed.
