@@ -124,6 +124,7 @@ func (r *run) afterConnectError(ctx context.Context, t *tries, err error) error 
 	case fault.ConnectCode(err) == fault.CodeNoDatabase && r.place.replica && !r.dc.cluster.config.ReplicasOnly:
 		t.toPrimary = true // the replica has not replayed CREATE DATABASE yet
 		return nil
+	case r.place.replica && n.Refuses(err) && r.othersMayAnswer(t): // other nodes may accept the connection
 	case !fault.MayConnectLater(err):
 		return fault.Unsent(n.Name(), err)
 	}

@@ -291,7 +291,7 @@ func (c *chooser) decideStrong(r *nodes.Routes, q *query, t *tries, p *place) er
 // must prove it.
 func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error {
 	// A tracked read needs the timeline of the data that it sees.
-	need := nodes.Need{OnTimeline: p.minLSN != 0 || q.tracked && len(r.Current) > 0, MinLSN: p.minLSN, Tried: t.tried}
+	need := nodes.Need{OnTimeline: p.minLSN != 0 || q.tracked && len(r.Current) > 0, MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
 	p.node = c.nodes.Pick(r, &need, q.seed)
 	switch {
 	case p.node != nil:
@@ -313,7 +313,7 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 
 // pickSame chooses the replica that has shown p.minLSN to the session, and reports whether it is available.
 func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) bool {
-	need := nodes.Need{OnTimeline: true, Tried: t.tried, Tenure: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
+	need := nodes.Need{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Tenure: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
 	if need.Tenure == 0 {
 		return false
 	}

@@ -24,6 +24,8 @@ import (
 //	3 connections failed within 10 s (*)     all                             it answers a probe;       failed
 //	                                                                         a trial after 5 s
 //	It accepts no further connection (*)     all                             250 ms later              full
+//	It refuses a connection of the pool      those that may use the primary  100 ms later, after more  refuses
+//	                                                                         refusals up to 10 s
 //	It was down or refused, and is up again  nine of ten, then fewer         30 s later                viewed
 //	It has not proven a WAL position         those that need the position,   it proves the position    connected,
 //	since the last connection was made       unless they ask for a proof                               probed, told,
@@ -49,6 +51,8 @@ type fitness struct {
 	mu          sync.Mutex
 	connectedAt time.Time // guarded by mu; when the last connection was made
 	startedAt   time.Time // guarded by mu; start time of the server, from the first probe after connectedAt; zero before that probe
+
+	refusal atomic.Pointer[refusal] // nil if there was none since the last connection
 
 	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
 	missed    atomic.Int32  // failed proofs since the last successful one
@@ -148,6 +152,27 @@ func (f *fitness) full(now time.Time) {
 	f.clock.needUntil(until)
 }
 
+// refuses notes that the replica has refused a connection, and reports whether that is the first refusal in a
+// row. Reads that have waited for connections together count once.
+func (f *fitness) refuses(err error, now time.Time) (first bool) {
+	last, next := f.refusal.Load(), &refusal{err: err}
+	if last != nil {
+		if now.Before(last.until) {
+			return false
+		}
+		next.failures = last.failures + 1
+	}
+	next.until = now.Add(LoginPauses.After(next.failures))
+	f.clock.needUntil(next.until)
+	return f.refusal.CompareAndSwap(last, next) && last == nil
+}
+
+// refusing reports whether reads avoid the replica because of a refusal. now is a result of ruleClock.now.
+func (f *fitness) refusing(now int64) bool {
+	r := f.refusal.Load()
+	return r != nil && now != 0 && now < r.until.UnixNano()
+}
+
 // connected notes that a connection was made. A standby may show an older state than before if it
 // was restarted, or if one of its processes has crashed. In both cases all connections end. So each
 // new connection voids the positions that were proved before.
@@ -155,6 +180,7 @@ func (f *fitness) connected(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.connectedAt, f.startedAt = now, time.Time{}
+	f.refusal.Store(nil)
 	f.forgetLocked()
 }
 

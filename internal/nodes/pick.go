@@ -16,6 +16,7 @@ type Need struct {
 	OnTimeline bool    // whether the replica must be known to be on the cluster's timeline
 	MinLSN     wal.LSN // position that the read must see; 0 for any
 	Prove      bool    // whether the replica will be asked for its position; otherwise it must be known to have MinLSN
+	FallsBack  bool    // whether the primary answers if there is no replica; otherwise the read should get the error of a refusal
 	Tried      []*Node // replicas to avoid
 	Tenure     uint64  // the tenure that the replica must have, see [Node.Tenure]; 0 for any
 }
@@ -28,7 +29,7 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 	}
 	var need router.Need // assigned field by field, because a struct literal costs a copy
 	need.Zone, need.MaxLag, need.Now, need.MaxWeight = s.cfg.Zone, s.cfg.MaxLag, s.clock.now(), r.heaviest
-	if len(want.Tried) > 0 || want.Prove || want.Tenure != 0 {
+	if len(want.Tried) > 0 || want.Prove || want.Tenure != 0 || need.Now != 0 {
 		want.exclude(nodes, &need)
 	}
 	if !want.Prove {
@@ -40,12 +41,13 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 	return nil
 }
 
-// exclude excludes replicas that the statement has already tried, or that have another tenure. If the node
-// must prove a position, it also excludes replicas that have just failed to do so.
+// exclude excludes replicas that the statement has already tried, that refuse connections, or that have another
+// tenure. If the node must prove a position, it also excludes replicas that have just failed to do so.
 func (want *Need) exclude(nodes []*Node, need *router.Need) {
 	now := int64(0)
 	for i, n := range nodes {
-		if want.Prove && n.fitness.rests(want.MinLSN, &now) || slices.Contains(want.Tried, n) || want.Tenure != 0 && want.Tenure != n.Tenure() {
+		if want.Prove && n.fitness.rests(want.MinLSN, &now) || slices.Contains(want.Tried, n) || want.Tenure != 0 && want.Tenure != n.Tenure() ||
+			want.FallsBack && n.fitness.refusing(need.Now) {
 			need.Tried.Add(i)
 		}
 	}

@@ -73,7 +73,7 @@ func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until
 // they need.
 func (n *Node) mayAnswer() bool {
 	lag, known := n.load.Lag()
-	return !n.load.Blocked() && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
+	return !n.load.Blocked() && !n.fitness.refusing(n.set.clock.now()) && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
 }
 
 // pollReplay asks n for its replay position again and again, as long as reads wait.
