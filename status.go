@@ -97,6 +97,9 @@ func (c *Cluster) Status() Status {
 			s.Conns, s.BytesSent, s.BytesReceived = n.Conns(), counts.BytesSent, counts.BytesReceived
 			s.Reads, s.Writes, s.Failures = counts.Reads, counts.Writes, counts.Failures
 			s.ReplayLSN = max(s.ReplayLSN, n.Replayed())
+			if err := n.Refusal(); err != nil && nodes.IsUpReplica(v) {
+				s.Healthy, s.Reason = false, err.Error()
+			}
 		}
 		st.Nodes = append(st.Nodes, s)
 	}
