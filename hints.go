@@ -41,6 +41,7 @@ func MaxStaleness(ctx context.Context, d time.Duration) context.Context {
 // WithCatchUp lets the reads of the context wait up to d for a replica that has not yet replayed what
 // the read must see. After that, the primary executes the read. d replaces catch_up of the DSN. If d
 // is 0, reads do not wait. If d is more than 0, reads with the level [Strong] try a replica too.
+// A read that may use the primary waits for at most half of the time until the deadline of its context.
 func WithCatchUp(ctx context.Context, d time.Duration) context.Context {
 	return engine.With(ctx, func(o *engine.Options) { o.CatchUp = &d })
 }

@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"sync"
@@ -192,6 +193,42 @@ func TestReadsWaitAlthoughAMorePatientReadHasWaitedInVain(t *testing.T) {
 		s.exec(s.Context(), s.db, insert)
 		if got := s.node(s.Context(), s.db); got != "n2" {
 			s.Errorf("the replica was 5 ms behind, but the read went to %s, want n2", got)
+		}
+	})
+}
+
+func TestReadsLeaveThePrimaryTimeBeforeTheirDeadline(t *testing.T) {
+	for _, level := range []string{"session", "strong"} {
+		t.Run(level, func(t *testing.T) {
+			play(t, 2, "catch_up=500ms&consistency="+level, func(s *stage) {
+				s.setLatency(time.Millisecond)
+				s.Node(2).FollowAfter(300 * time.Millisecond)
+				s.exec(s.Context(), s.db, insert)
+				for i, limit := range []time.Duration{80 * time.Millisecond, 20 * time.Millisecond} { // the second read does not wait
+					ctx, cancel := context.WithTimeout(s.Context(), time.Duration(100+i)*time.Millisecond)
+					begun := time.Now()
+					if got := s.node(ctx, s.db); got != "n1" || time.Since(begun) > limit {
+						s.Errorf("read %d went to %s in %v, want n1 within %v", i, got, time.Since(begun), limit)
+					}
+					cancel()
+				}
+				if got := s.node(helios.WithConsistency(s.Context(), helios.PerSession), s.db); got != "n2" {
+					s.Errorf("a read without a deadline went to %s, want n2", got)
+				}
+			})
+		})
+	}
+}
+
+func TestReadsThatCannotUseThePrimaryWaitUntilTheirDeadline(t *testing.T) {
+	play(t, 2, "catch_up=500ms&replica_fallback=error", func(s *stage) {
+		s.setLatency(time.Millisecond)
+		s.Node(2).FollowAfter(80 * time.Millisecond)
+		s.exec(s.Context(), s.db, insert)
+		ctx, cancel := context.WithTimeout(s.Context(), 100*time.Millisecond)
+		defer cancel()
+		if got := s.node(ctx, s.db); got != "n2" {
+			s.Errorf("the read went to %s, want n2", got)
 		}
 	})
 }

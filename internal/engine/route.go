@@ -52,13 +52,14 @@ type tries struct {
 	repeated         int           // how often the statement was repeated on the same node
 	readOnlyRefusals int           // how often a primary refused a write as read-only, but said afterwards that it accepts writes
 	attempts         int
-	alone            bool         // whether the read has tried to join a group
-	resent           int          // how often the statement was repeated after a part of it had been sent
-	hidden           int          // number of waits until the primary shows what the session has read on replicas
-	sees             wal.Position // position that the statement must see, fixed when it begins to wait for a replica
-	located          bool         // whether the positions of all writes before the statement are known
-	catchUpBy        time.Time    // end of the wait for a replica to catch up; zero before the first wait
-	impatient        bool         // whether the statement does not wait any more for a replica to catch up
+	alone            bool          // whether the read has tried to join a group
+	resent           int           // how often the statement was repeated after a part of it had been sent
+	hidden           int           // number of waits until the primary shows what the session has read on replicas
+	sees             wal.Position  // position that the statement must see, fixed when it begins to wait for a replica
+	located          bool          // whether the positions of all writes before the statement are known
+	catchUpBy        time.Time     // end of the wait for a replica to catch up; zero before the first wait
+	catchUp          time.Duration // length of this wait, rounded down to catch_up/2ⁿ, so that reads with similar deadlines learn from each other
+	impatient        bool          // whether the statement does not wait any more for a replica to catch up
 
 	strong *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
 }

@@ -84,6 +84,19 @@ func (t *tries) awaited(r *nodes.Routes) (lsn wal.LSN, known bool) {
 	return t.sees.LSN, t.sees.LSN != 0 && t.sees.Timeline == r.View.Timeline
 }
 
+// limitCatchUp fixes the end of the wait for a replica. If the primary may answer after the wait, it gets
+// at least half of the time that ctx has left.
+func (t *tries) limitCatchUp(ctx context.Context, now time.Time, catchUp time.Duration, fallsBack bool) {
+	limit := catchUp
+	if deadline, ok := ctx.Deadline(); ok && fallsBack {
+		limit = max(min(limit, deadline.Sub(now)/2), 0)
+	}
+	t.catchUpBy, t.catchUp = now.Add(limit), catchUp
+	for t.catchUp > limit {
+		t.catchUp /= 2
+	}
+}
+
 // catchUp waits until a replica can answer q, for catch_up at most. The parameter why is the error
 // that decideReplica has returned for q. The parameter lsn is the position that q must see; it is
 // ignored if why is ledger.ErrUnknownPosition. If the wait fails, catchUp sets t.impatient, so that q does
@@ -91,7 +104,7 @@ func (t *tries) awaited(r *nodes.Routes) (lsn wal.LSN, known bool) {
 func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tries, lsn wal.LSN, why error) {
 	now := time.Now()
 	if t.catchUpBy.IsZero() {
-		t.catchUpBy = now.Add(q.catchUp)
+		t.limitCatchUp(ctx, now, q.catchUp, c.config.fallsBack())
 	}
 	if errors.Is(why, ledger.ErrUnknownPosition) {
 		t.located = c.ledger.Locate(ctx, q.session, t.catchUpBy.Sub(now))
@@ -99,7 +112,7 @@ func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tri
 		return
 	}
 	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
-	if !now.Before(t.catchUpBy) || !c.waiters.Await(ctx, r, lsn, t.catchUpBy, q.catchUp) {
+	if !now.Before(t.catchUpBy) || !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp) {
 		t.impatient = true
 	}
 	// Use only a replica that is known to have the position, and ask no replica for a proof.
