@@ -27,7 +27,7 @@ const (
 	checkShare = 5
 	// keptFor is the time without use after which a name may be forgotten.
 	keptFor = time.Minute
-	// roundLimit is the time limit for one round.
+	// roundLimit is the time limit for one round, without the time to connect.
 	roundLimit = 5 * time.Second
 )
 
@@ -157,7 +157,11 @@ func (f *follower) plan(hasPrimary bool) (due round, pause time.Duration) {
 
 // perform carries out a round on the node n.
 func (f *follower) perform(n *nodes.Node, primary bool, due round) error {
-	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), roundLimit, errTimeout)
+	limit := roundLimit
+	if !f.link.isOpen(n) {
+		limit += n.DialLimit()
+	}
+	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), limit, errTimeout)
 	defer cancel()
 	if primary {
 		f.nodes.Go(func() { // a primary that hangs must not delay the look-ups on other nodes

@@ -42,7 +42,7 @@ type link struct {
 
 // open makes sure that there is a connection to n.
 func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error) {
-	if l.conn != nil && (l.node != n || !l.conn.Usable()) {
+	if !l.isOpen(n) {
 		l.close()
 	}
 	l.node, l.primary = n, primary
@@ -55,6 +55,9 @@ func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error
 	}
 	return err
 }
+
+// isOpen reports whether there is a usable connection to n.
+func (l *link) isOpen(n *nodes.Node) bool { return l.conn != nil && l.node == n && l.conn.Usable() }
 
 // release ends a round.
 func (l *link) release() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/fault"
@@ -17,10 +18,10 @@ import (
 	"github.com/heliosdb/helios/topology/watch"
 )
 
-// connectProbe makes a connection for the prober. It resets settings of the role and the DSN that
-// would make probes fail: a short statement_timeout, and default_transaction_deferrable, which can
-// make a transaction wait for a safe snapshot.
-func (s *Set) connectProbe(ctx context.Context, name string) (*pgconn.PgConn, error) {
+// prepareProbe calls Config.BeforeConnect, and returns a function that makes a connection for the prober.
+// It resets settings of the role and the DSN that would make probes fail: a short statement_timeout, and
+// default_transaction_deferrable, which can make a transaction wait for a safe snapshot.
+func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(context.Context) (*pgconn.PgConn, error), err error) {
 	s.mu.Lock()
 	n := s.nodes[name]
 	s.mu.Unlock()
@@ -28,10 +29,13 @@ func (s *Set) connectProbe(ctx context.Context, name string) (*pgconn.PgConn, er
 		return nil, fmt.Errorf("helios: node %s is not part of the cluster", name)
 	}
 	if err := n.leftAlone(time.Now()); err != nil {
-		return nil, err
+		if _, own := errors.AsType[*beforeConnectError](err); own {
+			return nil, err
+		}
+		return func(context.Context) (*pgconn.PgConn, error) { return nil, err }, nil
 	}
 	begun := time.Now()
-	config, err := n.nextConfig(ctx)
+	config, err := n.probeConfig(ctx)
 	if err != nil {
 		s.loginEnded(n, begun, err)
 		return nil, err
@@ -41,10 +45,36 @@ func (s *Set) connectProbe(ctx context.Context, name string) (*pgconn.PgConn, er
 	config.RuntimeParams["statement_timeout"] = "0"
 	config.RuntimeParams["default_transaction_deferrable"] = "off"
 	refuseUnconfirmed(&config.Config)
-	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
-	s.loginEnded(n, begun, err)
-	return conn, err
+	return func(ctx context.Context) (*pgconn.PgConn, error) {
+		conn, err := pgconn.ConnectConfig(ctx, &config.Config)
+		s.loginEnded(n, begun, err)
+		return conn, err
+	}, nil
 }
+
+// connectProbe makes a connection for the prober.
+func (s *Set) connectProbe(ctx context.Context, name string) (*pgconn.PgConn, error) {
+	connect, err := s.prepareProbe(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return connect(ctx)
+}
+
+// probeConfig is like nextConfig, with connect_timeout as its limit.
+func (n *Node) probeConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+	ctx, cancel := context.WithTimeout(ctx, n.dialLimit())
+	defer cancel()
+	config, err := n.nextConfig(ctx)
+	n.firstConfigAt.CompareAndSwap(0, n.set.Elapsed())
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = &beforeConnectError{fmt.Errorf("no result within connect_timeout (%v): %w", n.dialLimit(), errors.Unwrap(err))}
+	}
+	return config, err
+}
+
+// DialLimit returns the time limit for one attempt to connect to the node.
+func (n *Node) DialLimit() time.Duration { return n.dialLimit() }
 
 // A login is the result of the prober's last attempt to connect to a node. It is immutable.
 // While the prober has a connection, there are no attempts.

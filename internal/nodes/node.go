@@ -19,6 +19,8 @@ type Node struct {
 	set          *Set
 	onlyReported bool // guarded by the set's mu; whether only companions have named the node
 	counts       nodeCounts
+
+	firstConfigAt atomic.Int64 // Set.Elapsed when Config.BeforeConnect first returned to the prober; 0 before
 }
 
 // A server is what the driver knows about the PostgreSQL server of a node.

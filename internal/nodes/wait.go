@@ -60,9 +60,39 @@ func (s *Set) Pause(ctx context.Context, d time.Duration, changed <-chan struct{
 
 // IsKnown reports whether statements may use r. After the start they wait for the first answer of every
 // node, because any node may be the newer primary. The limit depends on probe_timeout, not on failover_wait.
-func (s *Set) IsKnown(r *Routes) bool { return r.View.Settled || !time.Now().Before(s.knownBy) }
+func (s *Set) IsKnown(r *Routes) bool { return r.View.Settled || s.waitedForProbes(r) }
 
-// AwaitKnown waits for newer routes than r, at most until IsKnown returns true.
+// waitedForProbes reports whether the time for the first probes is over. The time that the first calls of
+// Config.BeforeConnect take does not count.
+func (s *Set) waitedForProbes(r *Routes) bool {
+	last, running := s.firstConfigs(r)
+	return !running && !time.Now().Before(s.knownBy) && (last == 0 || s.Elapsed()-last >= int64(2*s.cfg.ProbeTimeout))
+}
+
+// firstConfigs returns the value of Elapsed when the last of the prober's first calls of Config.BeforeConnect
+// has returned, or 0, and whether one is still running. Only the nodes of the DSN count.
+func (s *Set) firstConfigs(r *Routes) (last int64, running bool) {
+	if s.cfg.BeforeConnect == nil || s.knownBy.IsZero() {
+		return 0, false
+	}
+	for _, n := range r.byName {
+		if n.ordinal < len(s.cfg.Addresses) {
+			at := n.firstConfigAt.Load()
+			last, running = max(last, at), running || at == 0 && time.Since(s.knownBy) < n.dialLimit()
+		}
+	}
+	return last, running
+}
+
+// AwaitKnown waits for newer routes than r, or for a time after which IsKnown may return true.
 func (s *Set) AwaitKnown(ctx context.Context, r *Routes) error {
-	return s.Pause(ctx, time.Until(s.knownBy), r.Replaced, fault.Unsent("", fmt.Errorf("%w: not every node has answered yet", fault.ErrNoPrimary)))
+	why := "not every node has answered yet"
+	if _, running := s.firstConfigs(r); running {
+		why = "the function of WithBeforeConnect has not returned yet"
+	}
+	pause := time.Until(s.knownBy)
+	if pause <= 0 {
+		pause = retryPauses.Longest
+	}
+	return s.Pause(ctx, pause, r.Replaced, fault.Unsent("", fmt.Errorf("%w: %s", fault.ErrNoPrimary, why)))
 }

@@ -330,8 +330,10 @@ func (r *reader) note(col int, err error) {
 func brief(err error) error {
 	var pg *pgconn.PgError
 	var op *net.OpError
-	text := strings.Join(strings.Fields(err.Error()), " ")
+	var short *failure
+	text := oneLine(err)
 	switch {
+	case errors.As(err, &short):
 	case errors.As(err, &pg):
 		text = pg.Error()
 	case errors.As(err, &op):
@@ -339,6 +341,8 @@ func brief(err error) error {
 	}
 	return &failure{text, err}
 }
+
+func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
 // A failure is an error with a shorter text.
 type failure struct {

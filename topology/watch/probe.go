@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +46,11 @@ type Prober struct {
 	// Connect makes a connection to the named node, and to no other. It uses ApplicationName and
 	// stops when ctx ends. The prober closes the connection.
 	Connect func(ctx context.Context, node string) (*pgconn.PgConn, error)
+
+	// Prepare, if not nil, is called instead of Connect, and returns a function that connects like Connect.
+	// It does the work that does not depend on the node, such as fetching a token. Its time does not
+	// count against Timeout, so it needs a limit of its own.
+	Prepare func(ctx context.Context, node string) (connect func(context.Context) (*pgconn.PgConn, error), err error)
 
 	// Heard, if not nil, is called with the result of every probe, after it was added to the
 	// board. There is no call if the node accepts no further connection. Calls for different
@@ -212,42 +218,66 @@ func orDefault(d, otherwise time.Duration) time.Duration {
 	return d
 }
 
-// probe sends one probe, with Timeout as its limit, and adds the result to the board.
+// probe sends one probe, and adds the result to the board. If the probe fails on the open connection, it
+// tries a new one: the old session may have been terminated although the node is well.
 func (w *watcher) probe(ctx context.Context) {
-	timeout := orDefault(w.Timeout, DefaultTimeout)
-	limited, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no answer within %v", timeout))
-	defer cancel()
-	o, err := w.ask(limited)
-	if err == nil {
-		w.asker.applyMark(&o)
+	var o topology.Observation
+	var err error
+	left := w.timeout()
+	if w.asker != nil {
+		begun := time.Now()
+		o, err = w.ask(ctx, left, nil)
+		left -= time.Since(begun)
 	}
-	if err != nil || limited.Err() != nil { // the end of the context has closed the socket
-		w.hangUp()
+	if w.asker == nil && left > 0 && ctx.Err() == nil {
+		var connect connectFunc
+		if connect, err = w.prepare(ctx); err == nil {
+			o, err = w.ask(ctx, left, connect)
+		}
 	}
-	if ctx.Err() != nil {
-		return // the prober was stopped, which says nothing about the node
+	if ctx.Err() == nil { // otherwise the prober was stopped, which says nothing about the node
+		w.report(ctx, o, err)
 	}
-	if limited.Err() != nil && err != nil {
-		err = context.Cause(limited)
-	}
-	w.report(ctx, o, err)
 }
 
-// ask sends a probe over the open connection. If that fails, or there is none, it tries a new
-// connection: the old session may have been terminated although the node is well.
-func (w *watcher) ask(ctx context.Context) (topology.Observation, error) {
-	if w.asker != nil {
-		if o, err := w.asker.ask(ctx); err == nil || ctx.Err() != nil {
-			return o, err
+func (p *Prober) timeout() time.Duration { return orDefault(p.Timeout, DefaultTimeout) }
+
+// A connectFunc makes a connection to one node.
+type connectFunc = func(context.Context) (*pgconn.PgConn, error)
+
+// prepare returns the function for the next attempt to connect.
+func (w *watcher) prepare(ctx context.Context) (connectFunc, error) {
+	if w.Prepare == nil {
+		return func(ctx context.Context) (*pgconn.PgConn, error) { return w.Connect(ctx, w.node) }, nil
+	}
+	connect, err := w.Prepare(ctx, w.node)
+	if err != nil {
+		return nil, &failure{oneLine(err), err} // an error of the network in it is not about the node
+	}
+	return connect, nil
+}
+
+// ask sends a probe within limit, after a call of connect unless that is nil. After an error there is no connection.
+func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectFunc) (topology.Observation, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("no answer within %v", w.timeout()))
+	defer cancel()
+	if connect != nil {
+		conn, err := connect(ctx)
+		if err != nil {
+			return topology.Observation{}, cmp.Or(context.Cause(ctx), err)
 		}
+		w.asker = &asker{conn: conn}
+	}
+	o, err := w.asker.ask(ctx)
+	if err != nil {
+		w.hangUp()
+		return o, cmp.Or(context.Cause(ctx), err)
+	}
+	w.asker.applyMark(&o)
+	if ctx.Err() != nil { // the end of the context has closed the socket
 		w.hangUp()
 	}
-	conn, err := w.Connect(ctx, w.node)
-	if err != nil {
-		return topology.Observation{}, err
-	}
-	w.asker = &asker{conn: conn}
-	return w.asker.ask(ctx)
+	return o, nil
 }
 
 func (w *watcher) hangUp() {
