@@ -25,7 +25,9 @@ type DialError struct {
 // "helios: node db1:5432: cannot connect: connection refused".
 func (e *DialError) Error() string {
 	text := strings.Join(strings.Fields(e.Err.Error()), " ") // pgx returns several lines
-	if op, ok := errors.AsType[*net.OpError](e.Err); ok {
+	if hook, ok := errors.AsType[hookError](e.Err); ok {     // an error of the network in it is not about the node
+		text = strings.Join(strings.Fields(hook.Error()), " ")
+	} else if op, ok := errors.AsType[*net.OpError](e.Err); ok {
 		text = op.Error()
 	} else if refused, ok := errors.AsType[*pgconn.PgError](e.Err); ok {
 		text = refused.Error()
@@ -33,6 +35,12 @@ func (e *DialError) Error() string {
 		text = lookup.Error()
 	}
 	return "helios: node " + e.Node + ": cannot connect: " + text
+}
+
+// A hookError is an error of a function of the application that Config.Dial has called.
+type hookError interface {
+	error
+	FromHook()
 }
 
 // Unwrap returns the error of Dial.

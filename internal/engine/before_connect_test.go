@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -58,4 +59,71 @@ func TestErrorOfBeforeConnectReachesTheStatement(t *testing.T) {
 		sealed = false
 		s.exec(s.Context(), s.db, insert)
 	}, helios.WithBeforeConnect(before))
+}
+
+// slowToken returns an option whose function needs d, and counts how often it was cancelled.
+func slowToken(d time.Duration, cancelled *atomic.Int32) helios.ClusterOption {
+	return helios.WithBeforeConnect(func(ctx context.Context, _ *pgx.ConnConfig) error {
+		select {
+		case <-time.After(d):
+			return nil
+		case <-ctx.Done():
+			cancelled.Add(1)
+			return ctx.Err()
+		}
+	})
+}
+
+func TestBeforeConnectHasAllOfConnectTimeout(t *testing.T) {
+	for params, d := range map[string]time.Duration{
+		"":                                   1500 * time.Millisecond,
+		"failover_wait=0":                    3 * time.Second,
+		"connect_timeout=20":                 15 * time.Second,
+		"connect_timeout=20&failover_wait=0": 8 * time.Second,
+	} {
+		t.Run(params, func(t *testing.T) {
+			var cancelled atomic.Int32
+			play(t, 2, params, func(s *stage) {
+				s.exec(s.Context(), s.db, insert)
+				s.node(s.Context(), s.db)
+				s.pass(d + time.Second)
+				if got := s.node(s.Context(), s.db); got != "n2" {
+					s.Errorf("the read went to %s, want n2", got)
+				}
+				s.Node(1).Reset() // the prober must connect again, which says nothing about the node
+				for range 2 * d / time.Second {
+					s.pass(time.Second)
+					s.wantHealthy()
+				}
+				if n := cancelled.Load(); n != 0 {
+					s.Errorf("the function was cancelled %d times", n)
+				}
+			}, slowToken(d, &cancelled))
+		})
+	}
+}
+
+func TestErrorsNameBeforeConnect(t *testing.T) {
+	unreachable := helios.WithBeforeConnect(func(context.Context, *pgx.ConnConfig) error {
+		return &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
+	})
+	for name, tt := range map[string]struct {
+		option   helios.ClusterOption
+		deadline time.Duration
+		want     string
+	}{
+		"too slow":            {slowToken(time.Hour, new(atomic.Int32)), time.Minute, "WithBeforeConnect: no result within connect_timeout (5s)"},
+		"still running":       {slowToken(time.Hour, new(atomic.Int32)), 3 * time.Second, "WithBeforeConnect"},
+		"service unreachable": {unreachable, time.Minute, "WithBeforeConnect: dial tcp"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, 1, "", func(s *stage) {
+				ctx, cancel := context.WithTimeout(s.Context(), tt.deadline)
+				defer cancel()
+				if _, err := s.db.ExecContext(ctx, insert); err == nil || !strings.Contains(err.Error(), tt.want) {
+					s.Errorf("Exec = %v, want an error with %q", err, tt.want)
+				}
+			}, tt.option)
+		})
+	}
 }

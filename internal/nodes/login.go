@@ -52,15 +52,6 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 	}, nil
 }
 
-// connectProbe makes a connection for the prober.
-func (s *Set) connectProbe(ctx context.Context, name string) (*pgconn.PgConn, error) {
-	connect, err := s.prepareProbe(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	return connect(ctx)
-}
-
 // probeConfig is like nextConfig, with connect_timeout as its limit.
 func (n *Node) probeConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.dialLimit())
@@ -219,3 +210,6 @@ func (e *unreachableError) Error() string {
 
 // Unwrap returns ErrNoPrimary and the reasons.
 func (e *unreachableError) Unwrap() []error { return append([]error{fault.ErrNoPrimary}, e.nodes...) }
+
+// FromHook makes pool.DialError show the whole text.
+func (*beforeConnectError) FromHook() {}

@@ -53,7 +53,7 @@ func New(cfg Config) *Set {
 	}
 	s.board = topology.NewBoard(declared...)
 	s.prober = &watch.Prober{
-		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Connect: s.connectProbe, Heard: s.heard, Log: cfg.Log,
+		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Prepare: s.prepareProbe, Heard: s.heard, Log: cfg.Log,
 		Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
 	}
 	if cfg.ReplicasOnly {
