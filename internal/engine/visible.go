@@ -8,16 +8,16 @@ import (
 
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/nodes"
-	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/internal/snapshot"
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/wal"
 )
 
 // This file prevents a session from reading an older state on the primary than it has read on a
 // replica before. Package snapshot says how that can happen.
 
 // errHidden means that the primary does not show yet what the session has read on a replica.
-var errHidden = errors.New("the primary does not show yet what the session has read on a replica, because the commit waits for a synchronous standby")
+var errHidden = errors.New("the primary does not show yet what the session has read on a replica, because a commit may be waiting for a synchronous standby")
 
 // mustCheckVisible reports whether the primary must prove, before it executes q, that it shows
 // what the session has read on replicas.
@@ -70,7 +70,7 @@ func (r *run) isVisible(call *pool.Call) error {
 // the session has read. It returns an error after failover_wait.
 func (r *run) awaitVisible(ctx context.Context, t *tries) error {
 	c := r.dc.cluster
-	if c.excludeUncommitted(ctx, r.q.session, r.hiddenXIDs) {
+	if r.excludeUncommitted(ctx, t) {
 		return nil
 	}
 	if t.hidden++; t.hidden <= shortPauses { // most commits become visible within a millisecond
@@ -87,28 +87,55 @@ const (
 	shortPauses = 5
 )
 
-// excludeUncommitted finds out which of xids the session cannot have seen, such as transactions
-// that run for a long time. It asks a replica that has replayed everything that the session has
-// seen. If a transaction has not committed there, the session has not seen it. excludeUncommitted
-// returns true if this holds for all of xids.
-func (c *Cluster) excludeUncommitted(ctx context.Context, session *session.State, xids []uint64) bool {
-	l := session.OnReplica().Load()
+// excludeUncommitted finds out which of r.hiddenXIDs the session cannot have seen, such as transactions
+// that run for a long time. It returns true if this holds for all of them.
+//
+// It asks a replica that has replayed everything that the session has seen. If a transaction has not
+// committed there, the session has not seen it. Without such a replica, it asks the primary after the
+// short pauses: only the wait for a synchronous standby hides a commit for longer.
+func (r *run) excludeUncommitted(ctx context.Context, t *tries) bool {
+	seen := r.q.session.OnReplica()
+	l := seen.Load()
+	uncommitted, err := r.dc.cluster.uncommittedOnReplica(ctx, l.At, r.hiddenXIDs)
+	if err != nil && t.hidden >= shortPauses {
+		uncommitted, err = r.notWaitingOnPrimary(ctx)
+	}
+	if err != nil || len(uncommitted) == 0 {
+		return false
+	}
+	next := l
+	next.Exclude(uncommitted)
+	seen.Replace(l, next)
+	return len(uncommitted) == len(r.hiddenXIDs)
+}
+
+// uncommittedOnReplica returns those of xids that have not committed on a replica that has replayed lsn.
+func (c *Cluster) uncommittedOnReplica(ctx context.Context, lsn wal.LSN, xids []uint64) ([]uint64, error) {
 	for _, n := range c.nodes.Routes().Current {
 		conn, err := n.Borrow(ctx)
 		if err != nil {
 			continue
 		}
-		uncommitted, err := snapshot.QueryUncommitted(ctx, conn, l.At, xids)
+		uncommitted, err := snapshot.QueryUncommitted(ctx, conn, lsn, xids)
 		n.GiveBack(conn, nil)
-		if err != nil || uncommitted == nil {
-			continue
+		if err == nil {
+			return uncommitted, nil
 		}
-		next := l
-		next.Exclude(uncommitted)
-		session.OnReplica().Replace(l, next)
-		return len(uncommitted) == len(xids)
 	}
-	return false
+	return nil, snapshot.ErrNoAnswer
+}
+
+// notWaitingOnPrimary returns those of r.hiddenXIDs that do not wait for a synchronous standby.
+func (r *run) notWaitingOnPrimary(ctx context.Context) ([]uint64, error) {
+	conn := r.dc.held // it may be the only connection of the pool
+	if conn == nil {
+		var err error
+		if conn, err = r.place.node.Borrow(ctx); err != nil {
+			return nil, err
+		}
+		defer r.place.node.GiveBack(conn, nil)
+	}
+	return snapshot.QueryNotWaiting(ctx, conn, r.hiddenXIDs)
 }
 
 // awaitVisibleHeld does the same as checkVisible and awaitVisible for a statement on a kept

@@ -25,7 +25,7 @@ func (s *stage) hideCommit(d time.Duration, open string) {
 		hidden := time.Now().Before(until)
 		switch at := n.Position().LSN; {
 		case strings.Contains(sql, "pg_xact_status(xid"):
-			return pgfake.Reply{Columns: pgfake.Row("").Columns, Rows: [][]any{{nullIfEmpty(open)}}}, true
+			return pgfake.Row(open), true
 		case n != s.Node(1), isProbe(sql):
 			return pgfake.Reply{}, false
 		case sql == visible && hidden:
@@ -38,13 +38,6 @@ func (s *stage) hideCommit(d time.Duration, open string) {
 			return pgfake.Reply{}, false
 		}
 	})
-}
-
-func nullIfEmpty(text string) any {
-	if text == "" {
-		return nil
-	}
-	return text
 }
 
 func TestReadOnThePrimarySeesWhatTheSessionHasReadOnAReplica(t *testing.T) {

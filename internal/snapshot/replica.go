@@ -1,7 +1,9 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -101,7 +103,7 @@ func cutNumber(text []byte) (n uint64, rest []byte) {
 	return n, nil
 }
 
-// Exclude notes transactions that a replica at the position of l has not committed.
+// Exclude notes transactions that the replica has not shown.
 func (l *Replica) Exclude(xids []uint64) {
 	if l.uncommitted != nil {
 		xids = slices.Concat(*l.uncommitted, xids)
@@ -109,12 +111,32 @@ func (l *Replica) Exclude(xids []uint64) {
 	l.uncommitted = &xids
 }
 
-// QueryUncommitted returns those of xids that have not committed on the replica of conn. It returns nil
-// if there are none, or if the replica has not replayed minLSN.
-func QueryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids []uint64) (uncommitted []uint64, err error) {
-	const query = `SELECT CASE WHEN pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_last_wal_replay_lsn() >= $1::pg_catalog.pg_lsn THEN` +
-		` (SELECT pg_catalog.string_agg(xid, ',') FROM pg_catalog.unnest(pg_catalog.string_to_array($2, ',')) xid` +
+// ErrNoAnswer means that a server cannot tell which transactions a session has seen.
+var ErrNoAnswer = errors.New("the server has another role, or has not replayed enough")
+
+// QueryUncommitted returns those of xids that have not committed on the replica of conn. The error is
+// ErrNoAnswer if the replica has not replayed minLSN.
+func QueryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids []uint64) ([]uint64, error) {
+	const query = `SELECT CASE WHEN pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_last_wal_replay_lsn() >= $2::pg_catalog.pg_lsn THEN` +
+		` (SELECT COALESCE(pg_catalog.string_agg(xid, ','), '') FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')) xid` +
 		` WHERE pg_catalog.pg_xact_status(xid::pg_catalog.xid8) <> 'committed') END`
+	return queryXIDs(ctx, conn, query, xids, minLSN.String())
+}
+
+// QueryNotWaiting returns those of xids that certainly do not wait for a synchronous standby on the
+// primary of conn. These are all if synchronous_standby_names is empty (SyncRepWaitForLSN in syncrep.c).
+// Otherwise they are those whose process has another wait event, or none. A user sees state and wait
+// event only for its own roles, unless it has pg_read_all_stats (pg_stat_get_activity in pgstatfuncs.c).
+func QueryNotWaiting(ctx context.Context, conn *pool.Conn, xids []uint64) ([]uint64, error) {
+	const query = `SELECT CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN` +
+		` (SELECT COALESCE(pg_catalog.string_agg(id, ','), '') FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')) id` +
+		` WHERE pg_catalog.current_setting('synchronous_standby_names') = '' OR id::pg_catalog.xid8::pg_catalog.xid IN` +
+		` (SELECT backend_xid FROM pg_catalog.pg_stat_get_activity(NULL) WHERE state IS NOT NULL AND wait_event IS DISTINCT FROM 'SyncRep')) END`
+	return queryXIDs(ctx, conn, query, xids)
+}
+
+// queryXIDs executes a query whose first argument and whose result are lists of transaction IDs.
+func queryXIDs(ctx context.Context, conn *pool.Conn, query string, xids []uint64, more ...any) (found []uint64, err error) {
 	list := make([]string, len(xids))
 	for i, xid := range xids {
 		list[i] = strconv.FormatUint(xid, 10)
@@ -122,7 +144,7 @@ func QueryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids
 	call := conn.NewCall()
 	call.Main = pool.OneShot(query)
 	call.Begin, call.End = "BEGIN ISOLATION LEVEL READ COMMITTED", pool.HelperCommit // a standby refuses the default if that is serializable
-	if err := conn.Bind(call.Main, []any{minLSN.String(), strings.Join(list, ",")}, nil); err != nil {
+	if err := conn.Bind(call.Main, append([]any{strings.Join(list, ",")}, more...), nil); err != nil {
 		return nil, err
 	}
 	if err := conn.Send(ctx); err != nil {
@@ -130,12 +152,15 @@ func QueryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids
 	}
 	event, err := conn.Next(ctx)
 	if err != nil || event != pool.EventRow {
-		return nil, err
+		return nil, cmp.Or(err, ErrNoAnswer)
 	}
-	for text := slices.Clone(conn.Row()[0]); len(text) > 0; {
+	if conn.Row()[0] == nil {
+		return nil, cmp.Or(conn.Drain(ctx), ErrNoAnswer)
+	}
+	for text := conn.Row()[0]; len(text) > 0; {
 		var xid uint64
 		xid, text = cutNumber(text)
-		uncommitted = append(uncommitted, xid)
+		found = append(found, xid)
 	}
-	return uncommitted, conn.Drain(ctx)
+	return found, conn.Drain(ctx)
 }

@@ -1,0 +1,99 @@
+package integration_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/pgctl"
+)
+
+// Open transactions look like commits that the primary hides. When the replica has stopped, only the
+// primary can tell that they are not.
+func TestSessionUsesThePrimaryAfterItsReplicaHasStopped(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	ctx := pgtest.Context(t)
+	primary, replica := c.Primary(), c.Replicas()[0]
+	pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE t (n int)"))
+	pgtest.OK(t, c.CreateUser(ctx, "app", ""))
+	pgtest.OK(t, primary.Exec(ctx, "GRANT ALL ON t TO app"))
+	owner, app := open(t, c, "pool_max_conns=1", "probe_timeout=1m"), openAs(t, c, "app", "pool_max_conns=1", "probe_timeout=1m")
+	pgtest.OK(t, errors.Join(owner.PingContext(ctx), app.PingContext(ctx)))
+	awaitRoles(t, clusterOf(t, owner), primary, 1)
+	awaitRoles(t, clusterOf(t, app), primary, 1)
+	holdTransactions(t, c, 2)
+	pgtest.OK(t, primary.Exec(ctx, "INSERT INTO t VALUES (1)"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	var sessions [4]*helios.Session
+	for i := range sessions {
+		await(t, "a read on the replica", func() bool {
+			sessions[i] = helios.NewSession()
+			return value[bool](t, helios.Replica(helios.WithSession(ctx, sessions[i])), owner, "SELECT pg_is_in_recovery() FROM t")
+		})
+	}
+	pgtest.OK(t, c.Stop(ctx, replica, pgctl.Fast))
+
+	// The user app cannot see the state of the open transactions.
+	exec(t, helios.WithSession(ctx, sessions[0]), app, "INSERT INTO t VALUES (2)")
+	if n := value[int](t, helios.WithSession(ctx, sessions[1]), app, "SELECT count(*) FROM t"); n != 2 {
+		t.Errorf("%d rows, want 2", n)
+	}
+	conn, err := app.Conn(ctx)
+	pgtest.OK(t, err)
+	exec(t, ctx, conn, "SET work_mem = '1MB'") // conn keeps the only physical connection
+	exec(t, helios.WithSession(ctx, sessions[2]), conn, "INSERT INTO t VALUES (3)")
+	pgtest.OK(t, conn.Close())
+
+	pgtest.OK(t, c.Configure(ctx, primary, map[string]string{"synchronous_standby_names": "absent"}))
+	value[int](t, helios.WithSession(ctx, sessions[3]), owner, "SELECT count(*) FROM t")
+}
+
+func TestSessionWaitsForAHiddenCommitAfterItsReplicaHasStopped(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	ctx := pgtest.Context(t)
+	primary := c.Primary()
+	pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE t (n int)"))
+	db := open(t, c, "failover_wait=2s", "probe_timeout=1m")
+	pgtest.OK(t, db.PingContext(ctx))
+	awaitRoles(t, clusterOf(t, db), primary, 1)
+	holdTransactions(t, c, 1)
+	writer, later := primary.Conn(t), primary.Conn(t)
+	pgtest.OK(t, c.Configure(ctx, primary, map[string]string{"synchronous_standby_names": "absent"}))
+	pgtest.OK(t, primary.Await(ctx, "SELECT current_setting('synchronous_standby_names') <> ''"))
+	waiting := make(chan error, 1)
+	await(t, "a commit that waits for the standby", func() bool { // the checkpointer turns the waits on
+		if len(waiting) > 0 {
+			pgtest.OK(t, <-waiting)
+			writer = primary.Conn(t)
+		}
+		if w := writer; w != nil {
+			writer = nil
+			go func() {
+				_, err := w.Exec(ctx, "INSERT INTO t VALUES (1)")
+				waiting <- err
+			}()
+		}
+		waits, err := pgtest.Value[bool](ctx, primary, "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+		return err == nil && waits
+	})
+	_, err := later.Exec(ctx, "SET synchronous_commit = local; CREATE TABLE later ()")
+	pgtest.OK(t, err)
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	session, saw := ctx, 0
+	await(t, "a read on the replica", func() bool {
+		session = helios.WithSession(ctx, helios.NewSession())
+		saw = value[int](t, helios.Replica(session), db, "SELECT count(*) FROM t WHERE pg_is_in_recovery()")
+		return saw > 0
+	})
+	pgtest.OK(t, c.Stop(ctx, c.Replicas()[0], pgctl.Fast))
+
+	if _, err := db.ExecContext(session, "SELECT count(*) FROM t"); !errors.Is(err, helios.ErrNoPrimary) {
+		t.Errorf("while the commit is hidden, a read = %v, want %v", err, helios.ErrNoPrimary)
+	}
+	pgtest.OK(t, c.Configure(ctx, primary, map[string]string{"synchronous_standby_names": ""}))
+	pgtest.OK(t, <-waiting)
+	if n := value[int](t, session, db, "SELECT count(*) FROM t"); n != saw {
+		t.Errorf("%d rows on the primary, after %d on the replica", n, saw)
+	}
+}
