@@ -117,12 +117,20 @@ type Notification struct {
 //
 // Listen uses a connection of its own to the primary, which does not count for pool_max_conns. If
 // Listen cannot begin within failover_wait, it returns an error. Once it has begun, it connects again
-// after every interruption.
+// after every interruption. [ListenAll] needs only one connection for several channels.
 //
 // The name of the channel is case-sensitive, as in pg_notify: LISTEN News and NOTIFY News mean the
 // channel "news".
 func Listen(ctx context.Context, db *sql.DB, channel string, handler func(ctx context.Context, n Notification) error) error {
-	if err := listen.CheckChannel(channel); err != nil {
+	return ListenAll(ctx, db, []string{channel}, handler)
+}
+
+// ListenAll is like [Listen], for several channels on one connection. The handler gets the notifications
+// of all channels in the order of their commits. At the beginning and after each interruption, it is
+// called with Missed once for each channel, in the order of channels. A name that is repeated counts once.
+func ListenAll(ctx context.Context, db *sql.DB, channels []string, handler func(ctx context.Context, n Notification) error) error {
+	channels, err := listen.Channels(channels)
+	if err != nil {
 		return err
 	}
 	cluster, err := ClusterOf(db)
@@ -133,6 +141,6 @@ func Listen(ctx context.Context, db *sql.DB, channel string, handler func(ctx co
 	if c.Config().ReplicasOnly {
 		return fmt.Errorf("helios: cannot listen with %s=%s: only the primary sends notifications", sessionAttrsKey, c.Config().Target)
 	}
-	s := listen.Subscription{Nodes: c.Nodes(), Primary: c.AwaitPrimary, Channel: channel, FailoverWait: c.Config().FailoverWait, Log: c.Config().Log}
+	s := listen.Subscription{Nodes: c.Nodes(), Primary: c.AwaitPrimary, Channels: channels, FailoverWait: c.Config().FailoverWait, Log: c.Config().Log}
 	return s.Run(ctx, func(ctx context.Context, n listen.Notification) error { return handler(Primary(ctx), Notification(n)) })
 }

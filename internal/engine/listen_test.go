@@ -225,3 +225,48 @@ func TestReadsOfTheHandlerGoToThePrimary(t *testing.T) {
 		s.wantError("Listen", err, context.Canceled)
 	})
 }
+
+func TestListenAllUsesOneConnectionForSeveralChannels(t *testing.T) {
+	play(t, 2, "", func(s *stage) {
+		ctx, cancel := context.WithCancel(s.Context())
+		l := &listener{s: s, cancel: cancel, result: make(chan error, 1)}
+		before := s.Node(1).Counters().Open
+		go func() {
+			l.result <- helios.ListenAll(ctx, s.db, []string{"jobs", "News", "jobs"}, func(_ context.Context, n helios.Notification) error {
+				if n.Missed {
+					n.Payload += "missed"
+				}
+				l.heard = append(l.heard, n.Channel+" "+n.Payload)
+				return nil
+			})
+		}()
+		defer l.end()
+		s.pass(5 * trip)
+		l.want("jobs missed", "News missed")
+		if n := s.Node(1).Counters().Open - before; n != 1 {
+			s.Errorf("ListenAll has made %d connections, want 1", n)
+		}
+		s.Node(1).Notify("News", "a")
+		s.Node(1).Notify("other", "b")
+		s.Node(1).Notify("jobs", "c")
+		s.pass(trip)
+		l.want("News a", "jobs c")
+
+		s.Node(1).Kill()
+		s.Promote(s.Node(2))
+		s.pass(3 * time.Second)
+		s.Node(2).Notify("News", "d")
+		s.pass(trip)
+		l.want("jobs missed", "News missed", "News d")
+	})
+}
+
+func TestListenAllRefusesInvalidLists(t *testing.T) {
+	play(t, 1, "", func(s *stage) {
+		for _, channels := range [][]string{nil, {"jobs", ""}, {"jobs", strings.Repeat("x", 64)}} {
+			if err := helios.ListenAll(s.Context(), s.db, channels, nil); err == nil || !strings.Contains(err.Error(), "cannot listen") {
+				s.Errorf("ListenAll(%q) = %v, want an error", channels, err)
+			}
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -39,9 +40,13 @@ func (l *listenConn) interrupt() {
 	l.pg.Conn().SetReadDeadline(time.Unix(1, 0)) //nolint:errcheck // a closed socket has no reader
 }
 
-// listen executes LISTEN. Notifications that arrive before its end are dropped.
-func (l *listenConn) listen(ctx context.Context, channel string) error {
-	if err := l.send("LISTEN " + pgx.Identifier{channel}.Sanitize()); err != nil {
+// listen executes LISTEN for all channels, in one transaction. Notifications that arrive before its end are dropped.
+func (l *listenConn) listen(ctx context.Context, channels []string) error {
+	statements := make([]string, len(channels))
+	for i, channel := range channels {
+		statements[i] = "LISTEN " + pgx.Identifier{channel}.Sanitize()
+	}
+	if err := l.send(strings.Join(statements, "; ")); err != nil {
 		return err
 	}
 	for {

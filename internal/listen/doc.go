@@ -1,2 +1,2 @@
-// Package listen receives the notifications of one channel from the primary, across failovers.
+// Package listen receives the notifications of channels from the primary, across failovers.
 package listen

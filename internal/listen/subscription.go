@@ -21,11 +21,11 @@ type Notification struct {
 	Missed  bool
 }
 
-// A Subscription is one call of helios.Listen. The caller sets the exported fields.
+// A Subscription is one call of helios.ListenAll. The caller sets the exported fields.
 type Subscription struct {
 	Nodes        *nodes.Set
 	Primary      func(context.Context) (*nodes.Node, error) // waits for the primary
-	Channel      string
+	Channels     []string                                   // a result of [Channels]
 	FailoverWait time.Duration
 	Log          *slog.Logger
 
@@ -68,8 +68,25 @@ func (l *Subscription) Run(ctx context.Context, handler func(context.Context, No
 // longestChannel is the length in bytes to which PostgreSQL truncates identifiers.
 const longestChannel = 63
 
-// CheckChannel reports why channel cannot be the name of a channel.
-func CheckChannel(channel string) error {
+// Channels checks the names of channels, and returns a copy without repetitions.
+func Channels(names []string) (channels []string, err error) {
+	if len(names) == 0 {
+		return nil, errors.New("helios: cannot listen: the list of channels is empty")
+	}
+	seen := make(map[string]bool, len(names))
+	for _, name := range names {
+		if err := checkChannel(name); err != nil {
+			return nil, err
+		}
+		if !seen[name] {
+			seen[name], channels = true, append(channels, name)
+		}
+	}
+	return channels, nil
+}
+
+// checkChannel reports why channel cannot be the name of a channel.
+func checkChannel(channel string) error {
 	switch {
 	case channel == "":
 		return errors.New("helios: cannot listen: the name of the channel is empty")
@@ -101,7 +118,7 @@ func (l *Subscription) run(ctx context.Context) error {
 			return err
 		case gap >= nodes.LoginPauses.Longest && !l.warned:
 			l.warned = true
-			l.Log.WarnContext(ctx, "no connection for notifications", "channel", l.Channel, "since", l.since, "error", err)
+			l.Log.WarnContext(ctx, "no connection for notifications", "channel", strings.Join(l.Channels, ","), "since", l.since, "error", err)
 		}
 		l.rest(ctx, r)
 	}
@@ -145,7 +162,7 @@ func (l *Subscription) follow(ctx context.Context) (final bool, err error) {
 	conn := &listenConn{pg}
 	defer conn.close()
 	defer context.AfterFunc(ctx, conn.interrupt)()
-	if err := conn.listen(ctx, l.Channel); err != nil {
+	if err := conn.listen(ctx, l.Channels); err != nil {
 		return fault.Permanent(err) != nil && fault.ConnectCode(err) != fault.CodeReadOnly, fault.Unsent(n.Name(), fmt.Errorf("LISTEN: %w", err))
 	}
 	l.begun, l.warned = true, false
@@ -161,17 +178,28 @@ func (l *Subscription) follow(ctx context.Context) (final bool, err error) {
 // receive passes on all notifications that arrive on conn. It returns when the connection is lost or
 // ctx ends.
 func (l *Subscription) receive(ctx context.Context, conn *listenConn) error {
-	next := Notification{Channel: l.Channel, Missed: true}
-	for {
-		select {
-		case l.received <- next:
-		case <-ctx.Done():
-			return context.Cause(ctx)
+	for _, channel := range l.Channels {
+		if err := l.pass(ctx, Notification{Channel: channel, Missed: true}); err != nil {
+			return err
 		}
+	}
+	for {
 		m, err := conn.next(ctx)
 		if err != nil {
 			return err
 		}
-		next = Notification{Channel: m.Channel, Payload: m.Payload, PID: m.PID}
+		if err := l.pass(ctx, Notification{Channel: m.Channel, Payload: m.Payload, PID: m.PID}); err != nil {
+			return err
+		}
+	}
+}
+
+// pass waits until the goroutine of the handler takes n, or ctx ends.
+func (l *Subscription) pass(ctx context.Context, n Notification) error {
+	select {
+	case l.received <- n:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }
