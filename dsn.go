@@ -24,7 +24,8 @@ import (
 // a key occurs several times, the last value wins. The schemes postgres, postgresql and
 // postgres-helios mean the same as helios. Settings that dsn leaves out come from PG* environment
 // variables, the service file and the password file, as with pgx. White space and
-// quotes around dsn are ignored.
+// plain quotes around dsn are ignored. Typographic quotes, and prefixes such as psql, jdbc:
+// and DATABASE_URL=, cause an error that names them.
 //
 // The parameters are those of [Keys], the parameters of libpq that pgx also has, and
 // the PostgreSQL parameters that a client may set. A name with a dot is a custom

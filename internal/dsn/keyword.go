@@ -1,6 +1,7 @@
 package dsn
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,7 +24,7 @@ func (p *Parser) parseKeywords(s string) (Pairs, error) {
 		if Secret(after) && !p.isKey(key) && !isCustom(key) {
 			return nil, keyError(after, "an unknown key follows the value; a value with spaces goes between single quotes%s", p.didYouMean(key))
 		}
-		if err := p.checkSeparators(key, rest); err != nil {
+		if err := cmp.Or(p.checkSeparators(key, rest), checkQuotes(key, rest)); err != nil {
 			return nil, err
 		}
 		value, rest, ok := cutValue(strings.TrimLeft(rest, spaces))

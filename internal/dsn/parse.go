@@ -64,6 +64,9 @@ func MisplacedAt(text string) bool {
 // variable PGHOST. Errors quote keys, but no values.
 func (p *Parser) Parse(text string) (Pairs, error) {
 	text = unwrap(text)
+	if err := p.checkPasted(text); err != nil {
+		return nil, err
+	}
 	all, err := p.parseForm(text)
 	if err != nil {
 		return nil, err
