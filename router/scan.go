@@ -328,6 +328,9 @@ func (s *scanner) skipToContinuation() bool {
 // scanNumber stops before letters. PostgreSQL up to version 14 reads 1for as 1 FOR. Later
 // versions refuse it.
 func (s *scanner) scanNumber() kind {
+	if s.at(0) == '0' && s.skipNonDecimal() {
+		return constant
+	}
 	s.skipDigits()
 	if s.at(0) == '.' {
 		s.pos++
@@ -346,10 +349,33 @@ func (s *scanner) scanNumber() kind {
 	return constant
 }
 
+// skipDigits skips decimal digits. From PostgreSQL 16 on, single underscores may stand between them.
 func (s *scanner) skipDigits() {
-	for classes[s.at(0)] == classDigit {
+	for start := s.pos; classes[s.at(0)] == classDigit || s.at(0) == '_' && s.pos > start && classes[s.at(1)] == classDigit; {
 		s.pos++
 	}
+}
+
+// skipNonDecimal skips an integer such as 0x1F, 0o17 or 0b_10, which PostgreSQL 16 has added (hexinteger in
+// parser/scan.l). It returns false if there is none.
+func (s *scanner) skipNonDecimal() bool {
+	var digits string
+	switch s.at(1) | 0x20 {
+	case 'x':
+		digits = "0123456789abcdefABCDEF_"
+	case 'o':
+		digits = "01234567_"
+	case 'b':
+		digits = "01_"
+	default:
+		return false
+	}
+	rest := strings.TrimLeft(s.src[s.pos+2:], digits)
+	if len(rest) == len(s.src)-s.pos-2 {
+		return false
+	}
+	s.pos = len(s.src) - len(rest)
+	return true
 }
 
 // scanOperator scans operator characters up to the next comment.
@@ -389,8 +415,9 @@ func (s *scanner) scanColon() kind {
 // scanDollar scans a parameter such as $1, or a string such as $tag$text$tag$.
 func (s *scanner) scanDollar() kind {
 	if classes[s.at(1)] == classDigit {
-		s.pos++
-		s.skipDigits()
+		for s.pos++; classes[s.at(0)] == classDigit; {
+			s.pos++
+		}
 		return constant
 	}
 	n := 1

@@ -33,12 +33,14 @@ func TestSplitFindsTheStatements(t *testing.T) {
 
 func TestNormalizeReplacesConstants(t *testing.T) {
 	for sql, want := range map[string]string{
-		"SELECT name FROM users WHERE id = 7":      "SELECT name FROM users WHERE id = $1",
-		"SELECT name FROM users WHERE id = $3":     "SELECT name FROM users WHERE id = $1",
-		"SELECT  a -- all\n\tFROM /* the */ t\n":   "SELECT a FROM t",
-		"ALTER ROLE app PASSWORD 'secret'":         "ALTER ROLE app PASSWORD $1",
-		"ALTER ROLE app PASSWORD 'secret":          "ALTER ROLE app PASSWORD …",
-		`SELECT E'a\'b', $$c$$, -1.5e3, "d'e" , 7`: `SELECT $1, $2, -$3, "d'e" , $4`,
+		"SELECT name FROM users WHERE id = 7":        "SELECT name FROM users WHERE id = $1",
+		"SELECT name FROM users WHERE id = $3":       "SELECT name FROM users WHERE id = $1",
+		"SELECT  a -- all\n\tFROM /* the */ t\n":     "SELECT a FROM t",
+		"ALTER ROLE app PASSWORD 'secret'":           "ALTER ROLE app PASSWORD $1",
+		"ALTER ROLE app PASSWORD 'secret":            "ALTER ROLE app PASSWORD …",
+		`SELECT E'a\'b', $$c$$, -1.5e3, "d'e" , 7`:   `SELECT $1, $2, -$3, "d'e" , $4`,
+		"select 1_234_567, 0x1F, 0XA_b, 0o17, 0b_10": "select $1, $2, $3, $4, $5",
+		"select 1_0.2_5e1_0, .1_2, 1 _a, 0 x, 0b":    "select $1, $2, $3 _a, $4 x, $5b",
 		"SELECT'x'":                               "SELECT $1",
 		"a IN (1, 2,3) AND b = 4 AND c in ( 5 )":  "a IN ($1, ...) AND b = $2 AND c in ( $3 )",
 		"a = ANY(ARRAY['x', 'y']) OR a IN (1, b)": "a = ANY(ARRAY[$1, ...]) OR a IN ($2, b)",
@@ -56,7 +58,7 @@ func FuzzText(f *testing.F) {
 	for _, x := range corpus(f) {
 		f.Add(x.sql)
 	}
-	for _, sql := range []string{"", ";", "SELECT'a'$b$;", "$'x'", "IN (1,2", "a[1,2];;b", "1..2.3$", "((;", "/*", "E'\\"} {
+	for _, sql := range []string{"", ";", "SELECT'a'$b$;", "$'x'", "IN (1,2", "a[1,2];;b", "1..2.3$", "0x1_", "1._2", "((;", "/*", "E'\\"} {
 		f.Add(sql)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
