@@ -198,4 +198,11 @@ type Execution struct {
 	Reason   string        // why this node was chosen
 	Attempts int           // how often the statement was sent
 	Err      error         // the result; nil for success
+	Schema   string        // first schema of the search_path in the connection string; "" if it has none
+
+	// Batch has the statements of a batch, each with the number of its arguments. It is nil for other statements.
+	Batch interface {
+		Len() int
+		Statement(i int) (sql string, args int)
+	}
 }

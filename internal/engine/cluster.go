@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/catalog"
+	"github.com/heliosdb/helios/internal/dsn"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/lostcall"
 	"github.com/heliosdb/helios/internal/nodes"
@@ -59,6 +60,7 @@ type Cluster struct {
 	tally   *offload.Tally
 
 	database string            // name of the database
+	schema   string            // first schema of the search_path in the DSN
 	execMode pgx.QueryExecMode // how pgx executes statements whose arguments name no mode
 	mayTrace bool              // whether there is a tracer or a logger
 	onClose  []func()
@@ -75,6 +77,7 @@ func New(cfg *Config) *Cluster {
 		config:   cfg,
 		nodes:    nodes.New(cfg.Config),
 		database: cmp.Or(conn.Database, conn.User), // PostgreSQL's default is the name of the user
+		schema:   dsn.FirstSchema(conn.RuntimeParams, conn.User),
 		execMode: conn.DefaultQueryExecMode,
 		mayTrace: cfg.Tracer != nil || cfg.PgxTracer != nil || cfg.Log.Handler() != slog.DiscardHandler,
 	}

@@ -50,6 +50,9 @@ type run struct {
 // It repeats a failed attempt if that is safe. After an error, r has no connection.
 func (r *run) execute(ctx context.Context) (pool.Event, error) {
 	r.trace = r.dc.cluster.newTrace(r.q.stmt.SQL, len(r.q.args))
+	if r.trace != nil && r.q.batch != nil {
+		r.trace.Batch = r.q.batch
+	}
 	event, err := r.untilFirstEvent(ctx)
 	if r.committed && err == nil && !r.resultLost && r.conn.Recall() {
 		event, err = r.conn.Next(ctx)

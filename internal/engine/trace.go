@@ -25,7 +25,18 @@ type Execution struct {
 	Reason       string
 	Attempts     int
 	Err          error
+	Schema       string
+	Batch        interface {
+		Len() int
+		Statement(i int) (sql string, args int)
+	}
 }
+
+// Len returns the number of statements, for Execution.Batch.
+func (b *batch) Len() int { return len(b.texts) }
+
+// Statement returns a text and the number of its arguments, for Execution.Batch.
+func (b *batch) Statement(i int) (sql string, args int) { return b.texts[i], len(b.args[i]) }
 
 // A trace collects the facts for an Execution, and reports to the tracer for pgx.
 type trace struct {
@@ -54,7 +65,7 @@ func (c *Cluster) beginTrace(sql string, args int) *trace {
 	if c.config.Tracer == nil && c.config.PgxTracer == nil && !c.config.Log.Enabled(context.Background(), slog.LevelDebug) {
 		return nil
 	}
-	return &trace{log: c.config.Log, report: c.config.Tracer, pgx: c.config.PgxTracer, Execution: Execution{SQL: sql, Args: args, Database: c.database, Begun: time.Now()}}
+	return &trace{log: c.config.Log, report: c.config.Tracer, pgx: c.config.PgxTracer, Execution: Execution{SQL: sql, Args: args, Database: c.database, Schema: c.schema, Begun: time.Now()}}
 }
 
 // connected notes that the statement has got a connection.
