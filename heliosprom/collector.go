@@ -14,8 +14,11 @@ import (
 //
 // db must have been opened with the driver helios, directly or below a wrapping driver, see
 // [helios.ClusterOf]. Otherwise the registration fails. Every metric has the label database. If a
-// program opens one database twice, register one of the collectors with another label, see
-// [prometheus.WrapRegistererWith].
+// program opens one database twice, register each of the collectors with a further label, see
+// [prometheus.WrapRegistererWith]. All collectors of a registry need this label, with different values:
+//
+//	prometheus.WrapRegistererWith(prometheus.Labels{"handle": "web"}, registry).MustRegister(heliosprom.NewCollector(web))
+//	prometheus.WrapRegistererWith(prometheus.Labels{"handle": "jobs"}, registry).MustRegister(heliosprom.NewCollector(jobs))
 func NewCollector(db *sql.DB) prometheus.Collector {
 	cluster, err := helios.ClusterOf(db)
 	if err != nil {

@@ -164,3 +164,16 @@ func TestReleasedMetricsStay(t *testing.T) {
 	}
 	released.Check(t, "../api/driver-metrics.txt", now)
 }
+
+// Prometheus requires that all metrics with one name have the same label names.
+func TestTwoHandlesOfOneDatabaseAreRegisteredWithALabelEach(t *testing.T) {
+	registry := prometheus.NewPedanticRegistry()
+	for _, handle := range []string{"web", "jobs"} {
+		if err := prometheus.WrapRegistererWith(prometheus.Labels{"handle": handle}, registry).Register(heliosprom.NewCollector(open(t, "shop"))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n, err := testutil.GatherAndCount(registry, "helios_driver_has_primary"); n != 2 || err != nil {
+		t.Errorf("helios_driver_has_primary has %d values, %v; want 2", n, err)
+	}
+}
