@@ -45,16 +45,18 @@ func newDuration(meter metric.Meter) metric.Float64Histogram {
 
 // report reports a statement that has ended. A sampler sees all attributes of the span.
 func (r *reporter) report(ctx context.Context, e helios.Execution) {
-	e.SQL = strings.ToValidUTF8(e.SQL, "\uFFFD") // OTLP exporters refuse all spans of a request if one string is invalid
-	summary := router.Summarize(e.SQL)
+	summary := merge(&e, summarize, mergeSummaries)
 	common := describe(&e, summary)
 	attributes := append(slices.Clip(common), route(&e)...)
+	if e.Batch != nil && e.Batch.Len() != 1 {
+		attributes = append(attributes, semconv.DBOperationBatchSize(e.Batch.Len()))
+	}
 	if r.withText {
-		attributes = append(attributes, semconv.DBQueryText(text(&e)))
+		attributes = append(attributes, semconv.DBQueryText(merge(&e, text, mergeTexts)))
 	}
 	name := summary
 	if name == "" {
-		name = e.Database
+		name = namespace(&e)
 	}
 	ctx, span := r.tracer.Start(ctx, name, trace.WithTimestamp(e.Begun), trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(attributes...))
 	if e.Err != nil {
@@ -67,7 +69,7 @@ func (r *reporter) report(ctx context.Context, e helios.Execution) {
 // describe returns the attributes that spans and metrics have in common.
 func describe(e *helios.Execution, summary string) []attribute.KeyValue {
 	attributes := make([]attribute.KeyValue, 0, 8)
-	attributes = append(attributes, semconv.DBSystemNamePostgreSQL, semconv.DBNamespace(e.Database))
+	attributes = append(attributes, semconv.DBSystemNamePostgreSQL, semconv.DBNamespace(namespace(e)))
 	if summary != "" {
 		attributes = append(attributes, semconv.DBQuerySummary(summary))
 	}
@@ -92,9 +94,22 @@ func route(e *helios.Execution) []attribute.KeyValue {
 // text returns the text of the statement for a span. The conventions require that constants are
 // replaced. A statement with parameters stays unchanged, because its data is in the arguments. The
 // arguments are not reported.
-func text(e *helios.Execution) string {
-	if e.Args > 0 {
-		return e.SQL
+func text(sql string, args int) string {
+	if args > 0 {
+		return valid(sql)
 	}
-	return router.Normalize(e.SQL)
+	return router.Normalize(valid(sql))
+}
+
+func summarize(sql string, _ int) string { return router.Summarize(valid(sql)) }
+
+// valid returns s as valid UTF-8. OTLP exporters refuse all spans of a request if one string is invalid.
+func valid(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
+
+// namespace returns database|schema, or the database if the connection string names no schema.
+func namespace(e *helios.Execution) string {
+	if e.Schema == "" {
+		return e.Database
+	}
+	return e.Database + "|" + valid(e.Schema)
 }
