@@ -19,13 +19,14 @@ func TestParseDSNNamesWhatWasPastedWithIt(t *testing.T) {
 			"psql " + url, "psql '" + url + "'", `psql "` + keywords + `"`, "$ psql “" + url + "”", "psql\u00a0" + url, "/usr/bin/psql -d " + url,
 			"PGPASSWORD=hush psql -h h1 -U app shop", "sudo -u postgres psql shop", "pg_dump " + url, "psql postgres://app:hush@x@h1/shop",
 		},
-		"name of a variable": {
+		"alone, without": {
 			"DATABASE_URL=" + url, `DATABASE_URL="` + url + `"`, "export DATABASE_URL='" + keywords + "'", "DATABASE_URL: " + url, "url = " + url + "\n",
-			"spring.datasource.url=jdbc:postgresql://h1/shop?password=hush", "$DATABASE_URL", "${DATABASE_URL}", "%DATABASE_URL%", "{{ .Values.dsn }}",
+			"spring.datasource.url=jdbc:postgresql://h1/shop?password=hush",
 		},
-		"jdbc:":     {"jdbc:postgresql://h1/shop?password=hush", "jdbc:postgresql:shop", "r2dbc:postgresql://app:hush@h1/shop"},
-		"plus sign": {"postgresql+asyncpg://app:hush@h1/shop"},
-		"UTF-16":    {"\xff\xfeh\x00o\x00s\x00t\x00=\x00", "\xfe\xff\x00h\x00o\x00s\x00t\x00=", "h\x00o\x00s\x00t\x00=\x00"},
+		"name of a variable": {"$DATABASE_URL", "${DATABASE_URL}", "%DATABASE_URL%", "{{ .Values.dsn }}"},
+		"jdbc:":              {"jdbc:postgresql://h1/shop?password=hush", "jdbc:postgresql:shop", "r2dbc:postgresql://app:hush@h1/shop"},
+		"plus sign":          {"postgresql+asyncpg://app:hush@h1/shop"},
+		"UTF-16":             {"\xff\xfeh\x00o\x00s\x00t\x00=\x00", "\xfe\xff\x00h\x00o\x00s\x00t\x00=", "h\x00o\x00s\x00t\x00=\x00"},
 	} {
 		for _, text := range texts {
 			if _, err := helios.ParseDSN(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {

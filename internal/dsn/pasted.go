@@ -45,7 +45,11 @@ func (p *Parser) checkPasted(text string) error {
 	}
 	// The value of a custom parameter may be a connection string, but then other parameters follow.
 	if m := assignment.FindStringSubmatch(text); m != nil && !p.isKey(m[1]) && (!isCustom(m[1]) || !strings.HasSuffix(m[0], "=")) {
-		return errors.New("the connection string begins with the name of a variable, such as DATABASE_URL=: give only its value")
+		what := "URL"
+		if strings.HasSuffix(m[0], "=") {
+			what = "connection string"
+		}
+		return keyError(m[1], "unknown key; pass the %s alone, without %s= in front", what, m[1])
 	}
 	if scheme, _, isURL := cutScheme(text); isURL && slices.Contains(schemes, scheme) {
 		if last, _ := utf8.DecodeLastRuneInString(text); strings.ContainsRune(typographic, last) {
