@@ -95,7 +95,11 @@ func TestProbesIgnoreTheStatementTimeoutOfTheApplication(t *testing.T) {
 		t.Fatal(err)
 	}
 	config.DialFunc, config.LookupFunc = servers.Dial, servers.Lookup
-	conn, err := newSet(t, 0, Config{Addresses: []Address{{Name: "n1:5432", Config: config}}}).connectProbe(t.Context(), "n1:5432")
+	connect, err := newSet(t, 0, Config{Addresses: []Address{{Name: "n1:5432", Config: config}}}).prepareProbe(t.Context(), "n1:5432")
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn, err := connect(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
