@@ -266,6 +266,16 @@ var readLinks = []part{
 		name: "cast", wide: true, text: "(SELECT id, r::int AS n FROM {~new} r)",
 		base: newTable + "CREATE FUNCTION {f}({new})" + readsBelow + "CREATE CAST ({new} AS int) WITH FUNCTION {f}",
 	},
+	{
+		name: "implicit cast of a column", wide: true, text: "(SELECT id, abs(x) AS n FROM {~new})",
+		base: "CREATE TYPE {a} AS ENUM ('a'); CREATE TABLE {new} (id int, n int, x {a} DEFAULT 'a');" +
+			"CREATE FUNCTION {f}({a})" + readsBelow + "CREATE CAST ({a} AS int) WITH FUNCTION {f} AS IMPLICIT",
+	},
+	{
+		name: "implicit cast of an argument", wide: true, text: "(SELECT id, {~g}(id) AS n FROM constants)",
+		base: "CREATE TYPE {a} AS (n int); CREATE FUNCTION {g}({a})" + returnsInt + "'SELECT $1.n';" +
+			"CREATE FUNCTION {f}(int) RETURNS {a} STABLE LANGUAGE sql AS $$ SELECT ROW((" + sumBelow + "))::{a} $$; CREATE CAST (int AS {a}) WITH FUNCTION {f} AS IMPLICIT",
+	},
 	{name: "attribute notation for any type", wide: true, base: "CREATE FUNCTION public.{word}(anyelement)" + readsBelow, text: "(SELECT id, c.{word} AS n FROM constants c)"},
 	{name: "attribute notation of a value", wide: true, base: "CREATE FUNCTION public.{word}(int)" + readsBelow, text: "(SELECT id, (id).{word} AS n FROM constants)"},
 	{
@@ -327,6 +337,19 @@ var writeForms = []part{
 	{name: "domain", wide: true, base: checked, text: "UPDATE noise SET n = n::{a}"},
 	{name: "constant of a domain", wide: true, base: checked, text: "UPDATE noise SET n = {a} '1'"},
 	{name: "domain as a function", wide: true, base: checked, text: "UPDATE noise SET n = {a}(n)"},
+	{name: "domain in a column list", wide: true, base: checked, text: `UPDATE noise SET n = r.x FROM json_to_record('{"x": 1}') AS r (x {a})`},
+	{
+		name: "domain in a column list of a view", wide: true, text: "UPDATE noise SET n = v.n FROM {~new} v",
+		base: checked + `CREATE VIEW {new} AS SELECT count(*) AS n FROM json_to_record('{"x": 1}') AS r (x {a})`,
+	},
+	{
+		name: "domain in a row type", wide: true, text: `UPDATE noise SET n = (json_populate_record(NULL::{new}, '{"x": 1}')).x`,
+		base: checked + "CREATE TABLE {new} (id int, n int, x {a})",
+	},
+	{
+		name: "domain of a copied type", wide: true, text: "UPDATE noise SET n = {~g}()",
+		base: checked + "CREATE TABLE {new} (id int, n int, x {a}); CREATE FUNCTION {g}() RETURNS int LANGUAGE plpgsql AS $$ DECLARE y {new}.x%TYPE := 1; BEGIN RETURN y; END $$",
+	},
 	{name: "domain of an argument", wide: true, base: checked + "CREATE FUNCTION {g}({a})" + returnsInt + "'SELECT $1'", text: "UPDATE noise SET n = {~g}(n)"},
 	{
 		name: "domain of a result", wide: true, text: "UPDATE noise SET n = {~g}()",

@@ -49,6 +49,7 @@ const (
 	inGroupBy                     // in the list of GROUP BY, or shortly after it
 	inFrom                        // in a FROM clause, or shortly after it
 	inCast                        // in CAST (x AS type)
+	inColumns                     // perhaps in a column definition list, as in f() AS r (a int)
 )
 
 // A classifier reads the tokens of a text. It keeps only the part of the grammar that its

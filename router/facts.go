@@ -59,7 +59,8 @@ type Fact struct {
 
 // With returns a catalog with the configured functions of c that learns everything else from facts. This
 // function returns false if it does not know a name yet, and may be called by several goroutines. Statements
-// that use no name get the given generation.
+// that use no name get the given generation. The operator :: stands for the casts between built-in types,
+// which a statement can call without naming anything.
 func (c *Catalog) With(generation uint64, facts func(Reference) (Fact, bool)) *Catalog {
 	return &Catalog{reads: c.reads, writes: c.writes, generation: generation, facts: facts}
 }
@@ -115,6 +116,9 @@ func (c *classifier) applyFacts() {
 	}
 	r := useReader{src: c.scan.src}
 	r.read()
+	if r.tokens > 2 || len(r.uses) > 0 { // a text such as SELECT 1 needs no cast
+		r.add(OperatorName, "", "::", false)
+	}
 	none := Tables{Generation: c.catalog.generation}
 	all := Footprint{Reads: none, Writes: none, Reveals: r.queries || r.returning && r.looks}
 	for _, use := range r.uses {

@@ -35,11 +35,12 @@ type useReader struct {
 	seen map[Use]bool
 
 	before, prev, cur, next token
-	frames                  []frame // with the flags inFrom and inCast
+	frames                  []frame // with the flags inFrom, inCast and inColumns
 	target                  bool    // whether the next name is a target
 	declares                bool    // whether cur is among the declarations of a block in PL/pgSQL
 	first                   word    // of the current statement; noWord before it
 
+	tokens    int    // number of tokens, without semicolons
 	opaque    string // the first command with unknown effects
 	other     bool   // there is a statement that is neither a query nor a modification
 	queries   bool   // there is a query at the top, or a lock on rows
@@ -75,6 +76,9 @@ func (r *useReader) read() {
 	r.scan, r.frames = scanner{src: r.src}, make([]frame, 1, 8)
 	r.advance()
 	for r.advance(); r.cur.kind != end; r.advance() {
+		if r.cur.kind != semicolon {
+			r.tokens++
+		}
 		switch r.cur.kind {
 		case semicolon:
 			*r.frame(), r.first = 0, noWord
@@ -100,6 +104,8 @@ func (r *useReader) push() {
 		f = inCast
 	case r.beginsRelation(r.prev), r.is(r.prev, "LATERAL"):
 		f = inFrom // FROM ((a JOIN b ON x) JOIN c ON y)
+	case *r.frame()&(inFrom|inColumns) != 0:
+		f = inColumns
 	}
 	r.frames = append(r.frames, f)
 }
@@ -109,11 +115,26 @@ func (r *useReader) beginsRelation(t token) bool {
 	return (t.kind == comma || t.kind == open) && *r.frame()&inFrom != 0 || r.is(t, "FROM", "JOIN", "TABLE", "ONLY", "USING")
 }
 
+// beginsType reports whether cur may begin the type of a column in a column definition list, that of the result
+// of a JSON function, or that of a variable.
+func (r *useReader) beginsType() bool {
+	switch {
+	case r.declares:
+		return r.prev.isName()
+	case r.is(r.prev, "RETURNING"):
+		return len(r.frames) > 1
+	default:
+		return *r.frame()&inColumns != 0 && r.prev.isName() && r.cur.word < listWord &&
+			(r.before.kind == open || r.before.kind == comma || r.is(r.before, "COLUMNS"))
+	}
+}
+
 // name handles a name with all its parts.
 func (r *useReader) name() {
 	lead, schema, inOperator := r.prev, "", r.before.word == wordOperator && r.prev.kind == open
+	isType, outer := r.beginsType(), ""
 	for r.next.kind == dot {
-		schema = r.identifier()
+		outer, schema = schema, r.identifier()
 		r.advance()
 		if r.next.kind == operator && inOperator {
 			r.add(OperatorName, schema, r.text(r.next), false)
@@ -142,7 +163,9 @@ func (r *useReader) name() {
 		}
 	case r.beginsRelation(lead) && (!bare || !r.is(r.cur, "SELECT", "WITH", "TABLE", "ONLY", "LATERAL")):
 		r.add(RelationName, schema, r.identifier(), false)
-	case r.declares && lead.isName(), r.next.isText(r.src) && (!bare || w < listWord): // the type of a variable or a constant
+	case r.declares && schema != "" && r.text(r.next) == "%" && r.is(r.afterNext(), "TYPE"): // table.column%TYPE
+		r.add(RelationName, outer, schema, false)
+	case isType, r.next.isText(r.src) && (!bare || w < listWord): // the type of a constant stands before it
 		r.add(RelationName, schema, r.identifier(), false)
 	}
 	if schema != "" && r.next.kind != open {
@@ -151,6 +174,12 @@ func (r *useReader) name() {
 	if bare {
 		r.keyword()
 	}
+}
+
+// afterNext returns the token after next.
+func (r *useReader) afterNext() token {
+	ahead := r.scan
+	return ahead.next()
 }
 
 // identifier returns cur in the form of the catalog.
@@ -199,7 +228,7 @@ func (r *useReader) keyword() {
 	case w == wordConflict: // it is not reserved
 		r.looks = true
 	case w == wordSelect, w == wordTable:
-		*r.frame() &^= inFrom
+		*r.frame() &^= inFrom | inColumns
 		r.looks = true
 	case w == wordWhere, w == wordGroup, w == wordOrder, w == wordLimit, w == wordOffset, w == wordFetch, w == wordSetOperation:
 		*r.frame() &^= inFrom

@@ -54,6 +54,18 @@ type step struct {
 	change   bool // a relation is written
 	anywhere bool // names in the bodies of functions may mean objects in any schema
 	called   bool // a function uses it
+
+	// implied is set for code that PostgreSQL may call because of the type of a value: a cast, the check of a
+	// domain, or a function of an operator class. Most statements with such a value do not call it, and its
+	// functions are often volatile only by default. So their code decides, not their declaration.
+	implied  bool
+	volatile bool // such a function that is volatile uses it
+}
+
+// to returns the step from s to another object.
+func (s step) to(k key, change bool) step {
+	s.key, s.change = k, change
+	return s
 }
 
 func (g *graph) walk(n name, change bool) *walk {
@@ -143,27 +155,36 @@ func (w *walk) name(s step, o *object) {
 		w.enter("name "+s.name.Text, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
 	case l.many:
 		w.readsAll, w.writesAll = true, w.writesAll || s.change
+		w.visit(step{key: keyOf(name{Reference: router.Reference{Name: router.Name{Kind: router.OperatorName, Text: anyType}}}), anywhere: true})
 	case s.change && len(l.relations) == 0: // the target may be created until the statement runs, or UPDATE was the name of a column
 		w.readsAll, w.writesAll = true, true
 	}
-	if s.name.Kind == router.OperatorName {
+	switch {
+	case s.name.Kind != router.OperatorName:
+		w.follow(s, l, s.change)
+	case s.name.Text == builtInCasts:
+		w.enter("a cast between built-in types", func() { w.follow(s, l, false) })
+	case s.name.Text == anyType:
+		w.enter("the type of a column in some schema", func() { w.follow(s, l, false) })
+	default:
 		w.enter("operator "+s.name.Text, func() { w.follow(s, l, false) })
-		return
 	}
-	w.follow(s, l, s.change)
 }
 
 // follow visits the linked objects. change means that their relations are written.
 func (w *walk) follow(s step, l *links, change bool) {
 	next := func(k kind, oids []uint32, change bool) {
 		for _, oid := range oids {
-			w.visit(step{key{kind: k, oid: oid}, change, s.anywhere, s.called})
+			w.visit(s.to(key{kind: k, oid: oid}, change))
 		}
 	}
 	next(relation, l.relations, change || l.modifies)
 	next(relation, l.children, s.change)
 	next(function, l.functions, false)
 	next(dataType, l.types, false)
+	s.implied = true
+	next(dataType, l.held, false)
+	next(function, l.implied, false)
 	if l.locks || l.modifies {
 		w.raise(router.Write, " locks or changes rows")
 	}
@@ -180,6 +201,9 @@ func (w *walk) object(s step, o *object) {
 		w.function(s, o)
 	case dataType:
 		w.follow(s, &o.onUse, false)
+		if !s.implied {
+			w.follow(s, &o.onChange, false) // the default of a domain
+		}
 	}
 }
 
@@ -193,9 +217,11 @@ func (w *walk) relation(s step, o *object) {
 		w.raise(router.PrimaryRead, ": a standby is up to 32 values ahead") // SEQ_LOG_VALS in sequence.c
 	case o.has(flagUnlogged):
 		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it")
+	case s.volatile: // each of its queries takes a new snapshot, which the checks of a replica's answer do not cover
+		w.raise(router.Write, " is read by a volatile function")
 	}
-	if s.oid < firstUserOID || o.has("f") || o.has(flagCasts) { // a foreign table may be one of this database
-		w.readsAll, w.writesAll = true, w.writesAll || s.change || o.has(flagCasts)
+	if s.oid < firstUserOID || o.has("f") { // a foreign table may be one of this database
+		w.readsAll, w.writesAll = true, w.writesAll || s.change
 	}
 	if s.oid < firstUserOID {
 		return
@@ -246,8 +272,13 @@ func (w *walk) function(s step, o *object) {
 		w.readsAll, w.writesAll = w.readsAll || f.Use.Reads.Generation == 0, w.writesAll || f.Use.Writes.Generation == 0
 		return
 	}
+	if s.implied && o.isCompiled() && o.has("i") {
+		return
+	}
 	w.derived = w.derived || !system
 	switch {
+	case o.has("v") && s.implied && !o.isCompiled():
+		s.volatile = true
 	case o.has("v"):
 		w.raise(router.Write, " is volatile")
 	case o.has("s") && system:
@@ -267,7 +298,7 @@ func (w *walk) isJudged(s step) bool {
 // body visits what the code of a function uses.
 func (w *walk) body(s step, o *object) {
 	switch {
-	case o.language == "c" || o.language == "internal": // the declaration is all that is known
+	case o.isCompiled(): // the declaration is all that is known
 		w.readsAll, w.writesAll = w.readsAll || !o.has("i"), w.writesAll || o.has("v")
 	case o.language != "sql" && o.language != "plpgsql":
 		w.unknownCode(" is written in " + o.language)
@@ -278,7 +309,7 @@ func (w *walk) body(s step, o *object) {
 			if use.Target {
 				w.raise(router.Write, " changes rows")
 			}
-			w.visit(step{keyOf(name{use.Reference, s.anywhere && use.Schema == ""}), use.Target, s.anywhere, true})
+			w.visit(s.to(keyOf(name{use.Reference, s.anywhere && use.Schema == ""}), use.Target))
 		}
 	}
 }

@@ -35,6 +35,12 @@ type key struct {
 
 func keyOf(n name) key { return key{kind: kind(nameKinds[n.Kind]), name: n} }
 
+// Names of operators that the query answers with calls that no text names. No real operator has such a name.
+const (
+	builtInCasts = "::"    // the casts between built-in types; the router adds it to each statement
+	anyType      = "::any" // the casts, checks and operator classes of all types
+)
+
 // An object is the answer for a key. The zero object does not exist.
 type object struct {
 	stamp        string // changes with the object
@@ -51,16 +57,20 @@ type object struct {
 // Flags of an object. A relation also has its relkind, and a function its provolatile.
 const (
 	flagUnlogged  = "U" // or temporary
-	flagCasts     = "M" // its rows have casts, which SQL can call without naming them
 	flagExtension = "X"
 	flagOwnPath   = "P" // the function runs with another search_path or role than its caller
 )
 
 func (o *object) has(flag string) bool { return strings.Contains(o.flags, flag) }
 
+func (o *object) isCompiled() bool { return o.language == "c" || o.language == "internal" }
+
 // links are the objects that stored expressions and queries refer to.
 type links struct {
 	relations, parents, children, functions, types []uint32
+
+	// The object has values of the types in held, and may call the functions in implied. See step.implied.
+	held, implied []uint32
 
 	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
 	locks    bool // there is a FOR UPDATE or the like
@@ -92,7 +102,7 @@ func readLinks(tree string) (l links) {
 		value, _ := cutWord(strings.TrimPrefix(rest, " "))
 		l.add(field, value, rest)
 	}
-	for _, oids := range []*[]uint32{&l.relations, &l.parents, &l.children, &l.functions, &l.types} {
+	for _, oids := range []*[]uint32{&l.relations, &l.parents, &l.children, &l.functions, &l.types, &l.held, &l.implied} {
 		slices.Sort(*oids)
 		*oids = slices.Compact(*oids)
 	}
@@ -121,12 +131,23 @@ func (l *links) add(field, value, rest string) {
 		list = &l.functions
 	case "resulttype":
 		list = &l.types
+	case "holds", "consttype", "funcresulttype", "row_typeid", "array_typeid", "typid":
+		l.hold(value)
+	case "funccoltypes", "coltypes": // a column definition list, as (o 23 16385)
+		if oids, isList := strings.CutPrefix(rest, " (o "); isList {
+			oids, _, _ = strings.Cut(oids, ")")
+			for oid := range strings.FieldsSeq(oids) {
+				l.hold(oid)
+			}
+		}
+	case "maycall":
+		list = &l.implied
 	case "commandType": // CmdType in nodes.h
 		l.modifies = l.modifies || value != "1"
 	case "hasForUpdate":
 		l.locks = l.locks || value == "true"
 	case "many":
-		l.many, l.tooMany = true, value == "true"
+		l.many, l.tooMany = true, l.tooMany || value == "true"
 	}
 	if list == nil {
 		return
@@ -137,6 +158,13 @@ func (l *links) add(field, value, rest string) {
 	case oid < firstUserOID && (field == "opfuncid" || field == "resulttype" || field == "funcid" && harmlessCall.MatchString(rest)):
 	default:
 		*list = append(*list, uint32(oid))
+	}
+}
+
+// hold notes a type unless it is built in.
+func (l *links) hold(value string) {
+	if oid, err := strconv.ParseUint(value, 10, 32); err == nil && oid >= firstUserOID {
+		l.held = append(l.held, uint32(oid))
 	}
 }
 

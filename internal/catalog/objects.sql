@@ -9,12 +9,29 @@ WITH asked AS MATERIALIZED (
 ), path AS MATERIALIZED (
  SELECT ARRAY(SELECT (SELECT oid FROM pg_namespace WHERE nspname = name)
   FROM unnest(current_setting('helios.path')::name[]) WITH ORDINALITY AS p (name, place) ORDER BY place) AS spaces
+), casts AS MATERIALIZED (
+ -- The casts of the application that may do something. An immutable function in C (languages 12 and 13) does nothing.
+ SELECT castsource, casttarget, castfunc FROM pg_cast k
+ WHERE oid >= 16384 AND (SELECT prolang NOT IN (12, 13) OR provolatile <> 'i' FROM pg_proc p WHERE p.oid = castfunc)
+), supports AS MATERIALIZED (
+ -- Sorting and hashing call the functions of an operator class.
+ SELECT amproclefttype, amproc::oid FROM pg_amproc a
+ WHERE oid >= 16384 AND (SELECT prolang NOT IN (12, 13) FROM pg_proc p WHERE p.oid = amproc)
 ), named AS MATERIALIZED (
  SELECT n, old, kind, name, kind LIKE '_*' AS anywhere,
   CASE WHEN schema = '' THEN spaces ELSE ARRAY(SELECT oid FROM pg_namespace WHERE nspname = schema::name) END AS spaces
  FROM asked, path WHERE id = 0
 ), names AS MATERIALIZED (
  SELECT n, old, coalesce(CASE
+  -- A cast between built-in types belongs to no type of the application.
+  WHEN kind LIKE 'O%' AND name = 'BUILT_IN_CASTS' THEN
+   (SELECT string_agg(':maycall ' || castfunc, '' ORDER BY castfunc) FROM casts WHERE castsource < 16384 AND casttarget < 16384)
+  -- All that the type of any column may call. Of the domains whose checks call the same functions, one is enough.
+  WHEN kind LIKE 'O%' AND name = 'ANY_TYPE' THEN
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(link, '' ORDER BY link) END FROM (
+    SELECT ':maycall ' || castfunc FROM casts UNION SELECT ':maycall ' || amproc FROM supports UNION
+    SELECT ':holds ' || min(contypid) FROM pg_constraint WHERE contypid >= 16384
+    GROUP BY ARRAY(SELECT regexp_matches(conbin::text, 'funcid \d+', 'g'))) l (link))
   -- The first relation and the first type in the path hide the others. A table stands for its row type.
   WHEN kind = 'R' THEN concat(
    (SELECT ':relid ' || oid FROM pg_class WHERE relname = name AND relnamespace = ANY (spaces) AND relkind <> 'c'
@@ -28,7 +45,9 @@ WITH asked AS MATERIALIZED (
     FROM (SELECT oid, relkind NOT IN ('r', 'm') OR relpersistence <> 'p' OR relrowsecurity OR relhassubclass AS special
      FROM pg_class WHERE relname = name AND relkind <> 'c' AND relpersistence <> 't') c),
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':resulttype ' || oid, '' ORDER BY oid) END
-    FROM pg_type WHERE typname = name AND typrelid = 0))
+    FROM pg_type WHERE typname = name AND typrelid = 0),
+   (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many false' ELSE string_agg(':holds ' || reltype, '' ORDER BY reltype) END
+    FROM pg_class WHERE relname = name AND relkind = 'c'))
   -- The types of the arguments choose among functions and operators, so all count. Of the built-in ones, the most volatile is enough.
   -- The name of a domain in a call means a cast (func_get_detail in parse_func.c).
   WHEN kind LIKE 'F%' THEN concat(
@@ -54,7 +73,7 @@ WITH asked AS MATERIALIZED (
  FROM named
 ), relations AS MATERIALIZED (
  -- DDL replaces rows of the catalog, and so changes their xmin. VACUUM and ANALYZE change pg_class in place.
- SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, casts,
+ SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, row_type,
   ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
   ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
   ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
@@ -66,24 +85,32 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)), 0)::text AS stamp
  FROM asked, LATERAL (
   SELECT oid, xmin, relname, relnamespace, relkind, relpersistence, relrowsecurity,
-   (SELECT true FROM pg_depend d WHERE refclassid = 'pg_type'::regclass AND refobjid = reltype AND classid = 'pg_cast'::regclass LIMIT 1) AS casts
+   (SELECT ':holds ' || t.oid FROM pg_type t WHERE t.oid = reltype AND (
+    t.oid IN (SELECT castsource FROM casts UNION ALL SELECT casttarget FROM casts UNION ALL SELECT amproclefttype FROM supports)
+    OR typarray IN (SELECT castsource FROM casts UNION ALL SELECT casttarget FROM casts))) AS row_type
   FROM pg_class WHERE oid = id OFFSET 0) c
  WHERE kind = 'r'
 ), types AS MATERIALIZED (
  SELECT n, old, t.* FROM asked, LATERAL (
-  SELECT typname, concat_ws(' ', ':resulttype', typbasetype, ':resulttype', typelem, typdefaultbin::text,
+  SELECT typname, coalesce(typdefaultbin::text, '') AS fallback, concat_ws(' ', ':resulttype', typbasetype, ':resulttype', typelem,
    (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0),
    (SELECT string_agg(conbin::text, ' ') FROM pg_constraint WHERE contypid = id),
-   (SELECT string_agg((SELECT ':funcid ' || castfunc FROM pg_cast k WHERE k.oid = objid), '') FROM pg_depend
-    WHERE refclassid = 'pg_type'::regclass AND refobjid = id AND classid = 'pg_cast'::regclass)) AS links
+   -- A range depends on its subtype and its functions, and a multirange on its range (RangeCreate in pg_range.c).
+   (SELECT string_agg(CASE refclassid WHEN 'pg_type'::regclass THEN ':resulttype ' WHEN 'pg_proc'::regclass THEN ':maycall ' END || refobjid, '')
+    FROM pg_depend WHERE classid = 'pg_type'::regclass AND objid = id AND typtype IN ('r', 'm')),
+   (SELECT string_agg(':maycall ' || amproc, '') FROM supports WHERE amproclefttype = id),
+   -- A cast needs a value of its source type. So it belongs to its target only if the source is built in.
+   (SELECT string_agg(':funcid ' || castfunc, '') FROM casts
+    WHERE castsource IN (id, typarray) OR castsource < 16384 AND casttarget IN (id, typarray))) AS links
   FROM pg_type WHERE oid = id OFFSET 0) t
  WHERE kind = 't'
 )
 SELECT n, links, '', '', '', links, '', '', '' FROM names WHERE links <> old
 UNION ALL
 SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relnamespace), relname::text,
- concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN casts THEN 'M' END),
- left(concat_ws(' ',
+ concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END),
+ left(concat_ws(' ', row_type,
+  (SELECT string_agg(':holds ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND atttypid >= 16384),
   (SELECT string_agg(':parent ' || inhparent, '') FROM pg_inherits WHERE inhrelid = r.oid),
   (SELECT string_agg(':child ' || inhrelid, '') FROM pg_inherits WHERE inhparent = r.oid),
   (SELECT string_agg(ev_action::text, ' ') FROM pg_rewrite WHERE ev_class = r.oid AND ev_type = '1' AND relkind = 'v' AND r.oid >= 16384),
@@ -104,8 +131,8 @@ SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relname
  '', ''
 FROM relations r WHERE stamp <> old
 UNION ALL
-SELECT n, hashtextextended(links, 0)::text, '', typname::text, '', left(links, MAX_DEFINITION), '', '', ''
-FROM types WHERE hashtextextended(links, 0)::text <> old
+SELECT n, hashtextextended(links || fallback, 0)::text, '', typname::text, '', left(links, MAX_DEFINITION), left(fallback, MAX_DEFINITION), '', ''
+FROM types WHERE hashtextextended(links || fallback, 0)::text <> old
 UNION ALL
 SELECT n, f.* FROM asked, LATERAL (
  SELECT p.xmin::text, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = pronamespace), proname::text,

@@ -179,5 +179,6 @@ const columns = 9
 //go:embed objects.sql
 var objectsTemplate string
 
-var objectsSQL = strings.NewReplacer("MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_DEFINITION", strconv.Itoa(maxDefinition)).
-	Replace(regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(objectsTemplate, ""))
+var objectsSQL = strings.NewReplacer(
+	"MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_DEFINITION", strconv.Itoa(maxDefinition), "BUILT_IN_CASTS", builtInCasts, "ANY_TYPE", anyType,
+).Replace(regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(objectsTemplate, ""))
