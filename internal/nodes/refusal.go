@@ -30,9 +30,10 @@ func (n *Node) Refuses(err error) bool {
 	return true
 }
 
-// Refusal returns the error for which Refuses has last returned true; nil if a connection was made since.
+// Refusal returns the error for which Refuses has last returned true. It returns nil if a connection was
+// made since, or if reads use older connections again.
 func (n *Node) Refusal() error {
-	if r := n.fitness.refusal.Load(); r != nil {
+	if r := n.fitness.refusal.Load(); r != nil && (time.Now().Before(r.until) || n.Conns().Open == 0) {
 		return r.err
 	}
 	return nil
