@@ -157,7 +157,7 @@ var txOptions = []*sql.TxOptions{
 // worlds are two databases with the same contents: a cluster for helios and a single server for
 // pgx.
 type worlds struct {
-	cluster *pgtest.Cluster
+	cluster, single *pgtest.Cluster
 	drivers
 	admins []*pgx.Conn // connections to the cluster's primary and to the single server
 }
@@ -169,8 +169,8 @@ func newWorlds(t *testing.T) *worlds {
 	ctx := pgtest.Context(t)
 	settings := map[string]string{"autovacuum": "off"} // autovacuum would add transactions and locks
 	w := &worlds{cluster: pgtest.New(t, pgtest.Options{Replicas: 1, Settings: settings})}
-	single := pgtest.New(t, pgtest.Options{Settings: settings})
-	for _, c := range []*pgtest.Cluster{w.cluster, single} {
+	w.single = pgtest.New(t, pgtest.Options{Settings: settings})
+	for _, c := range []*pgtest.Cluster{w.cluster, w.single} {
 		w.admins = append(w.admins, c.Primary().Conn(t))
 		holder := c.Primary().Conn(t)
 		for _, query := range []string{"SET application_name = 'holder'", "BEGIN", "SELECT pg_current_xact_id(), pg_advisory_xact_lock(42)"} {
@@ -183,7 +183,7 @@ func newWorlds(t *testing.T) *worlds {
 	pgtest.OK(t, w.ours.PingContext(ctx))
 	awaitRoles(t, clusterOf(t, w.ours), w.cluster.Primary(), 1)
 	var err error
-	w.theirs, err = sql.Open("pgx", single.Primary().DSN())
+	w.theirs, err = sql.Open("pgx", w.single.Primary().DSN())
 	pgtest.OK(t, err)
 	t.Cleanup(func() { w.theirs.Close() })
 	return w
@@ -256,8 +256,8 @@ func (p *randomProgram) both(t *testing.T, s step) bool {
 	p.steps = append(p.steps, s.name)
 	got, want := s.take(&p.sides[0]), s.take(&p.sides[1])
 	switch {
-	case strings.Contains(got.problem, "begin the transaction with helios.Primary(ctx)"), strings.HasSuffix(got.problem, "during recovery"):
-		p.parted = true // a read-only transaction on a replica refuses statements that need the primary
+	case refusedOnReplica(got.problem):
+		p.parted = true
 		return true
 	case strings.HasPrefix(got.problem, "25P02") && want.problem != "":
 		return true // in a failed transaction, pgx may return another error
@@ -286,19 +286,30 @@ func (p *randomProgram) step(ctx context.Context) step {
 			return answer{problem: problem(err)}
 		}}
 	case s.tx == nil && s.conn == nil && choice == 2:
-		return asking(ctx, p.text(textsThatCommit), true)
+		return asking(ctx, randomText(p.random, textsThatCommit), true)
 	case s.conn != nil && choice == 0:
 		return closing(ctx)
 	case s.conn != nil && choice < 6:
-		return asking(ctx, p.text(sessionStatements), p.random.IntN(3) == 0)
+		return asking(ctx, randomText(p.random, sessionStatements), p.random.IntN(3) == 0)
 	}
-	return asking(ctx, p.text(statements), p.random.IntN(3) == 0)
+	return asking(ctx, randomText(p.random, statements), p.random.IntN(3) == 0)
 }
 
-// text returns one of the statements with random numbers.
-func (p *randomProgram) text(from []string) string {
-	number := func() string { return strconv.Itoa(p.random.IntN(9)) }
-	return strings.NewReplacer("$k", number(), "$n", number()).Replace(from[p.random.IntN(len(from))])
+// randomText returns one of the statements with random numbers.
+func randomText(random *rand.Rand, from []string) string {
+	number := func() string { return strconv.Itoa(random.IntN(9)) }
+	return strings.NewReplacer("$k", number(), "$n", number()).Replace(from[random.IntN(len(from))])
+}
+
+// severalInOne reports whether a text has several statements. pgx accepts it only with Exec.
+func severalInOne(text string) bool {
+	return strings.Contains(text, "; ") && !strings.HasPrefix(text, "DO")
+}
+
+// refusedOnReplica reports whether the text of an error says that a read-only transaction on a
+// replica has refused a statement that needs the primary.
+func refusedOnReplica(text string) bool {
+	return strings.Contains(text, "begin the transaction with helios.Primary(ctx)") || strings.HasSuffix(text, "during recovery")
 }
 
 // beginning returns a step that begins a transaction.
@@ -339,9 +350,9 @@ func closing(context.Context) step {
 }
 
 // asking returns a step that executes a text. It uses Exec if exec is true or the text has several
-// statements, which pgx accepts only with Exec. Otherwise it uses Query.
+// statements. Otherwise it uses Query.
 func asking(ctx context.Context, text string, exec bool) step {
-	exec = exec || strings.Contains(text, "; ") && !strings.HasPrefix(text, "DO")
+	exec = exec || severalInOne(text)
 	return step{text, func(s *side) answer {
 		var on interface {
 			querier
