@@ -24,7 +24,8 @@ type Config struct {
 
 	BeforeConnect func(context.Context, *pgx.ConnConfig) error // may be nil
 	AfterConnect  func(context.Context, *pgx.Conn) error       // may be nil
-	Pool          pool.Config                                  // the limits of each node's pool
+	Hooks
+	Pool pool.Config // the limits of each node's pool
 
 	ProbeInterval, ProbeTimeout, FailoverWait, MaxLag time.Duration
 	Zone                                              string
