@@ -109,11 +109,13 @@ func (dc *Conn) Raw() driver.Conn { return dc }
 
 // Conn returns a pgx connection to the primary for what only pgx offers: COPY, large objects and
 // batches. Stop using it before the function passed to sql.Conn.Raw returns. The Conn keeps this
-// physical connection until the application releases the Conn.
+// physical connection until the application releases the Conn. Later reads see what pgx has written:
+// those without a session, those of the session in the context of sql.DB.Conn, and those of the session in
+// the context of the write.
 //
 // Conn returns nil if there was no connection within failover_wait. [Conn.PgxConn] returns the
 // reason.
-func (dc *Conn) Conn() *pgx.Conn { return dc.inner().LendOrLog() }
+func (dc *Conn) Conn() *pgx.Conn { return dc.inner().LendOrLog(context.Background()) }
 
 // PgxConn is like [Conn.Conn], but takes a context and returns an error. If ctx names a node, see
 // [Node], the connection is to that node.

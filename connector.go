@@ -113,14 +113,14 @@ func NewConnector(cfg *Config, options ...ClusterOption) (*Connector, error) {
 	return &Connector{cluster: cluster}, nil
 }
 
-// Connect implements driver.Connector. It does not need the context: a [Conn] borrows a
+// Connect implements driver.Connector. It does not need the network: a [Conn] borrows a
 // physical connection only when it executes a statement.
-func (c *Connector) Connect(context.Context) (driver.Conn, error) {
+func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.cluster.inner().NewConn()
 	if err != nil {
 		return nil, err
 	}
-	return (*Conn)(conn), nil
+	return (*Conn)(conn), conn.ResetSession(ctx)
 }
 
 // Driver implements driver.Connector.

@@ -3,14 +3,10 @@ package heliospgx
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net"
-	"strconv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/engine"
 )
 
@@ -120,44 +116,38 @@ func (c *Conn) begin(ctx context.Context, txOptions pgx.TxOptions) (*transaction
 	return &transaction{block: &block{conn: c, tx: tx}}, nil
 }
 
-// Conn returns a pgx connection to the primary for everything that only pgx offers. Do not use it
-// after Release, or while rows of c are open. Conn returns nil if there is no primary within
-// failover_wait.
+// Conn returns a pgx connection to the primary for everything that only pgx offers. It is the same session as c
+// until Release, and both may be used in turn. Later reads see what pgx has written: those without a session,
+// those of the session in the context of Acquire, and those of the session in the context of the write.
+//
+// Conn returns nil after Release, and if there is no primary within failover_wait.
 func (c *Conn) Conn() *pgx.Conn {
-	if c.ready() != nil {
+	if c.pool == nil {
 		return nil
 	}
-	return c.dc.LendOrLog()
+	ctx := context.Background()
+	if c.ready() != nil { // the open result may have the last free connection
+		config := c.pool.cluster.Config()
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, max(config.FailoverWait, config.ProbeTimeout))
+		defer cancel()
+	}
+	return c.dc.LendOrLog(ctx)
 }
 
-// lend is like Conn, but returns an error.
-func (c *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
+// withPgx calls f with the physical connection, see engine.Conn.WithPgx.
+func (c *Conn) withPgx(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err := c.ready(); err != nil {
-		return nil, err
+		return err
 	}
-	return c.dc.PgxConn(ctx)
+	return c.dc.WithPgx(ctx, f)
 }
 
 // CopyFrom is like [Pool.CopyFrom].
-func (c *Conn) CopyFrom(ctx context.Context, tableName pgx.Identifier, columnNames []string, rowSrc pgx.CopyFromSource) (int64, error) {
-	pg, err := c.lend(ctx)
-	if err != nil {
-		return 0, err
-	}
-	n, err := pg.CopyFrom(ctx, tableName, columnNames, rowSrc)
-	return n, afterLoss(pg, err)
-}
-
-// afterLoss returns err, the result of a write on pg. If the connection broke and the server may
-// have committed the write, it adds ErrOutcomeUnknown.
-func afterLoss(pg *pgx.Conn, err error) error {
-	if err == nil || !pg.IsClosed() || pgconn.SafeToRetry(err) {
+func (c *Conn) CopyFrom(ctx context.Context, tableName pgx.Identifier, columnNames []string, rowSrc pgx.CopyFromSource) (n int64, err error) {
+	err = c.withPgx(ctx, func(pg *pgx.Conn) (err error) {
+		n, err = pg.CopyFrom(ctx, tableName, columnNames, rowSrc)
 		return err
-	}
-	if _, answered := errors.AsType[*pgconn.PgError](err); answered {
-		return err
-	}
-	config := pg.Config()
-	node := net.JoinHostPort(config.Host, strconv.Itoa(int(config.Port)))
-	return &helios.RouteError{Node: node, Sent: true, Err: fmt.Errorf("%w: %w", helios.ErrOutcomeUnknown, err)}
+	})
+	return n, err
 }

@@ -13,6 +13,12 @@ import (
 // outside the transaction must be safe to repeat. f gets ctx as its context.
 func InTx(ctx context.Context, p *Pool, txOptions pgx.TxOptions, f func(ctx context.Context, tx pgx.Tx) error) error {
 	return engine.RepeatTx(ctx, txOptions.AccessMode == pgx.ReadOnly, func() error {
-		return pgx.BeginTxFunc(ctx, p, txOptions, func(tx pgx.Tx) error { return f(ctx, tx) })
+		return pgx.BeginTxFunc(ctx, p, txOptions, func(tx pgx.Tx) error {
+			err := f(ctx, tx)
+			if t, ok := tx.(*transaction); ok && t.open() == nil {
+				return t.conn.dc.AfterPgx(err)
+			}
+			return err
+		})
 	})
 }

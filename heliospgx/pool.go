@@ -62,7 +62,10 @@ func (p *Pool) Close() {
 func (p *Pool) take(ctx context.Context) (*engine.Conn, error) {
 	dc, _ := p.idle.Get().(*engine.Conn)
 	if dc == nil {
-		return p.cluster.NewConn()
+		var err error
+		if dc, err = p.cluster.NewConn(); err != nil {
+			return nil, err
+		}
 	}
 	if dc.ResetSession(ctx) != nil {
 		return nil, helios.ErrClosed

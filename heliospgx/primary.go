@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/multitracer"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -58,11 +57,7 @@ func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig
 			return err
 		}
 	}
-	tracers := []pgx.QueryTracer{writeTracer{h.cluster}}
-	if next.Tracer != nil {
-		tracers = append(tracers, next.Tracer)
-	}
-	next.Tracer = multitracer.New(tracers...)
+	h.cluster.Observe(node, next)
 	prepare := next.AfterConnect
 	next.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
 		conn.CustomData()[nodeKey] = node.Name()
@@ -92,10 +87,13 @@ func (h *primaryHooks) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 // one.
 func (h *primaryHooks) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	primary, err := h.cluster.AwaitPrimary(ctx)
+	witness := engine.WitnessOf(conn)
+	witness.Forget()
+	witness.Include(ctx)
 	switch {
 	case err != nil:
 		return true, err
-	case primary.Name() != conn.PgConn().CustomData()[nodeKey]:
+	case primary != witness.Node():
 		return false, nil
 	case h.own.PrepareConn != nil:
 		return h.own.PrepareConn(ctx, conn)
@@ -104,51 +102,4 @@ func (h *primaryHooks) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, e
 	default:
 		return true, nil
 	}
-}
-
-// A writeTracer tells the cluster which statements were executed, so that later reads of the
-// cluster see their writes. pgx calls the tracer before it returns to the application.
-type writeTracer struct{ cluster *engine.Cluster }
-
-type (
-	statementKey struct{} // key of the text in the context of a statement
-	batchKey     struct{} // key of the batch in the context of a batch
-)
-
-// TraceQueryStart implements pgx.QueryTracer.
-func (writeTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	return context.WithValue(ctx, statementKey{}, data.SQL)
-}
-
-// TraceQueryEnd implements pgx.QueryTracer.
-func (t writeTracer) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryEndData) {
-	sql, _ := ctx.Value(statementKey{}).(string)
-	t.cluster.Executed(ctx, sql)
-}
-
-// TraceBatchStart implements pgx.BatchTracer.
-func (writeTracer) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
-	return context.WithValue(ctx, batchKey{}, data.Batch)
-}
-
-// TraceBatchQuery implements pgx.BatchTracer.
-func (writeTracer) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
-
-// TraceBatchEnd implements pgx.BatchTracer. The end of the batch commits it.
-func (t writeTracer) TraceBatchEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchEndData) {
-	if b, ok := ctx.Value(batchKey{}).(*pgx.Batch); ok {
-		for _, q := range b.QueuedQueries {
-			t.cluster.Executed(ctx, q.SQL)
-		}
-	}
-}
-
-// TraceCopyFromStart implements pgx.CopyFromTracer.
-func (writeTracer) TraceCopyFromStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceCopyFromStartData) context.Context {
-	return ctx
-}
-
-// TraceCopyFromEnd implements pgx.CopyFromTracer.
-func (t writeTracer) TraceCopyFromEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceCopyFromEndData) {
-	t.cluster.Executed(ctx, "COPY t FROM STDIN")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,7 +19,7 @@ type block struct {
 	tx         engine.Tx // nil after the end
 	ownsConn   bool      // whether the end of the transaction releases conn
 	savepoints int
-	prepared   map[string]string // texts of the statements from Prepare, by name
+	objects    pgx.Tx // the transaction of pgx for large objects; nil if there is none
 }
 
 // transaction implements pgx.Tx for a transaction, and for a savepoint in it.
@@ -63,7 +64,7 @@ func (t *transaction) Commit(ctx context.Context) error {
 		return fmt.Errorf("helios: %w: %w", helios.ErrNotCommitted, context.Cause(ctx))
 	}
 	defer t.end()
-	t.conn.finishLast()
+	t.finish(ctx)
 	return t.tx.CommitContext(ctx)
 }
 
@@ -77,9 +78,22 @@ func (t *transaction) Rollback(ctx context.Context) error {
 		return t.endSavepoint(ctx, "ROLLBACK TO SAVEPOINT ")
 	}
 	defer t.end()
-	t.conn.finishLast()
+	t.finish(ctx)
 	return t.tx.Rollback()
 }
+
+// finish closes everything that still uses the transaction.
+func (b *block) finish(ctx context.Context) {
+	b.conn.finishLast()
+	if b.objects != nil { // large objects must not use the connection when another caller has it
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), objectsTimeout)
+		defer cancel()
+		b.objects.Commit(ctx) //nolint:errcheck // it sends noStatement; if that fails, the end of the transaction fails too
+	}
+}
+
+// objectsTimeout is the time limit for the answer to noStatement.
+const objectsTimeout = 5 * time.Second
 
 // end closes the transaction.
 func (b *block) end() {
@@ -96,20 +110,12 @@ func (t *transaction) endSavepoint(ctx context.Context, command string) error {
 	return err
 }
 
-// text returns the SQL of a statement, which may be the name of a prepared one.
-func (b *block) text(sql string) string {
-	if text, ok := b.prepared[sql]; ok {
-		return text
-	}
-	return sql
-}
-
 // Exec implements pgx.Tx.
 func (t *transaction) Exec(ctx context.Context, sql string, arguments ...any) (pgconn.CommandTag, error) {
 	if err := t.open(); err != nil {
 		return pgconn.CommandTag{}, err
 	}
-	return t.conn.Exec(ctx, t.text(sql), arguments...)
+	return t.conn.Exec(ctx, sql, arguments...)
 }
 
 // Query implements pgx.Tx.
@@ -117,7 +123,7 @@ func (t *transaction) Query(ctx context.Context, sql string, args ...any) (pgx.R
 	if err := t.open(); err != nil {
 		return failedRows(err), err
 	}
-	return t.conn.Query(ctx, t.text(sql), args...)
+	return t.conn.Query(ctx, sql, args...)
 }
 
 // QueryRow implements pgx.Tx.
@@ -139,43 +145,41 @@ func (t *transaction) CopyFrom(ctx context.Context, tableName pgx.Identifier, co
 	if err := t.open(); err != nil {
 		return 0, err
 	}
-	pg, err := t.conn.lend(ctx)
-	if err != nil {
-		return 0, err
-	}
-	return pg.CopyFrom(ctx, tableName, columnNames, rowSrc)
+	return t.conn.CopyFrom(ctx, tableName, columnNames, rowSrc)
 }
 
-// Prepare implements pgx.Tx. Until the end of the transaction, name can be used instead of sql.
-func (t *transaction) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+// Prepare implements pgx.Tx. Until the connection is released, name can be used instead of sql.
+func (t *transaction) Prepare(ctx context.Context, name, sql string) (described *pgconn.StatementDescription, err error) {
 	if err := t.open(); err != nil {
 		return nil, err
 	}
-	pg, err := t.conn.lend(ctx)
-	if err != nil {
-		return nil, err
-	}
-	described, err := pg.Prepare(ctx, name, sql)
-	if err != nil {
-		return nil, err
-	}
-	if t.prepared == nil {
-		t.prepared = map[string]string{}
-	}
-	t.prepared[name] = sql
-	return described, nil
+	err = t.conn.withPgx(ctx, func(pg *pgx.Conn) (err error) {
+		if name != "" && name != sql && t.conn.dc.Text(ctx, name) == name { // an earlier caller may have left this name
+			if err := pg.Deallocate(ctx, name); err != nil {
+				return err
+			}
+		}
+		described, err = pg.Prepare(ctx, name, sql)
+		return err
+	})
+	return described, err
 }
+
+// noStatement replaces the BEGIN and COMMIT of pgx, so that pgx returns a pgx.Tx for the open transaction.
+const noStatement = "-- large objects"
 
 // LargeObjects implements pgx.Tx. If there is no connection, the methods of the result return
 // pgx.ErrTxClosed.
 func (t *transaction) LargeObjects() pgx.LargeObjects {
-	if pg := t.Conn(); pg != nil {
-		// The transaction is already open. With an empty statement instead of BEGIN, pgx returns a
-		// pgx.Tx for this transaction.
-		tx, err := pg.BeginTx(context.Background(), pgx.TxOptions{BeginQuery: "-- large objects"})
-		if err == nil {
-			return tx.LargeObjects()
-		}
+	if t.open() == nil && t.objects == nil {
+		ctx := context.Background()
+		t.conn.withPgx(ctx, func(pg *pgx.Conn) (err error) { //nolint:errcheck // the method of pgx returns no error
+			t.objects, err = pg.BeginTx(ctx, pgx.TxOptions{BeginQuery: noStatement, CommitQuery: noStatement})
+			return err
+		})
+	}
+	if t.objects != nil {
+		return t.objects.LargeObjects()
 	}
 	var none pgx.Batch
 	none.BeginTx(pgx.TxOptions{})
@@ -183,7 +187,7 @@ func (t *transaction) LargeObjects() pgx.LargeObjects {
 }
 
 // Conn implements pgx.Tx. It returns the connection of the transaction, or nil if there is none. Do
-// not use it while rows of the transaction are open, or after its end.
+// not use it after the end of the transaction.
 func (t *transaction) Conn() *pgx.Conn {
 	if t.open() != nil {
 		return nil

@@ -26,7 +26,7 @@ import (
 type Conn struct {
 	pgx    *pgx.Conn
 	pg     *pgconn.PgConn
-	fe     *pgproto3.Frontend
+	side   pgxSide
 	wire   *wire
 	socket net.Conn    // the socket below TLS; Abort closes it
 	status func(*Conn) // called when the server reports another role
@@ -129,16 +129,23 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		return w, nil
 	}
 	build := config.BuildFrontend
+	var connected atomic.Bool
 	config.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-		c.in.from, c.out.to = r, w // pgx calls this for each attempt; the last attempt is the successful one
-		return build(r, w)
+		if connected.Load() { // the application makes another connection with a copy of the configuration
+			return build(r, w)
+		}
+		// pgx calls this for each attempt; the last attempt is the successful one.
+		c.in, c.out.to, c.side = inbox{from: r}, w, pgxSide{conn: c, owns: true}
+		return build(&c.side, w)
 	}
 	conn, err := pgx.ConnectConfig(context.WithValue(ctx, connecting{}, true), config)
 	if err != nil {
 		return nil, err
 	}
+	connected.Store(true)
 	c.born = time.Now()
-	c.pgx, c.pg, c.fe, c.hooks = conn, conn.PgConn(), conn.PgConn().Frontend(), &config.Config
+	c.pgx, c.pg = conn, conn.PgConn()
+	c.hooks = &conn.Config().Config // only this copy has the function with which pgx buffers notifications
 	if err := c.prepareSession(ctx, o.AfterConnect); err != nil {
 		c.Abort(err)
 		return nil, err
@@ -154,58 +161,15 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 // prepareSession runs the application's hook, and takes the connection back from pgx.
 func (c *Conn) prepareSession(ctx context.Context, hook func(context.Context, *pgx.Conn) error) error {
 	if hook != nil {
-		if err := c.handOver(); err != nil {
-			return err
-		}
-		if err := hook(ctx, c.pgx); err != nil {
+		if err := c.Use(ctx, hook); err != nil {
 			return fmt.Errorf("after-connect hook: %w", err)
 		}
 	}
-	return c.TakeBack(ctx)
-}
-
-// TakeBack ends the use of the connection by pgx: pgx no longer reads from it, and has no unread
-// data. After a slow write, a reader of pgx may still run in the background until data arrives.
-// SyncConn sends a ping to end it. If pgx has closed the connection, goroutines of pgx may still use
-// its buffers (PgConn.CopyFrom and asyncClose in pgconn.go), so TakeBack returns an error at once.
-func (c *Conn) TakeBack(ctx context.Context) error {
-	if c.pg.IsClosed() {
-		return errClosedByPgx
+	if err := c.TakeBack(ctx); err != nil {
+		return err
 	}
-	err := c.emptyPgx()
-	if err == nil {
-		err = c.pg.SyncConn(ctx)
-	}
-	if err != nil && !c.pg.IsClosed() { // there was more data than SyncConn waits for
-		if err = c.emptyPgx(); err == nil {
-			err = c.pg.SyncConn(ctx)
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("taking the connection back from pgx: %w", err)
-	}
-	return nil
-}
-
-var errClosedByPgx = errors.New("pgx has closed the connection after an error")
-
-// emptyPgx handles the messages that pgx has read but not used. The server has sent them after an
-// answer.
-func (c *Conn) emptyPgx() error {
-	for c.fe.ReadBufferLen() > 0 {
-		c.socket.SetReadDeadline(time.Now().Add(absorbTimeout)) //nolint:errcheck // the read fails instead
-		msg, err := c.fe.Receive()
-		c.socket.SetReadDeadline(time.Time{}) //nolint:errcheck // the next read fails instead
-		if err != nil {
-			return err
-		}
-		c.NewCall()
-		if err := c.take(msg); err != nil {
-			return err
-		}
-		if c.call.Fatal {
-			return c.call.Err
-		}
+	if !c.in.empty() && !c.Absorb() { // the server has sent more after its last answer
+		return c.Cause()
 	}
 	return nil
 }
@@ -213,22 +177,6 @@ func (c *Conn) emptyPgx() error {
 // errStrings refuses a server with standard_conforming_strings=off. The driver would misread
 // string literals, and might send a write to a replica.
 var errStrings = errors.New("standard_conforming_strings is off: set it to on for this role, this database or the server")
-
-// Pgx returns the underlying pgx connection, for COPY, large objects and other features of pgx.
-// The connection must be idle before and after its use.
-func (c *Conn) Pgx() (*pgx.Conn, error) { return c.pgx, c.handOver() }
-
-// Peek returns the underlying pgx connection while the driver uses it. The caller may read its
-// configuration and process ID, but must not send anything.
-func (c *Conn) Peek() *pgx.Conn { return c.pgx }
-
-// handOver checks that the driver has no unread data that pgx would need.
-func (c *Conn) handOver() error {
-	if !c.Absorb() || !c.in.empty() {
-		return errors.New("the connection cannot be handed to pgx: it is closed, or a message is incomplete")
-	}
-	return nil
-}
 
 // TypeMap returns the connection's types, including those that the application registered.
 func (c *Conn) TypeMap() *pgtype.Map { return c.pgx.TypeMap() }
@@ -313,7 +261,7 @@ func (c *Conn) Idle() bool { return c.owed == 0 }
 // Clean reports whether another session can use the connection without a reset: all answers have
 // arrived, no transaction is open, and no state was changed.
 func (c *Conn) Clean() bool {
-	return c.owed == 0 && c.txStatus == 'I' && !c.dirty
+	return c.owed == 0 && c.txStatus == 'I' && !c.dirty && !c.side.owns
 }
 
 // Born returns a time just after the server had accepted the connection.
@@ -351,7 +299,7 @@ func (c *Conn) Cause() error {
 // Close sends Terminate to the server and closes the socket. Only the holder may call it. If pgx has
 // closed the connection, Close sends nothing, see TakeBack.
 func (c *Conn) Close() {
-	if c.fe != nil && !c.broken.Load() && c.owed == 0 && !c.pg.IsClosed() {
+	if c.pg != nil && !c.broken.Load() && c.owed == 0 && !c.pg.IsClosed() {
 		c.socket.SetDeadline(time.Now().Add(goodbye)) //nolint:errcheck // the write below fails instead
 		c.out.add(terminateMessage)
 		c.out.send() //nolint:errcheck // if Terminate is lost, the server sees the end of the stream

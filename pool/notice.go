@@ -27,8 +27,12 @@ func (c *Conn) takeNotice(m *pgproto3.NoticeResponse) {
 	}
 }
 
-// takeStatus notes a changed role.
+// takeStatus keeps a changed parameter for pgx, and notes a changed role.
 func (c *Conn) takeStatus(m *pgproto3.ParameterStatus) {
+	if c.side.parameters == nil {
+		c.side.parameters = map[string]string{}
+	}
+	c.side.parameters[m.Name] = m.Value
 	switch m.Name {
 	case "in_hot_standby":
 		c.inRecovery = m.Value == "on"
@@ -44,8 +48,13 @@ func (c *Conn) takeStatus(m *pgproto3.ParameterStatus) {
 	}
 }
 
-// takeNotification passes a notification to the application.
+// takeNotification passes a notification to the application's function, or else to the buffer of pgx.
 func (c *Conn) takeNotification(m *pgproto3.NotificationResponse) {
+	if o := c.side.observer; o != nil {
+		o.Message(kindNotification, nil, true)
+	} else {
+		c.side.notified = true
+	}
 	if c.hooks.OnNotification != nil {
 		c.hooks.OnNotification(c.pg, &pgconn.Notification{PID: m.PID, Channel: m.Channel, Payload: m.Payload})
 	}

@@ -66,9 +66,6 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 	if err := c.Settle(ctx); err != nil {
 		return err
 	}
-	if c.pg.IsBusy() || c.pg.IsClosed() {
-		return errors.New("pgx has left the connection busy or closed")
-	}
 	if err := c.TakeBack(ctx); err != nil {
 		return err
 	}
@@ -84,6 +81,7 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 	if err := c.resetState(ctx); err != nil {
 		return err
 	}
+	c.dropNotifications()
 	if err := c.prepareSession(ctx, afterConnect); err != nil {
 		return err
 	}
@@ -93,18 +91,6 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 
 // rollback ends an open transaction.
 func (c *Conn) rollback(ctx context.Context) error {
-	if c.pg.TxStatus() != 'I' { // begun through Pgx: end the transaction there, so that pgx knows the status
-		if err := c.handOver(); err != nil {
-			return err
-		}
-		if _, err := c.pg.Exec(ctx, "ROLLBACK").ReadAll(); err != nil {
-			return err
-		}
-		c.txStatus = 'I'
-		if err := c.TakeBack(ctx); err != nil {
-			return err
-		}
-	}
 	if c.txStatus == 'I' {
 		return nil
 	}
@@ -129,10 +115,9 @@ func (c *Conn) resetState(ctx context.Context) error {
 	}
 	c.ForgetAll()
 	*c.TypeMap() = *pgtype.NewMap() // the session may have changed the type map through Pgx
-	if err := c.handOver(); err != nil {
-		return err
-	}
-	return c.pgx.DeallocateAll(ctx) // pgx clears its own cache too
+	return c.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.DeallocateAll(ctx) // pgx clears its own cache too
+	})
 }
 
 // resetOpaque executes reset, and also resets state that unknown code may have left.

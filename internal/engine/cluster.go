@@ -58,6 +58,7 @@ type Cluster struct {
 	lost    *lostcall.Resolver
 	sharing sharing
 	tally   *offload.Tally
+	names   *preparedNames
 
 	database string            // name of the database
 	schema   string            // first schema of the search_path in the DSN
@@ -73,8 +74,14 @@ type Cluster struct {
 // New returns a cluster that has no connections yet.
 func New(cfg *Config) *Cluster {
 	conn := cfg.Addresses[0].Config
+	names := new(preparedNames)
+	if cfg.AfterConnect != nil {
+		cfg.AfterConnect = names.record(cfg.AfterConnect)
+	}
+	cfg.WrapTracer = traced
 	c := &Cluster{
 		config:   cfg,
+		names:    names,
 		nodes:    nodes.New(cfg.Config),
 		database: cmp.Or(conn.Database, conn.User), // PostgreSQL's default is the name of the user
 		schema:   dsn.FirstSchema(conn.RuntimeParams, conn.User),
@@ -201,14 +208,6 @@ func (c *Cluster) AwaitPrimary(ctx context.Context) (*nodes.Node, error) {
 	var p place
 	err := c.chooser.locate(ctx, &q, &tries{}, &p)
 	return p.node, err
-}
-
-// Executed notes that sql was executed on a connection that was made with [nodes.Node.OutsideConfig]. If sql
-// may have written, later reads see its commits: those without a session, and those of the session in ctx.
-func (c *Cluster) Executed(ctx context.Context, sql string) {
-	if stmt := c.catalog.Classify(sql, false); (stmt.Class != router.Read || stmt.ByCatalog) && !stmt.Is(router.EndsWithSession) {
-		c.ledger.WroteOutside(c.sessionOf(OptionsOf(ctx)))
-	}
 }
 
 // sessionOf returns the session that the options name, or else the shared one. o may be nil.

@@ -4,14 +4,10 @@ import (
 	"context"
 	"database/sql/driver"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/heliosdb/helios/internal/fault"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/offload"
-	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/pool"
-	"github.com/heliosdb/helios/router"
 )
 
 // A Conn is a connection of database/sql or heliospgx. helios.Conn says when it keeps a physical connection.
@@ -39,14 +35,16 @@ type Conn struct {
 	ownBlock bool           // whether the driver has wrapped the last statement on the held connection in a transaction
 	alters   bool           // whether the schema was changed in a transaction that the application opened with BEGIN
 
+	loan  loan            // the use of the held connection through pgx
+	taken context.Context //nolint:containedctx // the context with which the application has taken the Conn; nil if it is not known
+
 	// State on the physical connection that the Conn keeps, see hold.go.
-	pinned           bool             // whether the Conn keeps the connection even without a transaction
-	hasLocks         bool             // whether there may be advisory locks
-	hasState         bool             // whether there may be state that lasts until the Conn is released
-	sessionStatement string           // name of the first statement that only affects later ones, such as SET; "" if there is none
-	lentTo           []*session.State // sessions whose reads must see what the application writes through PgxConn
-	ownPath          bool             // whether names may mean other objects than on a new connection
-	lost             bool             // whether the connection has failed, so that its state is lost
+	pinned           bool   // whether the Conn keeps the connection even without a transaction
+	hasLocks         bool   // whether there may be advisory locks
+	hasState         bool   // whether there may be state that lasts until the Conn is released
+	sessionStatement string // name of the first statement that only affects later ones, such as SET; "" if there is none
+	ownPath          bool   // whether names may mean other objects than on a new connection
+	lost             bool   // whether the connection has failed, so that its state is lost
 }
 
 // Cluster returns the cluster of dc.
@@ -114,8 +112,8 @@ const pingText = "-- ping"
 // ResetSession implements driver.SessionResetter. database/sql calls it before it uses the Conn
 // again. IsValid has already released everything. Only ResetSession returns driver.ErrBadConn: if
 // another method returned it, database/sql would repeat the call.
-func (dc *Conn) ResetSession(context.Context) error {
-	dc.lost = false
+func (dc *Conn) ResetSession(ctx context.Context) error {
+	dc.lost, dc.taken = false, ctx
 	if dc.cluster.nodes.Closed() {
 		return driver.ErrBadConn
 	}
@@ -140,66 +138,6 @@ func (dc *Conn) Close() error {
 	}
 	return nil
 }
-
-// LendOrLog is like PgxConn, but logs an error and returns nil.
-func (dc *Conn) LendOrLog() *pgx.Conn {
-	conn, err := dc.PgxConn(context.Background())
-	if err != nil {
-		dc.cluster.config.Log.Warn("no connection to the primary for Conn.Conn", "error", err)
-		return nil
-	}
-	return conn
-}
-
-// PgxConn lends the physical connection to the application, until the Conn is released.
-func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
-	if dc.busy {
-		return nil, errBusy
-	}
-	if dc.held != nil {
-		if err := dc.settle(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if dc.held == nil || dc.tx != nil && !dc.tx.begun { // BEGIN is sent with the first statement, and pgx would not send it
-		r := run{dc: dc}
-		if err := dc.newQuery(With(ctx, OnPrimary), &r.q, pinText, nil); err != nil {
-			return nil, err
-		}
-		if options := OptionsOf(ctx); options != nil {
-			r.q.options = *options
-		}
-		event, err := r.execute(ctx)
-		if err != nil {
-			return nil, err
-		}
-		for err == nil && event != pool.EventEnd {
-			event, err = r.conn.Next(ctx)
-		}
-		if err = r.finish(ctx, err); err != nil {
-			return nil, err
-		}
-		if dc.held == nil {
-			return nil, fault.ErrSessionLost
-		}
-	}
-	dc.hasState, dc.ownPath = true, true
-	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
-		t.wrote, t.unidentified, t.setsLocal = true, true, true
-		t.touched, t.footprint = true, router.Footprint{}
-	}
-	dc.held.DirtyStatements()
-	dc.held.DirtyOpaque()
-	dc.held.ForgetPlans() // the application may register types, which changes how columns are decoded
-	if dc.lentTo == nil {
-		dc.lentTo = dc.cluster.ledger.Lend(dc.heldNode, dc.cluster.sessionOf(OptionsOf(ctx)))
-	}
-	return dc.held.Pgx()
-}
-
-// pinText is a statement that makes the Conn keep its physical connection. It has no effect: nothing
-// listens to this channel. A standby accepts it too (standard_ProcessUtility in utility.c).
-const pinText = "UNLISTEN helios_pin"
 
 // An allocator hands out new values of a small type, and allocates several of them at once. Each value is
 // handed out only once. The zero allocator is ready for use.

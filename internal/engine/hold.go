@@ -22,6 +22,13 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 	if err := dc.settle(ctx); err != nil {
 		return pool.EventEnd, err
 	}
+	if dc.loan.active {
+		defer dc.resumeLoan() // for errors before the statement is sent
+		if dc.held.TxStatus() != 'I' {
+			options := r.q.options
+			dc.loan.witness.join(&options) // pgx may send the COMMIT
+		}
+	}
 	if c := dc.cluster; dc.held.TxStatus() == 'I' && r.q.reportsLoss() {
 		if err := c.ledger.Lost(c.nodes.View(), r.q.session); err != nil {
 			return pool.EventEnd, err
@@ -80,13 +87,13 @@ func (dc *Conn) settle(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return fault.Unsent(dc.heldNode.Name(), fault.Interrupted(ctx, context.Cause(ctx)))
 	}
-	conn, block := dc.held, dc.ownBlock
-	dc.ownBlock = false
-	if dc.lentTo != nil { // first, because pgx may have read a part of a message
-		if err := conn.TakeBack(context.WithoutCancel(ctx)); err != nil {
-			return dc.loseSession(err)
+	if dc.loan.active {
+		if err := dc.takeBack(ctx); err != nil {
+			return err
 		}
 	}
+	conn, block := dc.held, dc.ownBlock
+	dc.ownBlock = false
 	if conn.Idle() && !conn.Absorb() {
 		return dc.loseSession(fmt.Errorf("the connection failed while it was idle: %w", conn.Cause()))
 	}
@@ -147,39 +154,53 @@ func (dc *Conn) pin(stmt *router.Statement) {
 // are released.
 func (dc *Conn) unpin(call *pool.Call) {
 	dc.hasLocks = dc.hasLocks && !call.Unlocked
-	if !dc.pinned || dc.hasState || dc.hasLocks || dc.lentTo != nil || dc.tx == nil && dc.held.TxStatus() != 'I' {
+	dc.letGo()
+	dc.resumeLoan()
+}
+
+// letGo gives the kept connection back if no state is left on it.
+func (dc *Conn) letGo() {
+	if !dc.pinned || dc.hasState || dc.hasLocks || dc.tx == nil && dc.held.TxStatus() != 'I' {
 		return
 	}
 	dc.pinned, dc.sessionStatement = false, ""
 	if dc.tx != nil {
 		return // the transaction gives the connection back at its end
 	}
+	dc.held.Undone()
+	dc.giveBackHeld()
+}
+
+// giveBackHeld gives the kept connection back to the pool.
+func (dc *Conn) giveBackHeld() {
+	if dc.loan.active {
+		dc.endLoan()
+	}
 	conn, n := dc.held, dc.heldNode
 	dc.held, dc.heldNode = nil, nil
-	conn.Undone()
 	n.GiveBack(conn, &dc.hints)
 }
 
 // releaseAll releases everything that dc holds, and resets it.
 func (dc *Conn) releaseAll() {
-	if dc.lentTo != nil {
-		dc.cluster.ledger.TakeBack(dc.lentTo)
+	if dc.held != nil {
+		dc.giveBackHeld()
 	}
-	conn, n := dc.held, dc.heldNode
-	dc.held, dc.heldNode, dc.tx = nil, nil, nil
-	dc.busy, dc.pinned, dc.lost, dc.ownBlock, dc.alters, dc.lentTo = false, false, false, false, false, nil
+	dc.tx, dc.loan, dc.taken = nil, loan{}, nil
+	dc.busy, dc.pinned, dc.lost, dc.ownBlock, dc.alters = false, false, false, false, false
 	dc.hasLocks, dc.hasState, dc.sessionStatement = false, false, ""
 	clear(dc.args[:cap(dc.args)]) // so that the garbage collector can free the arguments
 	dc.execRun.q.args = nil
-	if conn != nil {
-		n.GiveBack(conn, &dc.hints)
-	}
 }
 
 // loseSession closes the kept connection, which has failed, and returns ErrSessionLost. Statements
 // of dc cannot continue on another connection, because the state on the server is lost.
 func (dc *Conn) loseSession(why error) error {
 	n := dc.heldNode
+	if dc.loan.active {
+		dc.endLoan()
+	}
+	dc.loan.lost = dc.held.Peek()
 	n.Discard(dc.held)
 	dc.held, dc.heldNode, dc.busy, dc.lost = nil, nil, false, true
 	if dc.tx != nil {

@@ -125,11 +125,18 @@ func (dc *Conn) open(ctx context.Context, t *tx) (Tx, error) {
 			return nil, err
 		}
 		if dc.held.TxStatus() != 'I' {
+			dc.resumeLoan()
 			return nil, errInTx
 		}
 	}
 	t.dc, t.ctx, t.options = dc, ctx, OptionsOf(ctx)
 	dc.tx = t
+	if dc.loan.active { // the application may execute the first statement through pgx
+		if _, err := dc.lend(ctx); err != nil {
+			t.tryRollback()
+			return nil, err
+		}
+	}
 	h := dc.handleAlloc.next()
 	h.tx = t
 	return h, nil
@@ -333,7 +340,12 @@ func (t *tx) leaveReplica() {
 // end closes the transaction. dc remains usable, even if the connection was lost. But if other
 // state of dc was lost with the connection, the next statement fails.
 func (t *tx) end() {
+	if t.dc.pgxBusy() { // no COMMIT or ROLLBACK could be sent
+		t.dc.loseSession(errBusy) //nolint:errcheck // the next statement returns it
+	}
 	t.dc.tx = nil
+	t.dc.endCall()
+	t.dc.resumeLoan()
 	if !t.dc.pinned {
 		t.dc.lost = t.stateOnReplica
 	}
@@ -352,10 +364,7 @@ func (t *tx) loseConn(why error) {
 func (t *tx) releaseConn() {
 	dc := t.dc
 	dc.busy = false
-	if dc.pinned || dc.held == nil {
-		return
+	if !dc.pinned && dc.held != nil {
+		dc.giveBackHeld()
 	}
-	conn, n := dc.held, dc.heldNode
-	dc.held, dc.heldNode = nil, nil
-	n.GiveBack(conn, &dc.hints)
 }

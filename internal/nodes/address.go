@@ -78,6 +78,7 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 		refuseUnconfirmed(&config.Config)
 	}
 	n.cancels.Install(&config.Config)
+	s.cfg.trace(config)
 	conn, err := pool.Dial(ctx, pool.DialOptions{
 		Config:            config,
 		Traffic:           n.counts.nextTraffic(),

@@ -43,6 +43,7 @@ func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Con
 	}
 	config.OnNotice, config.OnNotification, config.Tracer = nil, nil, nil
 	config.RuntimeParams["application_name"] = applicationName
+	n.set.cfg.trace(config)
 	return pool.Dial(ctx, pool.DialOptions{Config: config, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
 }
 

@@ -1,0 +1,222 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/router"
+)
+
+// A loan is the time in which the application may use the held connection through pgx. pgx then owns the
+// connection between the statements of the driver: settle takes it back, and resumeLoan returns it.
+//
+// An open loan has given the *pgx.Conn to the application, which may leave any state on it. It lasts until the
+// Conn is released, and the connection is reset afterwards. Other loans are for known calls of pgx, such as
+// CopyFrom. They end with the call or its transaction, and need no reset.
+type loan struct {
+	active, open bool
+	witness      *Witness          // of the last loan; nil if there was none since the Conn was released
+	names        map[string]string // texts of the statements that the application has prepared through pgx, by name
+	lost         *pgx.Conn         // the connection with which the session was lost; nil if there is none
+}
+
+// LendOrLog is like PgxConn, but returns no error. If the session is lost, it returns the broken
+// connection, whose methods fail. If there is no connection at all, it logs the reason and returns nil.
+func (dc *Conn) LendOrLog(ctx context.Context) *pgx.Conn {
+	conn, err := dc.PgxConn(ctx)
+	switch {
+	case err == nil:
+		return conn
+	case dc.lost && dc.loan.lost != nil:
+		return dc.loan.lost
+	}
+	dc.cluster.config.Log.Warn("no connection to the primary for Conn.Conn", "error", err)
+	return nil
+}
+
+// PgxConn lends the physical connection to the application, until the Conn is released.
+func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
+	conn, err := dc.lend(ctx)
+	if err != nil {
+		return nil, err
+	}
+	dc.loan.open, dc.pinned, dc.hasState, dc.ownPath = true, true, true, true
+	dc.held.DirtyStatements()
+	dc.held.DirtyOpaque()
+	return conn, nil
+}
+
+// WithPgx calls f with the physical connection. f must leave no state on it, except for prepared statements.
+// In a transaction, the connection may be used until the transaction ends.
+func (dc *Conn) WithPgx(ctx context.Context, f func(*pgx.Conn) error) error {
+	conn, err := dc.lend(ctx)
+	if err != nil {
+		return err
+	}
+	node := dc.heldNode.Name()
+	inTx := conn.PgConn().TxStatus() != 'I'
+	defer dc.endCall()
+	err = f(conn)
+	switch {
+	case err == nil || !conn.IsClosed():
+		return err
+	case inTx:
+		return fault.Sent(node, fmt.Errorf("%w: %w", fault.ErrNotCommitted, err))
+	case pgconn.SafeToRetry(err), fault.IsServerError(err):
+		return err
+	default:
+		return fault.Unknown(node, err)
+	}
+}
+
+// endCall ends a loan that was made for one call.
+func (dc *Conn) endCall() {
+	if !dc.loan.active || dc.loan.open || dc.tx != nil {
+		return
+	}
+	dc.endLoan()
+	if dc.held.Broken() && !dc.hasState && !dc.hasLocks && dc.held.TxStatus() == 'I' {
+		dc.pinned = false
+		dc.giveBackHeld()
+		return
+	}
+	dc.letGo()
+}
+
+// lend begins a loan if there is none. pgx owns the connection afterwards, unless rows of the driver are open.
+func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
+	l := &dc.loan
+	if !l.active {
+		l.witness = &Witness{cluster: dc.cluster}
+	}
+	var err error
+	switch {
+	case dc.held == nil, dc.tx != nil && !dc.tx.begun: // BEGIN is sent with the first statement, and pgx would not send it
+		err = dc.obtain(ctx)
+	case !dc.busy && !dc.held.WithPgx():
+		err = dc.settle(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if dc.taken != nil {
+		l.witness.Include(dc.taken)
+	}
+	l.witness.Include(ctx)
+	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
+		t.wrote, t.unidentified, t.setsLocal = true, true, true
+		t.touched, t.footprint = true, router.Footprint{}
+		l.witness.join(t.options)
+	}
+	if !l.active {
+		if l.names == nil {
+			l.names = map[string]string{}
+		}
+		l.active, l.witness.node = true, dc.heldNode
+		data := dc.held.Peek().PgConn().CustomData()
+		data[witnessKey], data[namesKey] = l.witness, l.names
+		dc.held.Lend(l.witness)
+	}
+	if dc.busy {
+		return dc.held.Peek(), nil
+	}
+	return dc.held.Pgx()
+}
+
+// obtain makes dc hold a connection to the primary, on which the transaction has begun if there is one.
+func (dc *Conn) obtain(ctx context.Context) error {
+	r := run{dc: dc}
+	if err := dc.newQuery(With(ctx, OnPrimary), &r.q, pinText, nil); err != nil {
+		return err
+	}
+	if options := OptionsOf(ctx); options != nil {
+		r.q.options = *options
+	}
+	pinned, hasState := dc.pinned, dc.hasState
+	if _, err := r.executeToEnd(ctx); err != nil {
+		return err
+	}
+	if dc.held == nil {
+		return fault.ErrSessionLost
+	}
+	dc.pinned, dc.hasState = pinned || dc.tx == nil, hasState // pinText has left no state
+	if !r.touchedBefore {
+		dc.held.Undone()
+	}
+	return nil
+}
+
+// pinText is a statement that makes the Conn keep its physical connection. It has no effect: nothing
+// listens to this channel. A standby accepts it too (standard_ProcessUtility in utility.c).
+const pinText = "UNLISTEN helios_pin"
+
+// pgxBusy reports whether a result of pgx is open on the held connection.
+func (dc *Conn) pgxBusy() bool {
+	return dc.loan.active && dc.held.WithPgx() && dc.held.Peek().PgConn().IsBusy()
+}
+
+// takeBack interrupts the loan for a statement of the driver.
+func (dc *Conn) takeBack(ctx context.Context) error {
+	if dc.pgxBusy() {
+		return errBusy
+	}
+	if err := dc.held.TakeBack(context.WithoutCancel(ctx)); err != nil {
+		return dc.loseSession(err)
+	}
+	if dc.loan.open {
+		dc.held.ForgetPlans() // the application may have registered types, which changes how columns are decoded
+	}
+	return nil
+}
+
+// resumeLoan returns a lent connection to pgx. After an interrupted statement, the driver keeps the
+// connection until the next call of settle.
+func (dc *Conn) resumeLoan() {
+	if !dc.loan.active || dc.busy || !dc.held.Idle() || dc.held.WithPgx() {
+		return
+	}
+	if dc.ownBlock && dc.held.TxStatus() != 'I' && dc.settle(context.Background()) != nil {
+		return
+	}
+	dc.held.Pgx() //nolint:errcheck // the connection is broken, and its next use fails
+}
+
+// endLoan ends the loan. If pgx is busy or has closed the connection, the connection is broken afterwards.
+func (dc *Conn) endLoan() {
+	l, conn := &dc.loan, dc.held
+	if conn.Idle() && !dc.busy {
+		conn.Pgx() //nolint:errcheck // only tells the witness whether the driver has ended the transaction
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), dc.cluster.config.ProbeTimeout)
+	defer cancel()
+	conn.EndLoan(ctx)
+	if conn.Broken() || !conn.Idle() {
+		l.witness.Failed(net.ErrClosed)
+	}
+	data := conn.Peek().PgConn().CustomData()
+	delete(data, witnessKey)
+	delete(data, namesKey)
+	l.active, l.open = false, false
+}
+
+// AfterPgx returns err, the result of a function that has used the open transaction. If the transaction was
+// lost with a lent connection, err may be an error of pgx. AfterPgx then adds ErrNotCommitted.
+func (dc *Conn) AfterPgx(err error) error {
+	w := dc.loan.witness
+	switch {
+	case err == nil, w == nil, dc.tx == nil, w.mayHaveEndedTx(), fault.SafeToRetry(err):
+		return err
+	case errors.Is(err, fault.ErrOutcomeUnknown), errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		return err
+	case dc.lost, dc.held != nil && dc.held.Peek().IsClosed():
+		return fmt.Errorf("helios: %w: %w", fault.ErrNotCommitted, err)
+	default:
+		return err
+	}
+}
