@@ -114,7 +114,8 @@ func TestReadsSeeWritesThroughThePrimaryPoolOfAnotherHandle(t *testing.T) {
 		s.open("")
 		s.node(s.Context(), s.db)
 		s.Node(2).StopReplay()
-		(*engine.Cluster)(other).Executed(s.Context(), insert)
+		c := (*engine.Cluster)(other)
+		c.Ledger().WroteOutside(c.Nodes().Routes().Primary, c.Ledger().Shared())
 		if got := s.node(s.Context(), s.db); got != "n1" {
 			s.Errorf("a read went to %s, want n1", got)
 		}
