@@ -80,19 +80,16 @@ var unsupportedKeys = strings.Fields(`
 	ssl_max_protocol_version ssl_min_protocol_version sslcrl sslcrldir
 	sslkeylogfile`)
 
-// otherDriversKeys are parameters of pgxpool, of other drivers and of older versions of
+// otherDriversKeys are parameters of other drivers and of older versions of
 // libpq. The value says what to do instead.
 var otherDriversKeys = map[string]string{
-	"binary_parameters":        "leave it out",
-	"connection_limit":         "use pool_max_conns",
-	"currentSchema":            "use search_path",
-	"hostaddr":                 "use host, which may be an IP address",
-	"pool_health_check_period": "leave it out: idle connections are checked without it",
-	"pool_min_idle_conns":      "use pool_min_conns",
-	"pool_ping_timeout":        "leave it out: connections are checked without a ping",
-	"requiressl":               "use sslmode=require",
-	"schema":                   "use search_path",
-	"ssl":                      "use sslmode=require",
+	"binary_parameters": "leave it out",
+	"connection_limit":  "use pool_max_conns",
+	"currentSchema":     "use search_path",
+	"hostaddr":          "use host, which may be an IP address",
+	"requiressl":        "use sslmode=require",
+	"schema":            "use search_path",
+	"ssl":               "use sslmode=require",
 }
 
 // serverParams is the set of serverParamNames in lower case. PostgreSQL ignores the case
