@@ -31,6 +31,9 @@ type Conn struct {
 	socket net.Conn    // the socket below TLS; Abort closes it
 	status func(*Conn) // called when the server reports another role
 	hooks  *pgconn.Config
+	user   string
+
+	beforeClose func(*pgx.Conn) // nil if there is none, or if it was called
 
 	slot  int32  // index in the pool's slots; written by the pool only
 	epoch uint64 // the pool's epoch when the connection was begun; written by the pool only
@@ -98,6 +101,8 @@ type DialOptions struct {
 	// AfterConnect prepares a new session. It is called again after the session's state was
 	// reset. May be nil.
 	AfterConnect func(context.Context, *pgx.Conn) error
+	// BeforeClose is called by Conn.Close. May be nil.
+	BeforeClose func(*pgx.Conn)
 	// StatementCapacity is the maximum number of prepared statements on the connection.
 	StatementCapacity int
 }
@@ -144,7 +149,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 	}
 	connected.Store(true)
 	c.born = time.Now()
-	c.pgx, c.pg = conn, conn.PgConn()
+	c.pgx, c.pg, c.user = conn, conn.PgConn(), config.User
 	c.hooks = &conn.Config().Config // only this copy has the function with which pgx buffers notifications
 	if err := c.prepareSession(ctx, o.AfterConnect); err != nil {
 		c.Abort(err)
@@ -154,7 +159,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		c.Abort(errStrings)
 		return nil, errStrings
 	}
-	c.inRecovery = c.pg.ParameterStatus("in_hot_standby") == "on"
+	c.inRecovery, c.beforeClose = c.pg.ParameterStatus("in_hot_standby") == "on", o.BeforeClose
 	return c, nil
 }
 
@@ -299,6 +304,13 @@ func (c *Conn) Cause() error {
 // Close sends Terminate to the server and closes the socket. Only the holder may call it. If pgx has
 // closed the connection, Close sends nothing, see TakeBack.
 func (c *Conn) Close() {
+	if f := c.beforeClose; f != nil {
+		c.beforeClose = nil
+		if _, err := c.Pgx(); err != nil {
+			c.Abort(err) // pgx must not read the answers to the driver
+		}
+		f(c.pgx)
+	}
 	if c.pg != nil && !c.broken.Load() && c.owed == 0 && !c.pg.IsClosed() {
 		c.socket.SetDeadline(time.Now().Add(goodbye)) //nolint:errcheck // the write below fails instead
 		c.out.add(terminateMessage)

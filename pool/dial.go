@@ -54,7 +54,7 @@ var errStillborn = errors.New("the server ended the new connection at once")
 func (p *Pool) Warm() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.warm = p.cfg.MinConns > 0 && !p.closed
+	p.warm = (p.cfg.MinConns > 0 || p.cfg.MinIdleConns > 0) && !p.closed
 	p.refill = refill{}
 	p.dialLocked()
 	p.armLocked()
@@ -68,6 +68,9 @@ func (p *Pool) dialLocked() {
 	}
 	need := p.line.length - (p.dialing - p.givenUp)
 	if p.warm && !time.Now().Before(p.refill.after) {
+		if p.cfg.MinIdleConns > 0 {
+			need += max(p.cfg.MinIdleConns-p.idleConns(), 0)
+		}
 		need = max(need, p.cfg.MinConns-p.taken)
 	}
 	for range min(need, p.cfg.MaxDials-p.dialing, p.cfg.MaxConns-p.taken) {
@@ -154,6 +157,11 @@ func (p *Pool) settle(d dial) bool {
 			p.dialLocked()
 		}
 		return true
+	}
+	if s.retired.Load() { // the connection may have the settings from before a Retire
+		p.freeLocked(s, dialing)
+		p.dialLocked()
+		return false
 	}
 	p.refill = refill{}
 	p.placeLocked(s, d)

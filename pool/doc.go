@@ -7,6 +7,7 @@
 //
 //   - A connection has one holder at a time: the session that acquired it, or a
 //     goroutine of the pool that resets or closes it. Only Abort may be called by others.
+//   - The holder uses a connection through this package or through pgx, one at a time, see lend.go.
 //   - A connection is lent only if no state of its last session is left on it.
 //   - While sessions wait for a connection, none is idle. The session that has waited
 //     longest is served first.

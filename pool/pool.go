@@ -27,6 +27,9 @@ type Config struct {
 	MaxDials int // maximum number of connections being made at once; 1 if less than 1
 	MinConns int // number of connections that are kept open in the background after the first Warm
 
+	MinIdleConns int           // like MinConns, but counts only idle connections
+	CheckPeriod  time.Duration // longest time between two checks of these limits and those below; 0: the pool chooses it
+
 	// Clean resets a connection that was released with ReleaseDirty, so that another session can
 	// use it. If it fails, the connection is closed. If Clean is nil, all such connections are
 	// closed.
@@ -124,14 +127,14 @@ func (p *Pool) Release(c *Conn, hint *Hint) {
 }
 
 // afterIdle repeats two checks after s has become idle. A new waiter may not have seen the idle
-// slot, and a Fence may have seen the slot as busy.
+// slot, and a Fence or Retire may have seen the slot as busy.
 func (p *Pool) afterIdle(s *slot) {
 	if p.waiting.Load() > 0 {
 		p.mu.Lock()
 		p.serveLocked()
 		p.mu.Unlock()
 	}
-	if c := s.conn.Load(); c != nil && c.broken.Load() && s.take() {
+	if c := s.conn.Load(); c != nil && (c.broken.Load() || s.retired.Load()) && s.take() {
 		p.Release(s.conn.Load(), nil)
 	}
 }
@@ -203,6 +206,9 @@ func (p *Pool) Discard(c *Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.counts.discarded++
+	if s.old {
+		p.counts.expired++
+	}
 	p.freeLocked(s, busy)
 	p.dialLocked()
 }
@@ -211,6 +217,7 @@ func (p *Pool) Discard(c *Conn) {
 func (p *Pool) freeLocked(s *slot, from uint64) {
 	s.conn.Store(nil)
 	s.retired.Store(false)
+	s.old = false
 	s.change(from, empty)
 	p.taken--
 }

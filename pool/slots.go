@@ -35,6 +35,7 @@ type slotFields struct {
 
 	stop     context.CancelCauseFunc // guarded by Pool.mu; cancels the current connection attempt or reset; nil if there is none
 	expires  time.Time               // guarded by Pool.mu; when the connection is too old; zero for never
+	old      bool                    // guarded by Pool.mu; whether a sweep has retired the connection because of its age
 	seenWord uint64                  // guarded by Pool.mu; word at seenAt
 	seenAt   time.Time               // guarded by Pool.mu; when a sweep last saw the slot in use or changed
 }
@@ -89,6 +90,16 @@ func (p *Pool) scan() *Conn {
 		}
 	}
 	return nil
+}
+
+// idleConns returns the number of idle connections.
+func (p *Pool) idleConns() (n int) {
+	for i := range p.slots[:p.used.Load()] {
+		if p.slots[i].state() == idle {
+			n++
+		}
+	}
+	return n
 }
 
 // reserveLocked takes the first empty slot for a new connection. The caller must know that there

@@ -20,11 +20,15 @@ type Stats struct {
 	DialErrors uint64        // failed connection attempts, without those that a Fence cancelled
 	Cleaned    uint64        // connections reset for another session
 	Discarded  uint64        // connections closed, for any reason
+	Expired    uint64        // connections closed because of MaxLifetime
+	Unused     uint64        // connections closed because of MaxIdle
+	Canceled   uint64        // waits for a connection that ended with their context
 }
 
 // counts contains the counters that need the lock.
 type counts struct {
 	waits, dialed, dialErrors, cleaned, discarded uint64
+	expired, unused, canceled                     uint64
 	waitTime                                      time.Duration
 }
 
@@ -41,6 +45,9 @@ func (p *Pool) Stats() Stats {
 		DialErrors: p.counts.dialErrors,
 		Cleaned:    p.counts.cleaned,
 		Discarded:  p.counts.discarded,
+		Expired:    p.counts.expired,
+		Unused:     p.counts.unused,
+		Canceled:   p.counts.canceled,
 	}
 	for i := range p.slots {
 		word := p.slots[i].word.Load()

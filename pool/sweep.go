@@ -28,8 +28,11 @@ func (p *Pool) sweepEvery() time.Duration {
 	if p.cfg.MaxLifetime > 0 {
 		d = min(d, p.cfg.MaxLifetime/20)
 	}
-	if p.cfg.MinConns > 0 {
+	if p.cfg.MinConns > 0 || p.cfg.MinIdleConns > 0 {
 		d = min(d, refillSweep)
+	}
+	if p.cfg.CheckPeriod > 0 {
+		d = min(d, p.cfg.CheckPeriod)
 	}
 	return max(d, shortestSweep)
 }
@@ -70,9 +73,13 @@ func (p *Pool) expire(s *slot, now time.Time) *Conn {
 	old := !s.expires.IsZero() && !now.Before(s.expires)
 	unused := p.unusedLocked(s, now)
 	if old {
+		s.old = true
 		s.retired.Store(true)
 	}
 	if (old || unused) && s.take() {
+		if !old {
+			p.counts.unused++
+		}
 		return s.conn.Load()
 	}
 	return nil
@@ -87,7 +94,7 @@ func (p *Pool) unusedLocked(s *slot, now time.Time) bool {
 		s.seenWord, s.seenAt = word, now
 		return false
 	}
-	if p.cfg.MaxIdle <= 0 || p.warm && p.taken <= p.cfg.MinConns {
+	if p.cfg.MaxIdle <= 0 || p.warm && (p.taken <= p.cfg.MinConns || p.cfg.MinIdleConns > 0 && p.idleConns() <= p.cfg.MinIdleConns) {
 		return false
 	}
 	return now.Sub(s.seenAt) >= p.cfg.MaxIdle

@@ -178,8 +178,11 @@ func (p *Pool) recycle(w *waiter, start time.Time) {
 	p.waiters.Put(w)
 }
 
-// interrupted returns the error of a ctx that ended before a connection was free.
+// interrupted counts a ctx that ended before a connection was free, and returns its error.
 func (p *Pool) interrupted(ctx context.Context) error {
+	p.mu.Lock()
+	p.counts.canceled++
+	p.mu.Unlock()
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if errors.Is(cause, err) {
 		return fmt.Errorf("helios: node %s: no free connection: %w", p.cfg.Name, cause)
