@@ -109,7 +109,7 @@ func awaitCompanion(t *testing.T, dsn string, ok func(*CompanionStatus) bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer connector.Close()
+	defer connector.Cluster().Close()
 	if _, err := connector.Connect(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,11 @@ func TestCloseEndsAllGoroutinesAndConnections(t *testing.T) {
 			pgtest.OK(t, err)
 			ctx, cancel := context.WithCancel(pgtest.Context(t))
 			use(t, ctx, db)
+			cluster := clusterOf(t, db)
 			pgtest.OK(t, db.Close())
+			if strings.HasPrefix(name, "with ") { // db.Close leaves these to the application
+				pgtest.OK(t, cluster.Close())
+			}
 			if now := sockets(); now != open {
 				t.Errorf("%d sockets are open right after Close, want %d as before", now, open)
 			}
@@ -78,7 +82,7 @@ func TestCloseEndsAllGoroutinesAndConnections(t *testing.T) {
 	}
 }
 
-// Close does not wait for running statements: it closes the sockets. Servers with
+// Cluster.Close does not wait for running statements: it closes the sockets. Servers with
 // client_connection_check_interval notice the closed sockets and end the statements.
 func TestCloseEndsStatementsUnderWay(t *testing.T) {
 	settings := map[string]string{"client_connection_check_interval": "50ms"}
@@ -112,6 +116,7 @@ func TestCloseEndsStatementsUnderWay(t *testing.T) {
 		}
 		return asleep == 12
 	})
+	pgtest.OK(t, clusterOf(t, db).Close())
 	pgtest.OK(t, db.Close())
 	running.Wait()
 	for _, n := range c.Nodes {

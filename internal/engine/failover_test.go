@@ -580,7 +580,7 @@ func TestCloseEndsStatementsAndSessions(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		s.within(0, "Close", func() {
-			if err := s.db.Close(); err != nil {
+			if err := errors.Join(s.db.Close(), s.cluster.Close()); err != nil {
 				s.Errorf("Close() = %v", err)
 			}
 		})
@@ -619,7 +619,7 @@ func TestCloseEndsTheWaitForAPrimary(t *testing.T) {
 			waiting <- err
 		}()
 		time.Sleep(time.Second)
-		s.within(0, "Close", func() { s.db.Close() })
+		s.within(0, "Close", func() { s.cluster.Close() })
 		s.wantError("the write that waited", <-waiting, helios.ErrClosed)
 	})
 }

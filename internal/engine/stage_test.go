@@ -89,9 +89,11 @@ func (s *stage) open(params string, options ...helios.ClusterOption) {
 		s.Fatal(err)
 	}
 	s.config, s.cluster, s.db = cfg, connector.Cluster(), sql.OpenDB(connector)
-	if _, err := connector.Connect(s.Context()); err != nil {
+	first, err := connector.Connect(s.Context())
+	if err != nil {
 		s.Fatal(err)
 	}
+	first.Close() // db.Close would leave the cluster open for it
 	time.Sleep(5 * trip)
 	synctest.Wait()
 	s.ResetLog()
@@ -102,6 +104,9 @@ func (s *stage) close() {
 	s.Helper()
 	if err := s.db.Close(); err != nil {
 		s.Errorf("db.Close() = %v", err)
+	}
+	if s.db.Stats().OpenConnections > 0 { // the cluster stays open for a sql.Conn that the test has not closed
+		s.cluster.Close()
 	}
 	time.Sleep(trip) // the end of a connection arrives with the same delay as data
 	synctest.Wait()
