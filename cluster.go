@@ -40,7 +40,7 @@ func ClusterOf(db *sql.DB) (*Cluster, error) {
 }
 
 // Close closes all connections and waits for all goroutines of the cluster. Running statements
-// fail. Closing the *sql.DB calls it. It may be called more than once.
+// fail. A closed *sql.DB calls it when its last connection is released. It may be called more than once.
 func (c *Cluster) Close() error {
 	c.inner().Close()
 	return nil

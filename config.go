@@ -55,6 +55,10 @@ type Config struct {
 	// PoolMaxConnLifetime, by a random time up to this one, as in pgxpool.
 	PoolMaxConnLifetimeJitter time.Duration
 
+	PoolMinIdleConns      int           // number of idle connections to one node that are kept ready, within PoolMaxConns
+	PoolHealthCheckPeriod time.Duration // longest time between two checks of the pool's limits; 0: the driver chooses it
+	PoolPingTimeout       time.Duration // PingTimeout of a pgxpool.Pool from heliospgx; the driver's own pools need no ping
+
 	PoolMaxConnIdleTime time.Duration // connections above PoolMinConns are closed after this time without use; 0: never
 	SessionTimeout      time.Duration // a named session is forgotten after this time without use
 	MinReplicas         int           // writes are refused while fewer replicas than this are healthy
@@ -146,6 +150,9 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.DurationVar(&c.ProbeTimeout, "probe_timeout", c.ProbeTimeout, "time after which a probe has failed")
 	fs.IntVar(&c.PoolMaxConns, "pool_max_conns", c.PoolMaxConns, "maximum number of connections to one node")
 	fs.IntVar(&c.PoolMinConns, "pool_min_conns", c.PoolMinConns, "number of connections to one node that are kept open while idle")
+	fs.IntVar(&c.PoolMinIdleConns, "pool_min_idle_conns", c.PoolMinIdleConns, "number of idle connections to one node that are kept ready in addition to those in use")
+	fs.DurationVar(&c.PoolHealthCheckPeriod, "pool_health_check_period", c.PoolHealthCheckPeriod, "longest time between two checks of the ages and the number of connections; 0 lets the driver choose")
+	fs.DurationVar(&c.PoolPingTimeout, "pool_ping_timeout", c.PoolPingTimeout, "time limit for the ping with which a PrimaryPool checks an idle connection; 0 means no limit")
 	fs.DurationVar(&c.PoolMaxConnLifetime, "pool_max_conn_lifetime", c.PoolMaxConnLifetime, "age at which a connection is closed; 0 means no limit")
 	fs.DurationVar(&c.PoolMaxConnLifetimeJitter, "pool_max_conn_lifetime_jitter", c.PoolMaxConnLifetimeJitter, "longest random time that a connection stays open after pool_max_conn_lifetime")
 	fs.DurationVar(&c.PoolMaxConnIdleTime, "pool_max_conn_idle_time", c.PoolMaxConnIdleTime, "time without use after which a connection is closed; 0 means no limit")

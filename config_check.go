@@ -185,6 +185,8 @@ func (c *Config) checkDurations() error {
 		{"pool_max_conn_lifetime", c.PoolMaxConnLifetime, 0},
 		{"pool_max_conn_lifetime_jitter", c.PoolMaxConnLifetimeJitter, 0},
 		{"pool_max_conn_idle_time", c.PoolMaxConnIdleTime, 0},
+		{"pool_health_check_period", c.PoolHealthCheckPeriod, 0},
+		{"pool_ping_timeout", c.PoolPingTimeout, 0},
 	} {
 		if d.value < d.min {
 			return keyError(d.key, "%v must be at least %v", d.value, d.min)
@@ -203,6 +205,7 @@ func (c *Config) checkNumbers() error {
 	}{
 		{"pool_max_conns", c.PoolMaxConns, 1, mostConns},
 		{"pool_min_conns", c.PoolMinConns, 0, mostConns},
+		{"pool_min_idle_conns", c.PoolMinIdleConns, 0, mostConns},
 		{"max_dials", c.MaxDials, 1, mostConns},
 		{"min_replicas", c.MinReplicas, 0, mostConns},
 	} {

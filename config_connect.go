@@ -53,6 +53,28 @@ func (c *Config) connConfig(h Host) (*pgx.ConnConfig, error) {
 	return conf, nil
 }
 
+// connString returns a connection string with which pgx finds the primary among the hosts, or a replica if
+// target_session_attrs excludes the primary. It contains the passwords.
+func (c *Config) connString() string {
+	var hosts, ports []string
+	for _, h := range c.Hosts {
+		hosts, ports = append(hosts, h.Host), append(ports, strconv.Itoa(int(h.Port)))
+	}
+	target := c.TargetSessionAttrs
+	if len(hosts) > 1 && !c.replicasOnly() && !c.primaryOnly() {
+		target = TargetReadWrite
+	}
+	all := slices.DeleteFunc(c.public(), func(p dsn.Pair) bool { return dsn.ForClient(p.Key) })
+	all = append(all, dsn.Pair{Key: "host", Value: strings.Join(hosts, ",")}, dsn.Pair{Key: "port", Value: strings.Join(ports, ",")},
+		dsn.Pair{Key: sessionAttrsKey, Value: target.String()})
+	for _, secret := range []dsn.Pair{{Key: "password", Value: c.Password}, {Key: "sslpassword", Value: c.Params["sslpassword"]}} {
+		if secret.Value != "" {
+			all = append(all, secret)
+		}
+	}
+	return dsn.FormatKeywords(all)
+}
+
 // public returns the parameters of c that pgx parses. Hosts and secrets are not among
 // them, since pgx's errors quote the text that it cannot parse.
 func (c *Config) public() []dsn.Pair {

@@ -28,6 +28,7 @@ type extras struct {
 	log           *slog.Logger
 	beforeConnect func(context.Context, *pgx.ConnConfig) error
 	afterConnect  func(context.Context, *pgx.Conn) error
+	hooks         nodes.Hooks
 	dial          pgconn.DialFunc
 	lookup        pgconn.LookupFunc
 	notice        pgconn.NoticeHandler
@@ -59,6 +60,30 @@ func WithBeforeConnect(f func(context.Context, *pgx.ConnConfig) error) ClusterOp
 // was reset.
 func WithAfterConnect(f func(context.Context, *pgx.Conn) error) ClusterOption {
 	return func(s *extras) { s.afterConnect = f }
+}
+
+// WithPrepareConn calls f each time a statement or a transaction takes a physical connection to any node, like
+// PrepareConn of pgxpool. What f sets on the connection stays there, for example the tenant for row-level
+// security. The context has the values of those given to Acquire or sql.DB.Conn, to BeginTx and to the statement, in
+// this order of precedence.
+//
+// If f returns false, the driver closes the connection, and takes another one unless f also returns an error. An error
+// of f is the error of the statement. With this option, reads do not share round trips.
+func WithPrepareConn(f func(context.Context, *pgx.Conn) (bool, error)) ClusterOption {
+	return func(s *extras) { s.hooks.PrepareConn = f }
+}
+
+// WithAfterRelease calls f in the background after a statement or a transaction has given its physical connection
+// back, like AfterRelease of pgxpool. If f returns false, the driver closes the connection. With this option, reads
+// do not share round trips.
+func WithAfterRelease(f func(*pgx.Conn) bool) ClusterOption {
+	return func(s *extras) { s.hooks.AfterRelease = f }
+}
+
+// WithBeforeClose calls f when a physical connection leaves its pool, like BeforeClose of pgxpool. The
+// connection may already be broken.
+func WithBeforeClose(f func(*pgx.Conn)) ClusterOption {
+	return func(s *extras) { s.hooks.BeforeClose = f }
 }
 
 // WithDialFunc makes the driver open network connections with dial, for instance through
@@ -120,7 +145,10 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return (*Conn)(conn), conn.ResetSession(ctx)
+	if conn.ResetSession(ctx) != nil {
+		return nil, ErrClosed
+	}
+	return (*Conn)(conn), nil
 }
 
 // Driver implements driver.Connector.
@@ -129,20 +157,26 @@ func (c *Connector) Driver() driver.Driver { return Driver{connector: c} }
 // Cluster returns the cluster on which the connector's connections run.
 func (c *Connector) Cluster() *Cluster { return c.cluster }
 
-// Close implements io.Closer. The Close method of *sql.DB calls it. Before it returns, all
-// goroutines of the cluster have ended and all its network connections are closed.
-func (c *Connector) Close() error { return c.cluster.Close() }
+// Close implements io.Closer. The Close method of *sql.DB calls it. If no connection is in use, all
+// goroutines of the cluster have ended and all its network connections are closed before it returns.
+// Otherwise Close does not wait: running statements, open rows, transactions and each sql.Conn go on, and the
+// cluster is closed when the last of them ends. [Cluster.Close] ends them at once.
+func (c *Connector) Close() error {
+	c.cluster.inner().CloseWhenUnused()
+	return nil
+}
 
 // engineConfig returns the settings of cfg and s in the form that the engine needs. It keeps cfg.
 func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 	e := &engine.Config{
 		Config: nodes.Config{
-			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect,
+			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect, Hooks: s.hooks,
 			ProbeInterval: cfg.ProbeInterval, ProbeTimeout: cfg.ProbeTimeout, FailoverWait: cfg.FailoverWait,
 			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(), PrimaryOnly: cfg.primaryOnly(),
 			Pool: pool.Config{
 				MaxConns: cfg.PoolMaxConns, MinConns: cfg.PoolMinConns, MaxDials: cfg.MaxDials,
 				MaxIdle: cfg.PoolMaxConnIdleTime, MaxLifetime: cfg.PoolMaxConnLifetime, Jitter: cfg.PoolMaxConnLifetimeJitter,
+				MinIdleConns: cfg.PoolMinIdleConns, CheckPeriod: cfg.PoolHealthCheckPeriod,
 			},
 			Parse: func(text string, reported bool) (nodes.Address, error) { return s.parseAddress(cfg, text, reported) },
 			Companions: nodes.Companions{
@@ -153,7 +187,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
 		Target: cfg.TargetSessionAttrs.String(), NoFallback: cfg.ReplicaFallback == FallbackError, TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
-		ShareReads: cfg.ShareReads == ShareOn,
+		ShareReads: cfg.ShareReads == ShareOn, ConnString: cfg.connString, PingTimeout: cfg.PoolPingTimeout,
 	}
 	if s.tracer != nil {
 		e.Tracer = func(ctx context.Context, x engine.Execution) { s.tracer(ctx, Execution(x)) }

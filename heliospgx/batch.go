@@ -23,12 +23,12 @@ func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
+	defer p.giveBackUnlessNil(&dc)
 	r, err := sendBatch(ctx, dc, b)
 	if err != nil {
-		p.giveBack(dc)
 		return pgx.FailedBatchResults(b, err)
 	}
-	r.pool, r.conn = p, dc
+	r.pool, r.conn, dc = p, dc, nil
 	return r
 }
 

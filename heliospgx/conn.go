@@ -135,6 +135,17 @@ func (c *Conn) Conn() *pgx.Conn {
 	return c.dc.LendOrLog(ctx)
 }
 
+// Hijack takes the connection to the primary out of the pool, and releases c. The caller must close the
+// connection. Hijack returns nil if [Conn.Conn] does.
+func (c *Conn) Hijack() *pgx.Conn {
+	if c.pool == nil {
+		return nil
+	}
+	defer c.Release()
+	c.finishLast()
+	return c.dc.Hijack(context.Background())
+}
+
 // withPgx calls f with the physical connection, see engine.Conn.WithPgx.
 func (c *Conn) withPgx(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err := c.ready(); err != nil {

@@ -1,4 +1,4 @@
-// Package heliospgx has the interface of a pgxpool.Pool for a whole PostgreSQL cluster. A [Pool]
+// Package heliospgx has most methods of a pgxpool.Pool, for a whole PostgreSQL cluster. A [Pool]
 // sends reads to the replicas and everything else to the primary, and follows the primary through
 // failovers, like a *sql.DB of package helios. Both can be used together: they share connections,
 // sessions and rules.
@@ -11,10 +11,13 @@
 //
 // # Differences from pgxpool
 //
-//   - Begin sends nothing. The first statement of the transaction carries the BEGIN, and decides
-//     together with the options on which node the transaction runs.
+//   - Acquire and Begin send nothing, and take no connection to a node. The first statement does, and gets the
+//     error if there is none. It carries the BEGIN, and decides together with the options on which node the
+//     transaction runs.
+//   - State on the server, such as SET or a temporary table, ends with Release, or with a single call of the Pool.
+//   - The hooks are options of Open, such as [helios.WithPrepareConn]. There is no AcquireAllIdle, ShouldPing,
+//     AcquireTracer or ReleaseTracer.
 //   - Rows.Conn returns nil. Rows.TypeMap works.
-//   - A text is always SQL, never the name of a statement that was prepared in WithAfterConnect. The
-//     driver prepares statements itself.
+//   - BeginQuery, CommitQuery and Batch.BeginTx are refused.
 //   - Stat adds up the pools of all nodes, and returns a type of this package.
 package heliospgx

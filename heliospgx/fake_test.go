@@ -25,6 +25,12 @@ const trip = 20 * time.Millisecond
 // driver would probe them again.
 func play(t *testing.T, n int, f func(s *stage), options ...helios.ClusterOption) {
 	t.Helper()
+	playWith(t, n, "", f, options...)
+}
+
+// playWith is like play, and appends keys to the DSN.
+func playWith(t *testing.T, n int, keys string, f func(s *stage), options ...helios.ClusterOption) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &stage{T: t, Cluster: pgfake.NewCluster(n)}
 		s.Latency = trip
@@ -36,7 +42,7 @@ func play(t *testing.T, n int, f func(s *stage), options ...helios.ClusterOption
 			names = append(names, node.Name)
 		}
 		var err error
-		s.pool, err = heliospgx.Open("helios://app:hush@"+strings.Join(names, ",")+"/shop?sslmode=disable&probe_interval=1h",
+		s.pool, err = heliospgx.Open("helios://app:hush@"+strings.Join(names, ",")+"/shop?sslmode=disable&probe_interval=1h"+keys,
 			append([]helios.ClusterOption{helios.WithDialFunc(s.Dial), helios.WithLookupFunc(s.Lookup)}, options...)...)
 		if err != nil {
 			t.Fatal(err)

@@ -3,10 +3,12 @@ package heliospgx
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/engine"
@@ -17,12 +19,13 @@ type Pool struct {
 	db      *sql.DB
 	status  func() helios.Status
 	cluster *engine.Cluster
-	owned   bool      // whether Close closes db
-	idle    sync.Pool // of *engine.Conn without state
+	config  *pgxpool.Config // see poolConfig
+	owned   bool            // whether Close closes db
+	idle    sync.Pool       // of *engine.Conn without state
 }
 
 // Open returns a pool for the cluster that dsn describes, with the options of [helios.Open]. It
-// does not connect yet.
+// does not wait for a connection. With pool_min_conns or pool_min_idle_conns, it connects in the background.
 func Open(dsn string, options ...helios.ClusterOption) (*Pool, error) {
 	db, err := helios.Open(dsn, options...)
 	if err != nil {
@@ -30,9 +33,12 @@ func Open(dsn string, options ...helios.ClusterOption) (*Pool, error) {
 	}
 	p, err := FromDB(db)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, db.Close())
 	}
 	p.owned = true
+	if limits := &p.cluster.Config().Pool; limits.MinConns > 0 || limits.MinIdleConns > 0 {
+		return p, p.cluster.Nodes().Start()
+	}
 	return p, nil
 }
 
@@ -43,20 +49,31 @@ func FromDB(db *sql.DB) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Pool{db: db, status: known.Status, cluster: (*engine.Cluster)(known)}, nil
+	cluster := (*engine.Cluster)(known)
+	config, err := poolConfig(cluster.Config())
+	if err != nil {
+		return nil, err
+	}
+	return &Pool{db: db, status: known.Status, cluster: cluster, config: config}, nil
 }
 
 // DB returns the *sql.DB with which the pool shares everything, for functions such as [helios.Fresh]
 // and [helios.Listen]. If the pool was made by [Open], [Pool.Close] also closes the *sql.DB.
 func (p *Pool) DB() *sql.DB { return p.db }
 
-// Close closes all connections, if the pool was made by [Open]. Running statements fail. In
-// contrast to pgxpool, Close does not wait for acquired connections.
+// Close closes all connections, if the pool was made by [Open]. Later calls of the pool fail. As in pgxpool,
+// Close waits until all statements and transactions have ended, and all connections are released.
+// [helios.Cluster.Close] ends them at once.
 func (p *Pool) Close() {
 	if p.owned {
 		p.db.Close() //nolint:errcheck // the method of pgxpool returns no error, and this one is always nil
+		<-p.cluster.Closed()
 	}
 }
+
+// Reset closes the connections to all nodes, but leaves the pool open. Connections in use are closed when
+// they are released.
+func (p *Pool) Reset() { p.cluster.Nodes().Retire("") }
 
 // take returns a connection without state. It needs no network.
 func (p *Pool) take(ctx context.Context) (*engine.Conn, error) {
@@ -81,6 +98,14 @@ func (p *Pool) giveBack(dc *engine.Conn) {
 	}
 }
 
+// giveBackUnlessNil is deferred by calls that pass *dc on to their result. It covers errors, and panics of the
+// application's arguments. Close would wait for ever for a connection that was not given back.
+func (p *Pool) giveBackUnlessNil(dc **engine.Conn) {
+	if *dc != nil {
+		p.giveBack(*dc)
+	}
+}
+
 // Exec executes sql and returns its command tag.
 func (p *Pool) Exec(ctx context.Context, sql string, arguments ...any) (pgconn.CommandTag, error) {
 	dc, err := p.take(ctx)
@@ -98,12 +123,12 @@ func (p *Pool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, er
 	if err != nil {
 		return failedRows(err), err
 	}
+	defer p.giveBackUnlessNil(&dc)
 	r, err := query(ctx, dc, sql, args)
 	if err != nil {
-		p.giveBack(dc)
 		return r, err
 	}
-	r.pool, r.conn = p, dc
+	r.pool, r.conn, dc = p, dc, nil
 	return r, nil
 }
 

@@ -2,6 +2,7 @@ package heliospgx_test
 
 import (
 	"context"
+	"net"
 	"testing"
 	"time"
 
@@ -94,4 +95,35 @@ func TestReadsSeeWritesOfThePrimaryPool(t *testing.T) {
 			})
 		})
 	}
+}
+
+// byteConn returns one byte for each read.
+type byteConn struct{ net.Conn }
+
+func (c byteConn) Read(p []byte) (int, error) { return c.Conn.Read(p[:1]) }
+
+func TestACommitIsNoticedIfItsAnswerArrivesInPieces(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		ctx := s.Context()
+		s.Node(2).StopReplay()
+		s.Handle(insert, pgfake.Reply{Tag: "INSERT 0 1"})
+		pool, err := s.pool.PrimaryPool(ctx, func(c *pgxpool.Config) {
+			c.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				conn, err := s.Dial(ctx, network, addr)
+				return byteConn{conn}, err
+			}
+		})
+		s.ok(err)
+		defer pool.Close()
+		conn, err := pool.Acquire(ctx)
+		s.ok(err)
+		defer conn.Release()
+		for _, step := range []struct{ sql, node string }{{"BEGIN", ""}, {insert, "n2"}, {"COMMIT", "n1"}} {
+			s.ok(conn.Conn().PgConn().Exec(ctx, step.sql).Close())
+			var name string
+			if err := s.pool.QueryRow(ctx, where).Scan(&name); err != nil || step.node != "" && name != step.node {
+				s.Errorf("after %s, a read ran on %s, %v; want %s", step.sql, name, err, step.node)
+			}
+		}
+	})
 }

@@ -8,6 +8,7 @@ type Stat struct {
 	acquired                                int64
 	waits                                   int64
 	waitTime                                time.Duration
+	canceled, expired, unused               int64
 	dialed                                  int64
 	idle, busy, constructing, total, atMost int32
 }
@@ -21,6 +22,9 @@ func (p *Pool) Stat() *Stat {
 		s.waits += int64(c.Waits)
 		s.waitTime += c.WaitTime
 		s.dialed += int64(c.Dialed)
+		s.canceled += int64(c.Canceled)
+		s.expired += int64(c.Expired)
+		s.unused += int64(c.Unused)
 		s.idle += int32(c.Idle)
 		s.busy += int32(c.Busy + c.Cleaning)
 		s.constructing += int32(c.Dialing)
@@ -38,6 +42,19 @@ func (s *Stat) EmptyAcquireCount() int64 { return s.waits }
 
 // EmptyAcquireWaitTime returns the total time of these waits.
 func (s *Stat) EmptyAcquireWaitTime() time.Duration { return s.waitTime }
+
+// AcquireDuration returns the same as EmptyAcquireWaitTime. The driver does not measure how long it takes to get
+// an idle connection.
+func (s *Stat) AcquireDuration() time.Duration { return s.waitTime }
+
+// CanceledAcquireCount returns how often the context of a statement ended before there was a connection.
+func (s *Stat) CanceledAcquireCount() int64 { return s.canceled }
+
+// MaxLifetimeDestroyCount returns the number of connections that were closed because of pool_max_conn_lifetime.
+func (s *Stat) MaxLifetimeDestroyCount() int64 { return s.expired }
+
+// MaxIdleDestroyCount returns the number of connections that were closed because of pool_max_conn_idle_time.
+func (s *Stat) MaxIdleDestroyCount() int64 { return s.unused }
 
 // NewConnsCount returns the number of connections that were made.
 func (s *Stat) NewConnsCount() int64 { return s.dialed }

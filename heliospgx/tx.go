@@ -186,11 +186,5 @@ func (t *transaction) LargeObjects() pgx.LargeObjects {
 	return pgx.FailedBatchResults(&none, pgx.ErrTxClosed).Tx().LargeObjects()
 }
 
-// Conn implements pgx.Tx. It returns the connection of the transaction, or nil if there is none. Do
-// not use it after the end of the transaction.
-func (t *transaction) Conn() *pgx.Conn {
-	if t.open() != nil {
-		return nil
-	}
-	return t.conn.Conn()
-}
+// Conn implements pgx.Tx. It is like [Conn.Conn], for the connection of the transaction.
+func (t *transaction) Conn() *pgx.Conn { return t.conn.Conn() }

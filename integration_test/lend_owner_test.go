@@ -130,6 +130,15 @@ var turns = map[string]func(t *testing.T, ctx context.Context, conn *heliospgx.C
 			t.Errorf("pgx has seen %q, want TturnsEI", got)
 		}
 	},
+	"pgx joins a transaction whose first statement has failed": func(t *testing.T, ctx context.Context, conn *heliospgx.Conn, _ *pgx.Conn) {
+		tx := begun(t, ctx, conn)
+		tx.Exec(ctx, "INSERT INTO missing VALUES ($1)", 1)
+		if _, err := tx.Conn().Exec(ctx, "INSERT INTO t VALUES (1)"); err == nil || tx.Conn().PgConn().TxStatus() != 'E' {
+			t.Errorf("Exec = %v with the status %c, want an error and E", err, tx.Conn().PgConn().TxStatus())
+		}
+		pgtest.OK(t, tx.Rollback(ctx))
+		pgxWant(t, ctx, conn, 0, "SELECT count(*) FROM t")
+	},
 	"the driver joins a transaction of pgx": func(t *testing.T, ctx context.Context, conn *heliospgx.Conn, other *pgx.Conn) {
 		tx := begun(t, ctx, conn.Conn())
 		pgxExec(t, ctx, conn, "INSERT INTO t VALUES (1)")
@@ -195,6 +204,11 @@ var turns = map[string]func(t *testing.T, ctx context.Context, conn *heliospgx.C
 		if b.QueuedQueries[0].SQL != "ins" {
 			t.Errorf("the batch was changed to %q", b.QueuedQueries[0].SQL)
 		}
+	},
+	"the exec mode does not apply to a prepared name": func(t *testing.T, ctx context.Context, conn *heliospgx.Conn, _ *pgx.Conn) {
+		_, err := conn.Conn().Prepare(ctx, "field", "SELECT $1::json->>'A'")
+		pgtest.OK(t, err)
+		pgxWant(t, ctx, conn, "7", "field", pgx.QueryExecModeExec, struct{ A int }{7})
 	},
 	"large objects end with their transaction": func(t *testing.T, ctx context.Context, conn *heliospgx.Conn, _ *pgx.Conn) {
 		tx := begun(t, ctx, conn)
@@ -399,6 +413,18 @@ func TestReadsSeeWhatPgxHasWritten(t *testing.T) {
 				})
 			}
 		}
+		t.Run(source+"/reading", func(t *testing.T) {
+			pg := get(t, base)
+			await(t, "a read of pgx that leaves other reads on the replica", func() bool { // its names are unknown at first
+				stopReplay(t, base)
+				pgxExec(t, base, other, "INSERT INTO t VALUES (1)")
+				pgxWant(t, base, pg, 1, "SELECT count(*) FROM t")
+				pgtest.OK(t, pg.Ping(base))
+				var n int
+				pgtest.OK(t, p.QueryRow(base, "SELECT count(*) FROM t").Scan(&n))
+				return n == 0
+			})
+		})
 		t.Run(source+"/listening", func(t *testing.T) {
 			pg := get(t, base)
 			pgxExec(t, base, pg, "LISTEN jobs")
@@ -410,4 +436,18 @@ func TestReadsSeeWhatPgxHasWritten(t *testing.T) {
 			pgxExec(t, base, pg, "UNLISTEN jobs")
 		})
 	}
+}
+
+// A standby writes nothing, so reads need no primary after pgx has used a connection to it.
+func TestPgxOnAStandbyLeavesReadsAlone(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	ctx := pgtest.Context(t)
+	p, err := heliospgx.Open(c.DSNOf(c.Replicas(), "target_session_attrs=standby"))
+	pgtest.OK(t, err)
+	defer p.Close()
+	pgtest.OK(t, pgx.BeginTxFunc(ctx, p, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
+		pgxExec(t, ctx, tx, "SELECT 1")
+		return tx.Conn().PgConn().Exec(ctx, "SELECT 1").Close()
+	}))
+	pgxWant(t, ctx, p, 7, "SELECT 7")
 }

@@ -39,6 +39,10 @@ type Config struct {
 	ShareReads             bool
 	ResolveAll, ResolveOff bool
 
+	// For pools of pgx.
+	ConnString  func() string // returns a connection string for all hosts of the DSN, with the password
+	PingTimeout time.Duration
+
 	Tracer    func(context.Context, Execution) // may be nil
 	PgxTracer pgx.QueryTracer                  // may be nil
 }
@@ -68,6 +72,7 @@ type Cluster struct {
 
 	conns           atomic.Uint64 // source of Conn.number and of the seeds for the balancer
 	warnedLostState atomic.Bool   // whether warnOfLostState has logged its warning
+	usage           usage
 	counts          struct{ retries, behind, learned, conflicts atomic.Uint64 }
 }
 
@@ -88,6 +93,7 @@ func New(cfg *Config) *Cluster {
 		execMode: conn.DefaultQueryExecMode,
 		mayTrace: cfg.Tracer != nil || cfg.PgxTracer != nil || cfg.Log.Handler() != slog.DiscardHandler,
 	}
+	c.usage.closed = make(chan struct{})
 	var functions *router.Catalog
 	if !cfg.PrimaryOnly && !cfg.ReplicasOnly {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
@@ -101,7 +107,8 @@ func New(cfg *Config) *Cluster {
 	c.ledger = ledger.New(book, c.nodes, c.catalog)
 	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes)}
 	c.strong = strong.New(c.nodes, cfg.Pool.MaxConns)
-	if cfg.ShareReads && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
+	// The reads of a group would share one call of the hooks.
+	if cfg.ShareReads && cfg.PrepareConn == nil && cfg.AfterRelease == nil && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
 		c.sharing.Sharer = share.New(c.nodes, cfg.Pool.MaxConns, c.catalog.Version)
 	}
 	c.lost = lostcall.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
@@ -120,6 +127,7 @@ func (c *Cluster) Close() {
 		for _, closed := range c.onClose {
 			closed()
 		}
+		close(c.usage.closed)
 	}
 }
 

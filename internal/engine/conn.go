@@ -20,6 +20,7 @@ type Conn struct {
 	args        []any // buffer for the arguments of the current statement
 	execRun     run   // the run of ExecContext; each call reuses it
 	ownsCluster bool  // whether Close also closes the cluster
+	counted     bool  // whether the cluster counts the Conn as taken, see usage
 
 	// Memory for later statements and transactions, so that they rarely allocate.
 	freeCursor  *cursor // a released cursor; nil if there is none
@@ -44,6 +45,7 @@ type Conn struct {
 	hasState         bool   // whether there may be state that lasts until the Conn is released
 	sessionStatement string // name of the first statement that only affects later ones, such as SET; "" if there is none
 	ownPath          bool   // whether names may mean other objects than on a new connection
+	denied           bool   // whether a statement has failed as if the role of the connection had ended
 	lost             bool   // whether the connection has failed, so that its state is lost
 }
 
@@ -60,7 +62,7 @@ func (dc *Conn) Prepare(sql string) driver.Stmt { return &stmt{dc: dc, sql: sql}
 func (dc *Conn) ExecContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Result, error) {
 	r := &dc.execRun
 	*r = run{dc: dc}
-	if err := dc.newQuery(ctx, &r.q, sql, dc.values(args)); err != nil {
+	if err := dc.newQueryByName(ctx, &r.q, sql, dc.values(args)); err != nil {
 		return nil, err
 	}
 	affected, err := r.executeToEnd(ctx)
@@ -86,7 +88,7 @@ func (u uncounted) RowsAffected() (int64, error) { return 0, u.err }
 func (dc *Conn) QueryContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Rows, error) {
 	c := dc.newCursor(ctx)
 	c.run.q.forRows = true
-	if err := dc.newQuery(ctx, &c.run.q, sql, dc.values(args)); err != nil {
+	if err := dc.newQueryByName(ctx, &c.run.q, sql, dc.values(args)); err != nil {
 		c.release()
 		return nil, err
 	}
@@ -114,7 +116,7 @@ const pingText = "-- ping"
 // another method returned it, database/sql would repeat the call.
 func (dc *Conn) ResetSession(ctx context.Context) error {
 	dc.lost, dc.taken = false, ctx
-	if dc.cluster.nodes.Closed() {
+	if dc.cluster.nodes.Closed() || !dc.enter() {
 		return driver.ErrBadConn
 	}
 	return nil
@@ -127,12 +129,14 @@ func (dc *Conn) IsValid() bool {
 		dc.warnOfLostState()
 	}
 	dc.releaseAll()
+	dc.leave()
 	return !dc.cluster.nodes.Closed()
 }
 
 // Close implements driver.Conn.
 func (dc *Conn) Close() error {
 	dc.releaseAll()
+	dc.leave()
 	if dc.ownsCluster {
 		dc.cluster.Close()
 	}

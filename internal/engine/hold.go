@@ -154,6 +154,7 @@ func (dc *Conn) pin(stmt *router.Statement) {
 // are released.
 func (dc *Conn) unpin(call *pool.Call) {
 	dc.hasLocks = dc.hasLocks && !call.Unlocked
+	dc.denied = dc.denied || call.Err != nil && dc.heldNode.Denied(call.Err)
 	dc.letGo()
 	dc.resumeLoan()
 }
@@ -178,6 +179,11 @@ func (dc *Conn) giveBackHeld() {
 	}
 	conn, n := dc.held, dc.heldNode
 	dc.held, dc.heldNode = nil, nil
+	if dc.denied {
+		dc.denied = false
+		n.GiveBackDenied(conn, &dc.hints)
+		return
+	}
 	n.GiveBack(conn, &dc.hints)
 }
 

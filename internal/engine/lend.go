@@ -47,9 +47,21 @@ func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
 		return nil, err
 	}
 	dc.loan.open, dc.pinned, dc.hasState, dc.ownPath = true, true, true, true
+	dc.denied = dc.denied || dc.cluster.config.BeforeConnect != nil // the driver does not see the errors of pgx
 	dc.held.DirtyStatements()
 	dc.held.DirtyOpaque()
 	return conn, nil
+}
+
+// Hijack is like LendOrLog, but takes the connection out of the pool. The witness stays with it. dc must be
+// released afterwards.
+func (dc *Conn) Hijack(ctx context.Context) *pgx.Conn {
+	conn := dc.LendOrLog(ctx)
+	if conn != nil && dc.held != nil {
+		dc.heldNode.Detach(dc.held)
+		dc.held, dc.heldNode, dc.denied = nil, nil, false
+	}
+	return conn
 }
 
 // WithPgx calls f with the physical connection. f must leave no state on it, except for prepared statements.
@@ -63,6 +75,9 @@ func (dc *Conn) WithPgx(ctx context.Context, f func(*pgx.Conn) error) error {
 	inTx := conn.PgConn().TxStatus() != 'I'
 	defer dc.endCall()
 	err = f(conn)
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && dc.held != nil && dc.heldNode.Denied(refused) {
+		dc.denied = true
+	}
 	switch {
 	case err == nil || !conn.IsClosed():
 		return err
@@ -97,6 +112,8 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 	}
 	var err error
 	switch {
+	case !l.active && !dc.lost && dc.tx != nil && dc.tx.failed && (dc.held == nil || dc.held.TxStatus() == 'I'):
+		err = dc.obtainFailed(ctx)
 	case dc.held == nil, dc.tx != nil && !dc.tx.begun: // BEGIN is sent with the first statement, and pgx would not send it
 		err = dc.obtain(ctx)
 	case !dc.busy && !dc.held.WithPgx():
@@ -118,7 +135,7 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		if l.names == nil {
 			l.names = map[string]string{}
 		}
-		l.active, l.witness.node = true, dc.heldNode
+		l.active, l.witness.node, l.witness.standby = true, dc.heldNode, dc.held.InRecovery()
 		data := dc.held.Peek().PgConn().CustomData()
 		data[witnessKey], data[namesKey] = l.witness, l.names
 		dc.held.Lend(l.witness)
@@ -148,6 +165,25 @@ func (dc *Conn) obtain(ctx context.Context) error {
 	dc.pinned, dc.hasState = pinned || dc.tx == nil, hasState // pinText has left no state
 	if !r.touchedBefore {
 		dc.held.Undone()
+	}
+	return nil
+}
+
+// obtainFailed is obtain for a failed transaction that the server does not know, for example because its first
+// statement could not be prepared. It makes the transaction fail on the server too. Otherwise the statements of
+// pgx would be committed.
+func (dc *Conn) obtainFailed(ctx context.Context) error {
+	t := dc.tx
+	t.failed, t.begun = false, false
+	err := dc.obtain(ctx)
+	if t.failed = true; err != nil {
+		return err
+	}
+	err = dc.held.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.PgConn().Exec(ctx, "RELEASE helios_transaction_has_failed").Close() // there is no such savepoint
+	})
+	if dc.held.TxStatus() != 'E' || dc.held.Broken() {
+		return dc.loseSession(err)
 	}
 	return nil
 }

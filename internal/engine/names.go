@@ -36,6 +36,17 @@ func (p *preparedNames) record(afterConnect func(context.Context, *pgx.Conn) err
 	}
 }
 
+// newQueryByName is like newQuery, but sql may also be the name of a prepared statement. As in pgx, the exec mode
+// does not apply to such a statement: the server's types decide how its arguments are encoded.
+func (dc *Conn) newQueryByName(ctx context.Context, q *query, sql string, args []any) error {
+	text := dc.Text(ctx, sql)
+	err := dc.newQuery(ctx, q, text, args)
+	if text != sql {
+		q.mode = pgx.QueryExecModeCacheStatement
+	}
+	return err
+}
+
 // Text returns the text of the statement that was prepared with the name sql. If there is none, it returns sql.
 func (dc *Conn) Text(ctx context.Context, sql string) string {
 	if dc.loan.names == nil && dc.cluster.config.AfterConnect == nil {

@@ -23,7 +23,7 @@ func (dc *Conn) Exec(ctx context.Context, sql string, args []any) (pgconn.Comman
 	r := &dc.execRun
 	*r = run{dc: dc}
 	r.q.raw = true
-	if err := dc.newQuery(ctx, &r.q, dc.Text(ctx, sql), args); err != nil {
+	if err := dc.newQueryByName(ctx, &r.q, sql, args); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	_, err := r.executeToEnd(ctx)
@@ -37,7 +37,7 @@ func (dc *Conn) Exec(ctx context.Context, sql string, args []any) (pgconn.Comman
 func (dc *Conn) Query(ctx context.Context, sql string, args []any) (*RawRows, error) {
 	cur := dc.newCursor(ctx)
 	cur.run.q.raw, cur.run.q.forRows = true, true
-	if err := dc.newQuery(ctx, &cur.run.q, dc.Text(ctx, sql), args); err != nil {
+	if err := dc.newQueryByName(ctx, &cur.run.q, sql, args); err != nil {
 		cur.release()
 		return nil, err
 	}

@@ -25,6 +25,7 @@ import (
 type Witness struct {
 	cluster *Cluster
 	node    *nodes.Node
+	standby bool // whether the node is in recovery, so that nothing is written
 
 	mu       sync.Mutex
 	owners   []sessionName // sessions of the caller that has the connection
@@ -167,7 +168,7 @@ func (w *Witness) followLocked(kind byte, body []byte) effect {
 	default:
 		return effectUnknown
 	}
-	if w.running == effectRead {
+	if w.running == effectRead || w.standby {
 		return effectRead
 	}
 	if w.written = true; w.inBlock {
@@ -210,6 +211,9 @@ func (w *Witness) eachSessionLocked(f func(*session.State)) {
 func (w *Witness) Failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.standby {
+		return
+	}
 	if w.written || w.running == effectWrite || w.running == effectUnknown && !errors.Is(err, os.ErrDeadlineExceeded) {
 		w.eachSessionLocked(func(s *session.State) { w.cluster.ledger.LostOutside(w.node, s) })
 	}

@@ -84,6 +84,7 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 		Traffic:           n.counts.nextTraffic(),
 		OnStatus:          n.roleReported,
 		AfterConnect:      s.cfg.AfterConnect,
+		BeforeClose:       s.cfg.BeforeClose,
 		StatementCapacity: n.config.StatementCacheCapacity,
 	})
 	if err != nil {
@@ -138,11 +139,22 @@ func (n *Node) restore(ctx context.Context, conn *pool.Conn, limit time.Duration
 	for {
 		limited, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("session not reset within %v", limit))
 		err := conn.Restore(limited, n.set.cfg.AfterConnect)
+		if err == nil && n.set.cfg.AfterRelease != nil {
+			err = conn.Use(limited, n.afterRelease)
+		}
 		cancel()
 		if ctx.Err() != nil || !errors.Is(err, safecancel.ErrCommitting) {
 			return err
 		}
 	}
+}
+
+// afterRelease calls the application's function. An error makes the pool close the connection.
+func (n *Node) afterRelease(_ context.Context, conn *pgx.Conn) error {
+	if !n.set.cfg.AfterRelease(conn) || conn.PgConn().TxStatus() != 'I' {
+		return errors.New("the function of WithAfterRelease has refused the connection")
+	}
+	return nil
 }
 
 // A beforeConnectError is an error of the function of Config.BeforeConnect. It says nothing about the
@@ -182,12 +194,22 @@ func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
 // Borrow takes a connection for a query of the driver itself, which the balancer does not count.
 func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.pool.Acquire(ctx, nil) }
 
-// GiveBack returns a connection to the pool, which resets it first if necessary. hints may be nil.
+// GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection
+// has executed no statement of the application.
 func (n *Node) GiveBack(conn *pool.Conn, hints *Hints) {
+	if err := conn.Result().Err; err != nil && n.Denied(err) {
+		n.GiveBackDenied(conn, hints)
+		return
+	}
+	n.giveBack(conn, hints, hints != nil)
+}
+
+// giveBack does the work of GiveBack. used means that the connection has executed a statement of the application.
+func (n *Node) giveBack(conn *pool.Conn, hints *Hints, used bool) {
 	switch {
 	case conn.Broken():
 		n.pool.Discard(conn)
-	case conn.Clean():
+	case conn.Clean() && (!used || n.set.cfg.AfterRelease == nil):
 		n.pool.Release(conn, hints.of(n))
 	default:
 		n.pool.ReleaseDirty(conn)
@@ -196,6 +218,9 @@ func (n *Node) GiveBack(conn *pool.Conn, hints *Hints) {
 
 // Discard is like GiveBack, but closes the connection.
 func (n *Node) Discard(conn *pool.Conn) { n.pool.Discard(conn) }
+
+// Detach is like GiveBack, but takes the connection out of the pool. The caller must close it.
+func (n *Node) Detach(conn *pool.Conn) { n.pool.Detach(conn) }
 
 // Conns returns the state of the pool.
 func (n *Node) Conns() pool.Stats { return n.pool.Stats() }

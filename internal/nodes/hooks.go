@@ -1,6 +1,8 @@
 package nodes
 
 import (
+	"context"
+
 	"github.com/jackc/pgx/v5"
 )
 
@@ -8,6 +10,11 @@ import (
 type Hooks struct {
 	// WrapTracer returns the tracer for a new connection. It gets that of the application, or nil.
 	WrapTracer func(pgx.QueryTracer) pgx.QueryTracer
+
+	// The functions of helios.WithPrepareConn, WithAfterRelease and WithBeforeClose.
+	PrepareConn  func(context.Context, *pgx.Conn) (bool, error)
+	AfterRelease func(*pgx.Conn) bool
+	BeforeClose  func(*pgx.Conn)
 }
 
 // trace applies WrapTracer to config.

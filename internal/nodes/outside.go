@@ -15,12 +15,25 @@ import (
 
 // This file makes connections that do not belong to the pool.
 
-// OutsideConfig returns the configuration for one connection that pgx makes and owns. The connection
-// is closed when another node becomes the primary, and when the set is closed.
-func (n *Node) OutsideConfig(ctx context.Context) (*pgx.ConnConfig, error) {
-	config, err := n.nextConfig(ctx)
-	if err != nil {
-		return nil, fault.Unsent(n.name, err)
+// Direct changes config, which is for one connection that pgx makes and owns, so that the connection goes to n. It
+// is closed when another node becomes the primary, and when the set is closed. If nodePassword is set, the
+// password is that for n, which the password file may choose by the host. before, which may be nil, is called after
+// Config.BeforeConnect.
+func (n *Node) Direct(ctx context.Context, config *pgx.ConnConfig, nodePassword bool, before func(context.Context, *pgx.ConnConfig) error) error {
+	own := n.config.Copy()
+	config.Host, config.Port, config.TLSConfig, config.Fallbacks = own.Host, own.Port, own.TLSConfig, own.Fallbacks
+	if nodePassword {
+		config.Password = own.Password
+	}
+	if first := n.set.cfg.BeforeConnect; first != nil {
+		if err := first(ctx, config); err != nil {
+			return fault.Unsent(n.name, &beforeConnectError{err})
+		}
+	}
+	if before != nil {
+		if err := before(ctx, config); err != nil {
+			return err
+		}
 	}
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -32,7 +45,7 @@ func (n *Node) OutsideConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	}
 	refuseUnconfirmed(&config.Config)
 	n.cancels.Install(&config.Config)
-	return config, nil
+	return nil
 }
 
 // DialExtra makes a connection like those of the pool, but with another application_name. The caller must close it.

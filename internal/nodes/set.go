@@ -40,13 +40,16 @@ type Set struct {
 	closed      atomic.Bool      // written under mu
 	stop        context.CancelCauseFunc
 	ended       context.Context //nolint:containedctx // ended by Close
-	running     sync.WaitGroup  // all goroutines of the cluster
+	open        context.Context //nolint:containedctx // ended by BeginClose and Close
+	beginClose  context.CancelCauseFunc
+	running     sync.WaitGroup // all goroutines of the cluster
 }
 
 // New returns a set that has no connections yet.
 func New(cfg Config) *Set {
 	s := &Set{cfg: cfg, nodes: map[string]*Node{}, made: time.Now()}
 	s.ended, s.stop = context.WithCancelCause(context.Background())
+	s.open, s.beginClose = context.WithCancelCause(s.ended)
 	var declared []topology.Node
 	for _, a := range cfg.Addresses {
 		declared = append(declared, s.declareLocked(a))
@@ -111,6 +114,15 @@ func (s *Set) Close() (first bool) {
 	s.running.Wait()
 	return first
 }
+
+// BeginClose closes the connections that are not in use, and ends OpenContext. Statements can still run.
+func (s *Set) BeginClose() {
+	s.beginClose(fault.ErrClosed)
+	s.Retire("")
+}
+
+// OpenContext returns a context that BeginClose and Close end.
+func (s *Set) OpenContext() context.Context { return s.open }
 
 // Closed reports whether Close was called.
 func (s *Set) Closed() bool { return s.closed.Load() }

@@ -1,0 +1,48 @@
+package heliospgx
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/heliosdb/helios/internal/engine"
+)
+
+// Config returns the settings of the pool in the form of pgxpool. The numbers of connections apply to each node.
+// pgx.ConnectConfig with its ConnConfig, or pgx.Connect with its ConnString, finds the primary among the hosts of the
+// DSN. The result is a copy: changes have no effect on the pool.
+func (p *Pool) Config() *pgxpool.Config {
+	config, own := p.config.Copy(), p.cluster.Config()
+	config.MaxConnLifetime, config.MaxConnIdleTime = own.Pool.MaxLifetime, own.Pool.MaxIdle
+	if config.MaxConnIdleTime == 0 { // for pgxpool, 0 would close every idle connection
+		config.MaxConnIdleTime = forever
+	}
+	config.BeforeConnect, config.AfterConnect = own.BeforeConnect, own.AfterConnect
+	config.PrepareConn, config.AfterRelease, config.BeforeClose = own.PrepareConn, own.AfterRelease, own.BeforeClose
+	return config
+}
+
+// forever is the longest time.Duration.
+const forever = 1<<63 - 1
+
+// poolConfig returns the settings of a cluster in the form of pgxpool, without its hooks. Times that the DSN
+// does not limit have the defaults of pgxpool.
+func poolConfig(own *engine.Config) (*pgxpool.Config, error) {
+	config, err := pgxpool.ParseConfig(own.ConnString())
+	if err != nil {
+		return nil, fmt.Errorf("helios: %w", err)
+	}
+	to, from := config.ConnConfig, own.Addresses[0].Config
+	to.RuntimeParams = maps.Clone(from.RuntimeParams)
+	to.DialFunc, to.LookupFunc, to.Tracer = from.DialFunc, from.LookupFunc, from.Tracer
+	to.OnNotice, to.OnNotification = from.OnNotice, from.OnNotification
+
+	limits := &own.Pool
+	config.MaxConns, config.MinConns, config.MinIdleConns = int32(limits.MaxConns), int32(limits.MinConns), int32(limits.MinIdleConns)
+	config.MaxConnLifetime, config.MaxConnLifetimeJitter = cmp.Or(limits.MaxLifetime, config.MaxConnLifetime), limits.Jitter
+	config.MaxConnIdleTime = cmp.Or(limits.MaxIdle, config.MaxConnIdleTime)
+	config.HealthCheckPeriod, config.PingTimeout = cmp.Or(limits.CheckPeriod, config.HealthCheckPeriod), own.PingTimeout
+	return config, nil
+}

@@ -1,0 +1,61 @@
+package engine
+
+import "sync/atomic"
+
+// usage counts the Conns that the application has taken from database/sql or heliospgx, so that the cluster
+// can stay open for them. It is safe for concurrent use.
+type usage struct {
+	closing atomic.Bool   // whether CloseWhenUnused was called
+	closed  chan struct{} // closed when the cluster is
+	shards  [32]struct {
+		_     [56]byte // every statement changes a count, so each has its own cache line
+		count atomic.Int64
+	}
+}
+
+// CloseWhenUnused closes the cluster as soon as the application has released all Conns. It does not wait for
+// them, but closes the cluster before it returns if there are none. No further Conn can be taken.
+func (c *Cluster) CloseWhenUnused() {
+	c.usage.closing.Store(true)
+	c.nodes.BeginClose()
+	c.closeIfUnused()
+}
+
+// Closed returns a channel that is closed when the cluster is.
+func (c *Cluster) Closed() <-chan struct{} { return c.usage.closed }
+
+func (c *Cluster) closeIfUnused() {
+	for i := range c.usage.shards {
+		if c.usage.shards[i].count.Load() > 0 {
+			return
+		}
+	}
+	c.Close()
+}
+
+// enter counts dc as taken. It returns false if the cluster is being closed.
+func (dc *Conn) enter() bool {
+	u := &dc.cluster.usage
+	if !dc.counted {
+		dc.counted = true
+		u.shards[dc.number%uint64(len(u.shards))].count.Add(1)
+	}
+	if u.closing.Load() { // after the count, so that either CloseWhenUnused sees dc, or dc sees the flag
+		dc.leave()
+		return false
+	}
+	return true
+}
+
+// leave is the counterpart of enter.
+func (dc *Conn) leave() {
+	if !dc.counted {
+		return
+	}
+	u := &dc.cluster.usage
+	dc.counted = false
+	u.shards[dc.number%uint64(len(u.shards))].count.Add(-1)
+	if u.closing.Load() {
+		dc.cluster.closeIfUnused()
+	}
+}
