@@ -54,8 +54,9 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 			return err
 		}
 	}
-	ownPath := dc.ownPath && dc.held != nil
-	if q.stmt = c.catalog.Classify(sql, ownPath); q.stmt.HasUnknown() && (!ownPath || dc.tx != nil && dc.tx.onReplica) {
+	heldPath := dc.ownPath && dc.held != nil
+	ownPath := heldPath || c.config.PrepareConn != nil // the function may set search_path for each caller
+	if q.stmt = c.catalog.Classify(sql, ownPath); q.stmt.HasUnknown() && (!heldPath || dc.tx != nil && dc.tx.onReplica) {
 		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
 	}
 	q.treatAsWrite = q.stmt.Learned()

@@ -116,6 +116,9 @@ const maxNodeAttempts = 3
 // afterConnectError does the work of retry() if the attempt got no connection.
 func (r *run) afterConnectError(ctx context.Context, t *tries, err error) error {
 	n := r.place.node
+	if hook, ok := errors.AsType[*hookError](err); ok {
+		return hook.error
+	}
 	switch {
 	case ctx.Err() != nil:
 		return fault.Unsent(n.Name(), fault.Interrupted(ctx, err))
@@ -152,6 +155,8 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 		t.repeated++
 		r.release()
 		return c.nodes.Wait(ctx, &t.Patience, c.nodes.Routes().Replaced, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, refused)))
+	case r.roleEnded(ctx, refused, t):
+		t.repeated++
 	default:
 		if tx := r.dc.tx; tx != nil {
 			tx.failed = tx.failed || r.conn.TxStatus() == 'I'

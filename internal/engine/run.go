@@ -149,7 +149,7 @@ func (r *run) executeToEnd(ctx context.Context) (affected int64, err error) {
 func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	t.attempts++
 	n := r.place.node
-	conn, err := r.acquire(ctx, t)
+	conn, err := r.acquirePrepared(ctx, t)
 	if err != nil {
 		return pool.EventEnd, err
 	}

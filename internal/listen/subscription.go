@@ -42,7 +42,7 @@ func (l *Subscription) Run(ctx context.Context, handler func(context.Context, No
 		return fault.Unsent("", err)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer context.AfterFunc(l.Nodes.Context(), func() { cancel(fault.ErrClosed) })()
+	defer context.AfterFunc(l.Nodes.OpenContext(), func() { cancel(fault.ErrClosed) })()
 
 	l.received = make(chan Notification)
 	var ended error
