@@ -3,6 +3,7 @@ package ledger
 import (
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -12,7 +13,7 @@ import (
 // WroteOutside records a write of a session on n.
 func (l *Ledger) WroteOutside(n *nodes.Node, s *session.State) {
 	if l.cfg.Mode != Off {
-		l.WroteAtUnknownLSN(n, s, true)
+		l.WroteAtUnknownLSN(n, s, pool.CommitUnknown)
 	} else if s == &l.shared { // other handles may have another lsn
 		l.doubtCatalogs(n)
 		l.tellWrite(n, session.Token{}, true, router.Tables{})
