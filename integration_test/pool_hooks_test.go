@@ -183,6 +183,7 @@ func TestConnectionsOfAnEndedRoleAreReplaced(t *testing.T) {
 		}
 	}
 
+	p.Reset()
 	pid := value[int](t, helios.Primary(ctx), db, "SELECT pg_backend_pid()")
 	if err := run(ctx, "INSERT INTO secret VALUES (1)")(); kind(err) != "42501" {
 		t.Errorf("a write without the privilege returned %v, want 42501", err)

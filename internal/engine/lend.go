@@ -36,7 +36,7 @@ func (dc *Conn) LendOrLog(ctx context.Context) *pgx.Conn {
 	case dc.lost && dc.loan.lost != nil:
 		return dc.loan.lost
 	}
-	dc.cluster.config.Log.Warn("no connection to the primary for Conn.Conn", "error", err)
+	dc.cluster.config.Log.WarnContext(ctx, "no connection to the primary for Conn.Conn", "error", err)
 	return nil
 }
 

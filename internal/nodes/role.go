@@ -32,7 +32,7 @@ func (n *Node) RoleEnded(ctx context.Context, conn *pool.Conn) bool {
 	if !conn.RoleEnded(ctx, n.set.cfg.BeforeConnect != nil) { // only this function can replace a role that has expired
 		return false
 	}
-	n.set.cfg.Log.Info("role was dropped or has expired: replacing its connections", "node", n.name, "user", conn.User())
+	n.set.cfg.Log.InfoContext(ctx, "role was dropped or has expired: replacing its connections", "node", n.name, "user", conn.User())
 	n.set.Retire(conn.User())
 	return true
 }
