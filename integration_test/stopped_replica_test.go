@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"errors"
+	"strconv"
 	"testing"
 
 	"github.com/heliosdb/helios"
@@ -80,14 +81,16 @@ func TestSessionWaitsForAHiddenCommitAfterItsReplicaHasStopped(t *testing.T) {
 	_, err := later.Exec(ctx, "SET synchronous_commit = local; CREATE TABLE later ()")
 	pgtest.OK(t, err)
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
-	session, saw := ctx, 0
+	id, saw := 0, 0
 	await(t, "a read on the replica", func() bool {
-		session = helios.WithSession(ctx, helios.NewSession())
+		id++
+		session := helios.WithSessionID(ctx, strconv.Itoa(id))
 		saw = value[int](t, helios.Replica(session), db, "SELECT count(*) FROM t WHERE pg_is_in_recovery()")
 		return saw > 0
 	})
 	pgtest.OK(t, c.Stop(ctx, c.Replicas()[0], pgctl.Fast))
 
+	session := helios.WithSessionID(ctx, strconv.Itoa(id))
 	if _, err := db.ExecContext(session, "SELECT count(*) FROM t"); !errors.Is(err, helios.ErrNoPrimary) {
 		t.Errorf("while the commit is hidden, a read = %v, want %v", err, helios.ErrNoPrimary)
 	}
