@@ -64,6 +64,7 @@ type Config struct {
 	MinReplicas         int           // writes are refused while fewer replicas than this are healthy
 	Retry               RetryMode     // whether the driver repeats statements that failed without any effect
 	Resolve             ResolveMode   // for which writes the driver finds out the outcome if the answer was lost
+	Pooler              PoolerMode    // the mode of a pooler in front of the servers
 	ShareReads          ShareMode     // whether concurrent reads share round trips
 	TargetSessionAttrs  SessionAttrs  // which nodes may be used at all
 
@@ -161,6 +162,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.IntVar(&c.MinReplicas, "min_replicas", c.MinReplicas, "refuse writes while fewer replicas than this number are healthy and within max_lag")
 	fs.TextVar(&c.Retry, "retry", c.Retry, "whether the driver sends statements again that certainly had no effect: `safe | off`")
 	fs.TextVar(&c.Resolve, "resolve", c.Resolve, "for which writes the driver finds out the outcome if the answer to the commit was lost: `transactions | all | off`")
+	fs.TextVar(&c.Pooler, "pooler", c.Pooler, "the mode of a pooler that does not tell it: `auto | session | transaction`")
 	fs.TextVar(&c.ShareReads, "share_reads", c.ShareReads, "whether small reads that would wait for a connection are sent together: `on | off`")
 	fs.Var((*nameList)(&c.ReadFunctions), "read_functions", "functions of the application that only read, even if the catalog says otherwise: `price_of,app.report`")
 	fs.Var((*nameList)(&c.WriteFunctions), "write_functions", "functions of the application that must run on the primary, even if the catalog says otherwise: `audit,app.next_number`")

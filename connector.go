@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/pool"
@@ -173,6 +174,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect, Hooks: s.hooks,
 			ProbeInterval: cfg.ProbeInterval, ProbeTimeout: cfg.ProbeTimeout, FailoverWait: cfg.FailoverWait,
 			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(), PrimaryOnly: cfg.primaryOnly(),
+			Pooler: front.Mode(cfg.Pooler),
 			Pool: pool.Config{
 				MaxConns: cfg.PoolMaxConns, MinConns: cfg.PoolMinConns, MaxDials: cfg.MaxDials,
 				MaxIdle: cfg.PoolMaxConnIdleTime, MaxLifetime: cfg.PoolMaxConnLifetime, Jitter: cfg.PoolMaxConnLifetimeJitter,

@@ -269,3 +269,26 @@ func byName[T ~uint8](names []string, text []byte, v *T) error {
 	*v = T(i)
 	return nil
 }
+
+// PoolerMode states the mode of a pooler in front of the servers.
+type PoolerMode uint8
+
+const (
+	// PoolerAuto uses the mode that the pooler tells. If it tells none, transaction mode is assumed.
+	PoolerAuto PoolerMode = iota
+	// PoolerSession is for a pooler that gives each connection its own session, and does not tell so.
+	PoolerSession
+	// PoolerTransaction treats every node as a pooler in transaction mode, even if the driver finds none.
+	PoolerTransaction
+)
+
+var poolerNames = []string{"auto", "session", "transaction"}
+
+// String returns the mode as written in a DSN.
+func (m PoolerMode) String() string { return nameOf(poolerNames, m) }
+
+// MarshalText implements [encoding.TextMarshaler].
+func (m PoolerMode) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (m *PoolerMode) UnmarshalText(text []byte) error { return byName(poolerNames, text, m) }

@@ -28,6 +28,11 @@ type NodeStatus struct {
 	Version    int           `json:"server_version"` // server_version_num
 	SeenAt     time.Time     `json:"seen_at"`        // when it last answered
 
+	Address string `json:"address"`          // the address that leads to it; several nodes may have the same
+	Server  string `json:"server,omitempty"` // IP address and port at which the server itself listens, if that is not Address
+	Pooler  string `json:"pooler,omitempty"` // describes the pooler in front of it, for people
+	Proof   string `json:"proof,omitempty"`  // what replicas compare to prove that they have a write: wal, xid or none
+
 	Conns         pool.Stats `json:"conns"`
 	BytesSent     int64      `json:"bytes_sent"`
 	BytesReceived int64      `json:"bytes_received"`
@@ -93,6 +98,12 @@ func (c *Cluster) Status() Status {
 			s.Lag = -1
 		}
 		if n := r.Node(v.Name); n != nil {
+			if s.Address, s.Server = n.Address(); s.Server == s.Address {
+				s.Server = ""
+			}
+			if p := n.Path(); p != nil {
+				s.Pooler, s.Proof = p.Pooler.String(), p.Proof.String()
+			}
 			counts := n.Counts()
 			s.Conns, s.BytesSent, s.BytesReceived = n.Conns(), counts.BytesSent, counts.BytesReceived
 			s.Reads, s.Writes, s.Failures = counts.Reads, counts.Writes, counts.Failures

@@ -20,9 +20,10 @@ import (
 type Call struct {
 	// What to send. The helpers and Main are sent in this order.
 
+	OnPrimary   bool      // send helperPrimary; only behind a pooler
 	Check       bool      // send HelperPosition
-	CheckApart  bool      // with Check: HelperPosition has its own Sync, so that the statement's snapshot is newer than the answer
-	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, with its own Sync
+	CheckApart  bool      // with Check or OnPrimary: the helper has its own transaction, so that the statement's snapshot is newer than the answer
+	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, in its own transaction
 	Begin       string    // the BEGIN of a transaction; "" for none
 	Main        *Prepared // the application's statement, for which Bind was called; nil if there is none
 	Batch       []*Bound  // instead of Main: several statements, executed in one transaction
@@ -59,6 +60,7 @@ type Call struct {
 	HasPosition    bool                      // HelperPosition was answered
 	Recovering     bool                      // answer to HelperPosition: the node is in recovery
 	Position       wal.LSN                   // answer to HelperPosition: queries on the node see all commits up to this position
+	Started        int64                     // answer to HelperPosition behind a pooler: start time of the server in Unix microseconds
 	CommitLSN      wal.LSN                   // a position at or after the end of the commit record; 0 if it is not known
 	CommitTimeline wal.Timeline              // timeline of CommitLSN
 	Snapshot       []byte                    // answer to HelperShown: snapshot of the primary in the format of pg_current_snapshot; valid until the next Call
@@ -117,7 +119,7 @@ const (
 )
 
 // maxSteps is the maximum number of steps in a call.
-const maxSteps = 18
+const maxSteps = 22
 
 // A step is a part of a call that has its own answer.
 type step struct {
@@ -210,6 +212,9 @@ func (c *Conn) Send(ctx context.Context) error {
 	if c.fresh != nil {
 		c.keepFresh()
 	}
+	if c.pooled && c.owed > 1 {
+		c.out.holdBack()
+	}
 	c.arm(ctx)
 	if err := c.write(r.size); err != nil {
 		c.giveUp(ctx)
@@ -223,18 +228,22 @@ func (c *Conn) Result() *Call { return &c.call }
 
 // sendBefore sends the helpers before the statement.
 func (c *Conn) sendBefore(r *Call) {
-	if r.Check {
-		if r.CheckApart {
+	question := HelperPosition
+	if r.OnPrimary {
+		question = helperPrimary
+	}
+	switch {
+	case !r.Check && !r.OnPrimary:
+	case r.CheckApart:
+		c.sendApart(r, func() {
 			c.avoidSerializable(r)
-		}
-		c.sendStep(r, HelperPosition)
-		if r.CheckApart {
-			c.sendSync(r)
-		}
+			c.sendStep(r, question)
+		})
+	default:
+		c.sendStep(r, question)
 	}
 	if r.ReadLSN {
-		c.sendCommitted(r)
-		c.sendSync(r)
+		c.sendApart(r, func() { c.sendCommitted(r) })
 	}
 	switch {
 	case r.Begin == "" || r.Text != "": // sendMain sends BEGIN and Text together
@@ -327,10 +336,15 @@ func (c *Conn) sendDue() error {
 	} else {
 		c.sendEnd(r)
 	}
-	if err := c.out.send(); err != nil {
-		return fmt.Errorf("sending the end of the call: %v", err) //nolint:errorlint // after a partial write, a timeout is no mere interruption
+	return unfinished(c.out.send())
+}
+
+// unfinished returns the error for a later part of a call that could not be sent.
+func unfinished(err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("sending the rest of the call: %v", err) //nolint:errorlint // after a partial write, a timeout is no mere interruption
 }
 
 // sendStep sends a helper as the next step of the call.

@@ -15,6 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/heliosdb/helios/internal/front"
 )
 
 // Conn is one connection to a node. Between Acquire and Release one goroutine at a time uses it:
@@ -32,6 +34,10 @@ type Conn struct {
 	status func(*Conn) // called when the server reports another role
 	hooks  *pgconn.Config
 	user   string
+
+	path            *front.Path // see Path
+	pooled, unnamed bool        // see front.Pooler
+	proof           front.Proof
 
 	beforeClose func(*pgx.Conn) // nil if there is none, or if it was called
 
@@ -105,6 +111,8 @@ type DialOptions struct {
 	BeforeClose func(*pgx.Conn)
 	// StatementCapacity is the maximum number of prepared statements on the connection.
 	StatementCapacity int
+	// Path says how the server is reached. May be nil.
+	Path *front.Path
 }
 
 // connecting is a context key. It marks connections that Dial itself makes.
@@ -118,6 +126,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		prepared: newStatements(o.StatementCapacity),
 	}
 	c.allocateBuffers()
+	c.follow(o.Path)
 	config := o.Config.Copy()
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -159,7 +168,9 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		c.Abort(errStrings)
 		return nil, errStrings
 	}
-	c.inRecovery, c.beforeClose = c.pg.ParameterStatus("in_hot_standby") == "on", o.BeforeClose
+	// A pooler repeats the parameters of an old login (pgbouncer/pgbouncer#859).
+	c.inRecovery = c.pg.ParameterStatus("in_hot_standby") == "on" && (o.Path == nil || !o.Path.Pooler.Found)
+	c.beforeClose = o.BeforeClose
 	return c, nil
 }
 
@@ -208,7 +219,10 @@ func (c *Conn) ReadOnlyByRole() bool { return c.readOnlyByRole }
 // It costs a round trip, unless the server has already reported that it is in recovery or
 // read-only. It rolls back a failed transaction.
 func (c *Conn) AskRole(ctx context.Context) error {
-	if c.pg.ParameterStatus("in_hot_standby") != "" && (c.inRecovery || c.readOnly) {
+	if c.pooled && c.inRecovery && c.call.ErrAt == StageBefore { // helperPrimary has failed; a question may reach another server
+		return nil
+	}
+	if !c.pooled && c.pg.ParameterStatus("in_hot_standby") != "" && (c.inRecovery || c.readOnly) {
 		return nil
 	}
 	text := "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('default_transaction_read_only')," +

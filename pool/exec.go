@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/heliosdb/helios/internal/front"
 )
 
 // Event is the result of Next.
@@ -111,11 +113,17 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 		if found = c.takeReady(body[0]); found && c.call.due {
 			return EventEnd, false, c.sendDue()
 		}
+		if len(c.out.later) > 0 {
+			return EventEnd, false, c.sendHeldBack()
+		}
 		if c.in.release() {
 			clear(c.row[:cap(c.row)]) // the columns were parts of the released buffer
 		}
 		return EventEnd, found, nil
 	case kindDescription:
+		if p := c.running(); p != nil && c.reparses(p) {
+			return EventEnd, false, c.checkColumns(p, body)
+		}
 		err = c.takeFields(body)
 		c.takeDescription(c.call.Fields)
 		return EventResult, c.current().kind == stepSimple, err
@@ -138,7 +146,7 @@ func (c *Conn) takeFields(body []byte) error {
 }
 
 // AwaitPosition reads the answer to a HelperPosition that has a Sync of its own. Next reads the
-// messages after it. AwaitPosition returns the same errors as Next.
+// messages after it. AwaitPosition returns the same errors as Next. It must not be used behind a pooler.
 func (c *Conn) AwaitPosition(ctx context.Context) error {
 	for owed := c.owed; c.owed == owed; {
 		kind, body, err := c.in.next()
@@ -300,6 +308,9 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	r := &c.call
 	answer, at, atBind := pgconn.ErrorResponseToPgError(m), r.stage(), r.binding()
 	r.confirmed, r.due = false, false
+	if c.current() == (step{kind: stepHelper, helper: helperPrimary}) && m.Code == "22012" { // division_by_zero
+		answer, c.inRecovery = errStandby(), true
+	}
 	if r.Err == nil {
 		r.Err, r.ErrAt, r.ErrAtBind = answer, at, atBind
 	}
@@ -307,7 +318,8 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 		r.at++
 	}
 	switch {
-	case m.SeverityUnlocalized == "PANIC": // the server may have been writing a commit
+	case m.SeverityUnlocalized == "PANIC", // the server may have been writing a commit
+		m.Severity == "FATAL" && m.Code == front.OwnCode && m.Routine == "": // a pooler does not know what its server has done
 		r.Fatal, r.endReason = true, answer
 	case m.Severity == "FATAL" || m.SeverityUnlocalized == "FATAL":
 		r.Fatal, r.endReason, r.lastWords = true, answer, answer

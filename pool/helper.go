@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"strconv"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -64,6 +65,10 @@ const (
 	// helperWarns finds out the CommitMode, and whether helperConfirm is needed. The server checks the privilege for all
 	// functions of a query, also in a CASE (ExecInitFunc in execExpr.c), and administrators revoke that for messages.
 	helperWarns
+	// helperPrimary fails on a standby. Behind a pooler, a connection outlives the role of its server.
+	helperPrimary
+	// helperEnd ends the transaction of sendApart. It is not HelperCommit, whose answer is that of the call.
+	helperEnd
 
 	helperCount
 )
@@ -98,6 +103,8 @@ var helperSQL = [helperCount]string{
 	HelperBegin:         `BEGIN`,
 	HelperCommit:        `COMMIT`,
 	HelperRollback:      `ROLLBACK`,
+	helperEnd:           `END`,
+	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT pg_catalog.pg_is_in_recovery())::pg_catalog.int4`,
 	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
 	HelperLocks: `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_locks` +
 		` WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`,
@@ -127,13 +134,27 @@ func (c *Conn) Warns() bool { return c.helpers.sendsWarnings }
 
 // sendHelper sends h, and prepares it first if necessary.
 func (c *Conn) sendHelper(h Helper) {
+	if c.unnamed {
+		c.out.parse("", c.helperText(h))
+		c.out.executeBinary("")
+		return
+	}
 	if !c.helpers.prepared[h] {
 		c.parseHelper(h)
 	}
 	c.out.add(c.helpers.execute[h])
 }
 
-// avoidSerializable sends helperReadCommitted if AvoidSerializable asks for it. The last message must be a Sync.
+// helperText returns the text of h for this connection.
+func (c *Conn) helperText(h Helper) string {
+	sql := c.proof.Rewrite(helperSQL[h], h == HelperSight)
+	if c.pooled && h == HelperPosition {
+		sql += `, pg_catalog.pg_postmaster_start_time()`
+	}
+	return sql
+}
+
+// avoidSerializable sends helperReadCommitted if AvoidSerializable asks for it. The transaction must have no snapshot yet.
 func (c *Conn) avoidSerializable(r *Call) {
 	if c.AvoidSerializable && c.txStatus == 'I' {
 		c.sendStep(r, helperReadCommitted)
@@ -143,10 +164,10 @@ func (c *Conn) avoidSerializable(r *Call) {
 // parseHelper prepares h. It counts as prepared only when the server has accepted it.
 func (c *Conn) parseHelper(h Helper) {
 	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
-	if h == helperReadCommitted {
+	if h == helperReadCommitted || c.pooled {
 		c.out.forget(name) // it may be sent twice in one flush
 	}
-	c.out.parse(name, helperSQL[h])
+	c.out.parse(name, c.helperText(h))
 	var execute outbox
 	execute.executeBinary(name)
 	c.helpers.execute[h] = string(execute.buf)
@@ -156,7 +177,10 @@ func (c *Conn) parseHelper(h Helper) {
 func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 	switch h {
 	case HelperPosition:
-		if len(row) == 4 && len(row[0]) == 1 {
+		if len(row) == 5 {
+			c.call.Started = int64(binaryUint64(row[4])) + postgresEpoch
+		}
+		if len(row) >= 4 && len(row[0]) == 1 {
 			c.call.Recovering = row[0][0] != 0
 			c.oneSnapshot = !bytes.HasPrefix(row[3], []byte("read ")) // read committed, read uncommitted
 			if c.call.HasPosition = true; !c.call.Recovering || row[2] != nil {
@@ -186,16 +210,21 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		}
 	case HelperAssign, HelperIdentity:
 		if len(row) == 5 {
-			c.call.Identity = readIdentity(row)
+			if c.call.Identity = readIdentity(row); c.proof != front.ByWAL {
+				c.call.Identity.At.Timeline = 0 // a crash cannot be noticed, after which IDs are reused
+			}
 		}
 	case HelperSight:
 		if len(row) == 6 && len(row[0]) == 1 {
 			c.call.Sight = readSight(row, c.call.SegmentSize)
 			c.call.Sight.XMin, c.call.Sight.XMax = binaryUint64(row[4]), binaryUint64(row[5])
+			if c.proof != front.ByWAL {
+				c.call.Sight.Replayed = 0
+			}
 		}
 	case HelperLocks:
 		c.call.Unlocked = len(row) == 1 && len(row[0]) == 1 && row[0][0] != 0
-	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperCount:
+	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperPrimary, helperEnd, helperCount:
 	}
 }
 
@@ -333,6 +362,9 @@ func readIdentity(row [][]byte) Identity {
 		Run: Run{Recovered: binaryLSN(row[2]), Started: int64(binaryUint64(row[3]))},
 	}
 }
+
+// postgresEpoch is 2000-01-01 in Unix microseconds. Binary timestamps count from there.
+const postgresEpoch = 946_684_800_000_000
 
 // binaryLSN reads a pg_lsn in binary format. NULL is 0.
 func binaryLSN(b []byte) wal.LSN { return wal.LSN(binaryUint64(b)) }

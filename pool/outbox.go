@@ -10,9 +10,10 @@ import (
 // takes longer than all other work of this package. The formats are those in
 // https://www.postgresql.org/docs/current/protocol-message-formats.html.
 type outbox struct {
-	to  io.Writer
-	buf []byte
-	err error // why a message cannot be sent; returned by the next send
+	to    io.Writer
+	buf   []byte
+	later []byte // the messages that holdBack has removed
+	err   error  // why a message cannot be sent; returned by the next send
 }
 
 // keptOutbox is the size in bytes above which a buffer is released after its flush.

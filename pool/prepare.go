@@ -18,11 +18,12 @@ type Prepared struct {
 	// kept as long as the statement.
 	Plan any
 
-	desc    pgconn.StatementDescription
-	text    string      // SQL text of a OneShot, sent with every execution; "" for other statements
-	formats []int16     // of the result columns, as chosen by the driver
-	head    []byte      // the Bind message up to the arguments; nil until planBind has set it
-	params  []paramKind // how to encode the arguments; set together with head
+	desc        pgconn.StatementDescription
+	text        string      // SQL text of a OneShot, sent with every execution; "" for other statements
+	formats     []int16     // of the result columns, as chosen by the driver
+	head        []byte      // the Bind message up to the arguments; nil until planBind has set it
+	description []byte      // the last RowDescription that checkColumns has accepted
+	params      []paramKind // how to encode the arguments; set together with head
 }
 
 // ParamCount returns how many parameters the statement takes.
@@ -74,6 +75,9 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 
 // newName returns a name for a prepared statement. Names are not reused.
 func (c *Conn) newName() string {
+	if c.unnamed {
+		return ""
+	}
 	c.named++
 	return "helios_" + strconv.Itoa(c.named)
 }
@@ -111,7 +115,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 		c.giveUp(ctx)
 		return c.failure(ctx, err)
 	}
-	if r.Check {
+	if r.Check && !c.pooled {
 		if err := c.AwaitPosition(ctx); err != nil {
 			return err
 		}
@@ -121,6 +125,9 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	}
 	if err := c.Drain(ctx); err != nil {
 		return err
+	}
+	if r.Check && c.pooled && r.HasPosition && !wanted(r) {
+		return ErrUnwanted
 	}
 	if r.Err != nil {
 		return r.Err
@@ -215,9 +222,13 @@ const beginName = "helios_begin"
 // in use for another BEGIN. Closing a name that does not exist is no error
 // (https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-EXT-QUERY).
 func (c *Conn) sendBegin(sql string) {
-	c.out.forget(beginName)
-	c.out.parse(beginName, sql)
-	c.out.executeBinary(beginName)
+	name := ""
+	if !c.pooled { // behind a pooler, an unnamed statement is parsed again
+		name = beginName
+		c.out.forget(name)
+	}
+	c.out.parse(name, sql)
+	c.out.executeBinary(name)
 }
 
 // Bind encodes args for p. The next call with p as its Main sends them. The parameter formats has
@@ -246,6 +257,13 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 	if p.head == nil {
 		c.planBind(p)
 	}
+	reparses := c.reparses(p)
+	if reparses {
+		var err error
+		if b, err = appendParse(b, p); err != nil {
+			return b, err
+		}
+	}
 	start := len(b)
 	b = append(b, p.head...)
 	withArgs, simple := appendSimple(b, p.params, args)
@@ -262,7 +280,7 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 	if err := endMessage(b[start:]); err != nil {
 		return b, err
 	}
-	if p.text != "" {
+	if p.text != "" || reparses {
 		b = append(b, describePortal...)
 	}
 	return append(b, executeMessage...), nil

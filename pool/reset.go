@@ -75,8 +75,11 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 	switch {
 	case !c.dirty:
 		return nil
-	case c.lasting:
+	case c.lasting, c.pooled && c.deallocates:
 		return errLasting
+	case c.pooled: // a reset may reach any session of the server
+		c.dirty, c.opaque = false, false
+		return nil
 	}
 	if err := c.resetState(ctx); err != nil {
 		return err

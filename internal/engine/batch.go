@@ -105,7 +105,7 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 		return errBehind
 	case err != nil:
 		return err
-	case check != nil:
+	case check != nil && !r.conn.Pooled():
 		f.check, r.place.mustProve = false, false
 	}
 	for i := range all {

@@ -181,7 +181,7 @@ func (r *run) othersMayAnswer(t *tries) bool {
 // committed something before it failed.
 func (r *run) recordServerError() {
 	call := r.conn.Result()
-	if r.q.batch != nil && (call.Err.Code == fault.CodeNoStatement || call.Err.Code == fault.CodeUnsupported) {
+	if r.q.batch != nil && (call.Err.Code == fault.CodeNoStatement || call.Err.Code == fault.CodeUnsupported || call.Err.Code == fault.CodeProtocol) {
 		r.conn.ForgetStatements() // one of them may be invalid
 	}
 	switch {
@@ -300,7 +300,8 @@ func planIsVoid(call *pool.Call) bool {
 	if !call.ErrAtBind {
 		return false
 	}
-	return call.Err.Code == fault.CodeNoStatement || call.Err.Code == fault.CodeUnsupported && call.Err.Routine == "RevalidateCachedQuery"
+	return call.Err.Code == fault.CodeNoStatement || call.Err.Code == fault.CodeUnsupported && call.Err.Routine == "RevalidateCachedQuery" ||
+		call.Err.Routine == "PortalSetResultFormat" // it was parsed again behind a pooler, and has another number of columns
 }
 
 // lastRetryPause is the pause before the last attempt to send a statement. Connections often break

@@ -91,6 +91,10 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			dc.cluster.ledger.MayHaveWritten(n, r.q.session)
 			return pool.EventEnd, fault.Unknown(n.Name(), lostcall.ErrOtherHistory)
 		}
+		if r.place.replica && r.q.stmt.Count > 1 && r.q.batch == nil && r.place.minLSN != 0 && r.place.node.Path().Shares() {
+			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
+			continue
+		}
 		r.q.placed(r.place.replica)
 		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r) {
 			outcome := s.try(ctx, r)

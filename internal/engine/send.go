@@ -122,6 +122,9 @@ func (r *run) heldFrame() frame {
 // send prepares the statement, sends it in the frame f, and waits for its first event.
 func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	conn, q := r.conn, &r.q
+	if conn.Pooled() && q.stmt.Is(router.NeedsSession) {
+		return pool.EventEnd, &argumentError{conn.Path().Pooler.Refuse(q.stmt.Reason)}
+	}
 	r.watchdog = r.place.node.Watch(conn)
 	if r.trace != nil {
 		r.trace.connected(ctx, conn, q)
@@ -169,10 +172,23 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	default:
 		call.Main = r.prepared
 	}
+	if conn.Pooled() && !r.place.replica && q.options.Node == "" && !r.inBlock && !r.dc.cluster.config.ReplicasOnly {
+		r.requirePrimary(call)
+	}
 	if err := conn.Send(ctx); err != nil {
 		return pool.EventEnd, err
 	}
 	return r.firstEvent(ctx)
+}
+
+// requirePrimary makes the call fail on a standby, to which a pooler may pass it.
+func (r *run) requirePrimary(call *pool.Call) {
+	switch stmt := r.q.stmt; {
+	case call.Text == "":
+		call.OnPrimary, call.CheckApart = true, r.dc.tx != nil || stmt.Class > router.Write
+	case !r.q.writes() && r.dc.tx == nil: // a standby refuses the writes of other texts
+		call.Text = pool.OnlyOnPrimary + call.Text
+	}
 }
 
 // markState records what the statement may change on the connection and in the transaction. It is
@@ -209,7 +225,7 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 		r.prepared = pool.OneShot(q.stmt.SQL)
 	case f.check && !r.conn.Known(q.stmt.SQL):
 		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), r.provedFresh)
-		if err == nil {
+		if err == nil && !r.conn.Pooled() {
 			f.check, r.place.mustProve = false, false
 		}
 	default:
@@ -273,7 +289,7 @@ func (r *run) mustConfirmCommit() bool {
 // node has not proved that the result is new enough for the session.
 func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	call := r.conn.Result()
-	proved := call.Check && call.CheckApart
+	proved := call.Check && call.CheckApart && !r.conn.Pooled()
 	if proved {
 		if err := r.conn.AwaitPosition(ctx); err != nil {
 			return pool.EventEnd, err
@@ -332,9 +348,8 @@ func (r *run) provedFresh(call *pool.Call) bool {
 		n.Probe()
 		return false
 	}
-	n.SawReplay(call.Position)
-	if r.conn.OneSnapshot() && !call.CheckApart {
-		return false // the read's snapshot was taken before the position was read
+	if !n.Vouches(r.conn, call) || r.conn.OneSnapshot() && !call.CheckApart {
+		return false // or the read's snapshot was taken before the position was read
 	}
 	return n.Proved(call.Position, r.place.minLSN)
 }
@@ -348,10 +363,10 @@ func (r *run) provedFresh(call *pool.Call) bool {
 // seen. The answer contains the actual level, so that provedFresh notices a wrong assumption.
 //
 // If the replica may be behind, the answer must come at once: the statement itself may wait for a
-// lock that replay holds.
+// lock that replay holds. Behind a pooler, there is no early answer.
 func (r *run) checkApart() bool {
 	return r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt ||
-		r.q.stmt.Count != 1 || r.q.oneShot() || !r.place.node.KeepsUp()
+		!r.conn.Pooled() && (r.q.stmt.Count != 1 || r.q.oneShot() || !r.place.node.KeepsUp())
 }
 
 // commitsNothing reports whether the statement certainly commits no write, so that it can be cancelled

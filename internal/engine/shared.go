@@ -47,7 +47,7 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 	a.run, a.ctx, a.raw = r, ctx, r.q.raw
 	read, n, c := &a.read, r.place.node, r.dc.cluster
 	read.SQL, read.MinLSN, read.MustProve, read.Look = r.q.stmt.SQL, r.place.minLSN, r.place.mustProve, r.q.tracked
-	read.ShownBy = r.place.shownBy
+	read.ShownBy, read.OnPrimary = r.place.shownBy, !r.place.replica
 	outcome := s.counted(ctx, r, read)
 	if outcome == share.Left {
 		return outcome

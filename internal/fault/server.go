@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/front"
 )
 
 // SQLSTATEs that the driver handles, from PostgreSQL's errcodes.txt.
@@ -21,6 +23,7 @@ const (
 	CodeCannotConnect   = "57P03" // cannot_connect_now
 	CodeCanceled        = "57014" // query_canceled; also for statement_timeout
 	CodeAdminShutdown   = "57P01" // admin_shutdown
+	CodeProtocol        = "08P01" // protocol_violation
 	CodeNoDatabase      = "3D000" // invalid_catalog_name
 )
 
@@ -72,11 +75,14 @@ func ConnectCode(err error) string {
 // MayConnectLater reports whether the node may accept a connection soon. Other errors of a
 // server, such as a wrong password, are permanent.
 func MayConnectLater(err error) bool {
+	if errors.Is(err, front.ErrNeedsSession) {
+		return false
+	}
 	switch ConnectCode(err) {
 	case "", CodeTooMany, CodeCannotConnect, CodeAdminShutdown, "57P02", CodeSerialization, CodeDeadlock:
 		return true
 	default:
-		return false
+		return front.IsTemporary(err)
 	}
 }
 
@@ -92,6 +98,9 @@ func Permanent(err error) error {
 			return nil
 		}
 		return answer
+	}
+	if errors.Is(err, front.ErrNeedsSession) {
+		return err
 	}
 	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return untrusted

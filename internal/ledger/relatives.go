@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/internal/session"
 	"github.com/heliosdb/helios/router"
@@ -112,9 +113,12 @@ func (l *Ledger) raiseBaseline(view *topology.View) {
 		return
 	}
 	at := endOfCommits(view)
+	if l.nodes.Proof() == front.NoProof {
+		l.shared.ReadAtUnknownLSN()
+	}
 	for i := range view.Nodes {
 		// Usually all replicas have this position already, and reads need no check.
-		if v := &view.Nodes[i]; i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
+		if v := &view.Nodes[i]; l.nodes.Indirect() || i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
 			l.baseline.Advance(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: at})
 			return
 		}

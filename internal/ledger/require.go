@@ -72,7 +72,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 		// programs, or other handles report them.
 		return 0, l.report(loss)
 	}
-	return max(min(lsn, enough), all, l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
+	return max(min(lsn, enough), all, l.nodes.Floor(), l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
 }
 
 // affecting returns an upper bound of the writes that can affect a read, and whether some have an unknown position.

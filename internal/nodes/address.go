@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/safecancel"
 	"github.com/heliosdb/helios/pool"
 )
@@ -39,7 +40,7 @@ func (n *Node) openAddress(a Address, ordinal int) {
 	n.login.Store(&login{next: make(chan struct{})})
 	// The checker makes connections of its own, because waiting commits may have all those of the pool.
 	n.cancels = &safecancel.Checker{Connect: func(ctx context.Context) (*pgconn.PgConn, error) {
-		config, err := n.nextConfig(ctx)
+		config, _, err := n.nextConfig(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -56,8 +57,17 @@ func (n *Node) dialLimit() time.Duration { return cmp.Or(max(n.config.ConnectTim
 // Endpoint returns the host name, IP address or socket directory, and the port.
 func (n *Node) Endpoint() (host string, port uint16) { return n.config.Host, n.config.Port }
 
-// nextConfig returns the configuration for one attempt to connect, as Config.BeforeConnect changes it.
-func (n *Node) nextConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+// nextConfig returns the configuration for one attempt to connect to the server of the node.
+func (n *Node) nextConfig(ctx context.Context) (*pgx.ConnConfig, *front.Path, error) {
+	config, err := n.baseConfig(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return config, n.steer(config), nil
+}
+
+// baseConfig returns the configuration for one attempt to connect to the address, as Config.BeforeConnect changes it.
+func (n *Node) baseConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	config := n.config.Copy()
 	if before := n.set.cfg.BeforeConnect; before != nil {
 		if err := before(ctx, config); err != nil {
@@ -70,7 +80,7 @@ func (n *Node) nextConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 // dial makes one connection for the pool. It records a failure in the node's fitness.
 func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 	s := n.set
-	config, err := n.nextConfig(ctx)
+	config, path, err := n.nextConfig(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -79,8 +89,10 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 	}
 	n.cancels.Install(&config.Config)
 	s.cfg.trace(config)
+	guard(config, path)
 	conn, err := pool.Dial(ctx, pool.DialOptions{
 		Config:            config,
+		Path:              path,
 		Traffic:           n.counts.nextTraffic(),
 		OnStatus:          n.roleReported,
 		AfterConnect:      s.cfg.AfterConnect,
@@ -98,6 +110,13 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 	s.accepted(n.login.Load())
 	s.snapshot.Forget()
 	return conn, nil
+}
+
+// guard keeps pgx from leaving state behind a pooler. path may be nil.
+func guard(config *pgx.ConnConfig, path *front.Path) {
+	if path != nil {
+		path.Pooler.Guard(config)
+	}
 }
 
 // warnEvery is the shortest time between two warnings about one node.
@@ -184,7 +203,7 @@ func (h *Hints) of(n *Node) *pool.Hint {
 // balancer. After an error, the statement no longer counts.
 func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
 	n.load.Begin()
-	conn, err := n.pool.Acquire(ctx, hints.of(n))
+	conn, err := n.acquire(ctx, hints.of(n))
 	if err != nil {
 		n.load.End(0)
 	}
@@ -192,7 +211,18 @@ func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
 }
 
 // Borrow takes a connection for a query of the driver itself, which the balancer does not count.
-func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.pool.Acquire(ctx, nil) }
+func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.acquire(ctx, nil) }
+
+// acquire takes a connection that has the node's present path.
+func (n *Node) acquire(ctx context.Context, hint *pool.Hint) (*pool.Conn, error) {
+	for {
+		conn, err := n.pool.Acquire(ctx, hint)
+		if err != nil || conn.Path() == n.path.Load() {
+			return conn, err
+		}
+		n.pool.Discard(conn)
+	}
+}
 
 // GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection
 // has executed no statement of the application.

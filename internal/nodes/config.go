@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -33,6 +34,7 @@ type Config struct {
 	ReplicasOnly                                      bool // whether target_session_attrs excludes the primary
 	PrimaryOnly                                       bool // whether target_session_attrs excludes replicas
 
+	Pooler     front.Mode
 	Companions Companions
 }
 

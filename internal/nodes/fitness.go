@@ -54,6 +54,7 @@ type fitness struct {
 
 	refusal atomic.Pointer[refusal] // nil if there was none since the last connection
 
+	pooled    atomic.Bool   // whether each answer may come from another server, so that no position is kept
 	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
 	missed    atomic.Int32  // failed proofs since the last successful one
 	restUntil atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
@@ -197,7 +198,7 @@ func (f *fitness) probed(o *topology.Observation, v *topology.Node, r *Routes) {
 	f.breaker.Probe(o.Err)
 	f.awaitTrial()
 	f.setLag(v.Lag)
-	if o.Err != nil || !o.Replayed {
+	if o.Err != nil || !o.Replayed || f.pooled.Load() {
 		return // a standby that was just started may not show all that it has replayed
 	}
 	f.mu.Lock()

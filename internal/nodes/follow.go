@@ -147,5 +147,8 @@ func (s *Set) fenceFormerPrimaryLocked(after *Routes) {
 			former.pool.Fence(fault.Unsent(former.name, fmt.Errorf("its epoch has ended: %s is the primary of epoch %d", after.Primary.name, epoch)))
 		}
 	}
+	if former != nil && former != after.Primary {
+		s.raiseFloorLocked()
+	}
 	s.lastPrimary, s.lastEpoch = after.Primary, epoch
 }

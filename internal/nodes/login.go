@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/topology"
@@ -22,9 +23,7 @@ import (
 // It resets settings of the role and the DSN that would make probes fail: a short statement_timeout, and
 // default_transaction_deferrable, which can make a transaction wait for a safe snapshot.
 func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(context.Context) (*pgconn.PgConn, error), err error) {
-	s.mu.Lock()
-	n := s.nodes[name]
-	s.mu.Unlock()
+	n := s.node(name)
 	if n == nil {
 		return nil, fmt.Errorf("helios: node %s is not part of the cluster", name)
 	}
@@ -42,21 +41,29 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 	}
 	config.OnNotice, config.OnNotification = nil, nil
 	config.RuntimeParams["application_name"] = watch.ApplicationName
-	config.RuntimeParams["statement_timeout"] = "0"
-	config.RuntimeParams["default_transaction_deferrable"] = "off"
 	refuseUnconfirmed(&config.Config)
+	if len(n.entrance.nodes()) > 1 { // otherwise the node stands for any server to which the address leads now
+		n.steer(config)
+	}
+	if n.entrance.named() {
+		n.entrance.start()
+	}
+	trail := front.Follow(&config.Config)
 	return func(ctx context.Context) (*pgconn.PgConn, error) {
-		conn, err := pgconn.ConnectConfig(ctx, &config.Config)
+		conn, err := n.connectOwn(ctx, config, map[string]string{"statement_timeout": "0", "default_transaction_deferrable": "off"})
+		if n.astray.Store(false); err == nil {
+			conn.CustomData()[trailKey] = trail
+		}
 		s.loginEnded(n, begun, err)
 		return conn, err
 	}, nil
 }
 
-// probeConfig is like nextConfig, with connect_timeout as its limit.
+// probeConfig is like baseConfig, with connect_timeout as its limit.
 func (n *Node) probeConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.dialLimit())
 	defer cancel()
-	config, err := n.nextConfig(ctx)
+	config, err := n.baseConfig(ctx)
 	n.firstConfigAt.CompareAndSwap(0, n.set.Elapsed())
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = &beforeConnectError{fmt.Errorf("no result within connect_timeout (%v): %w", n.dialLimit(), errors.Unwrap(err))}
@@ -134,7 +141,7 @@ func (r *Routes) need() {
 // no such host, a wrong password, or no PostgreSQL at that port. A timeout is no definite answer,
 // and neither is the error of a server that may soon accept connections.
 func isAnswer(err error) bool {
-	if err == nil || pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+	if err == nil || errors.Is(err, front.ErrOtherServer) || pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return false
 	}
 	if fault.ConnectCode(err) != "" {

@@ -44,6 +44,38 @@ func (s *Set) add(a Address, onlyReported bool) error {
 	return err
 }
 
+// addBehind adds a further node of an entrance.
+func (s *Set) addBehind(e *entrance, a Address, f *find) (*Node, error) {
+	s.mu.Lock()
+	if s.closed.Load() || s.nodes[a.Name] != nil || len(s.nodes) >= router.MaxBackends {
+		s.mu.Unlock()
+		return nil, errors.ErrUnsupported
+	}
+	declared := s.declareLocked(a)
+	n := s.nodes[a.Name]
+	n.entrance = e
+	n.started.Store(f.started)
+	f.path.Proof = s.Proof()
+	n.take(new(f.path))
+	s.mu.Unlock()
+	return n, s.board.Add(declared)
+}
+
+// dismiss removes a node of an entrance, and closes its connections in the background when its statements have ended.
+func (s *Set) dismiss(n *Node) {
+	if s.takeOut(n) != nil {
+		return
+	}
+	if !s.Go(func() {
+		ctx, cancel := context.WithTimeout(s.ended, drainLimit)
+		defer cancel()
+		n.drain(ctx) //nolint:errcheck // the remaining statements fail
+		n.close()
+	}) {
+		n.close()
+	}
+}
+
 // declareLocked makes the node for an address, and returns its entry for the board.
 func (s *Set) declareLocked(a Address) topology.Node {
 	s.nodes[a.Name] = newNode(s, a, s.declared)
@@ -51,7 +83,7 @@ func (s *Set) declareLocked(a Address) topology.Node {
 	return topology.Node{Name: a.Name, Zone: a.Zone, Weight: a.Weight}
 }
 
-// Remove takes a replica out, and waits until its statements have ended or ctx ends.
+// Remove takes a replica out, with the other replicas behind its address, and waits until its statements have ended or ctx ends.
 func (s *Set) Remove(ctx context.Context, name string) error {
 	routes := s.routes.Load()
 	n := routes.byName[name]
@@ -60,6 +92,11 @@ func (s *Set) Remove(ctx context.Context, name string) error {
 		return fmt.Errorf("helios: remove replica: node %s is not part of the cluster", name)
 	case routes.Primary == n, routes.View.Told.Hold && routes.ReadablePrimary == n:
 		return fmt.Errorf("helios: remove replica: node %s is the primary", name)
+	}
+	for _, other := range n.entrance.nodes() {
+		if other != n && other != routes.Primary {
+			s.dismiss(other)
+		}
 	}
 	if err := s.takeOut(n); err != nil {
 		return fmt.Errorf("helios: remove replica: %w", err)

@@ -6,15 +6,17 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
-// A Node is one PostgreSQL server and the address at which the driver reaches it. It exists from the
-// DSN or [Set.Add] until its removal. It is safe for concurrent use.
+// A Node is one PostgreSQL server and the address at which the driver reaches it. Behind a pooler in transaction mode, it
+// stands for all servers of the pooler. It exists from the DSN, [Set.Add] or a search until its removal. It is safe for concurrent use.
 type Node struct {
 	address
+	way
 	server
 	set          *Set
 	onlyReported bool // guarded by the set's mu; whether only companions have named the node
@@ -33,6 +35,7 @@ type server struct {
 // newNode returns a node without connections. ordinal is the number of nodes that s had before.
 func newNode(s *Set, a Address, ordinal int) *Node {
 	n := &Node{set: s}
+	n.entrance = &entrance{set: s, address: a, wake: make(chan struct{}, 1)}
 	n.load = &router.Backend{Name: a.Name, Zone: a.Zone, Weight: a.Weight}
 	n.fitness = newFitness(n.load, &s.clock)
 	n.openAddress(a, ordinal)
@@ -60,14 +63,16 @@ func (n *Node) Running() int { return n.load.Inflight() }
 // Replayed returns the position that the node is known to have replayed. A new connection voids it.
 func (n *Node) Replayed() wal.LSN { return n.load.Replay() }
 
-// SawReplay records a position that the node has replayed.
-func (n *Node) SawReplay(lsn wal.LSN) { n.load.SawReplay(lsn) }
-
 // Tenure identifies the node, and the time since its last new connection or new timeline. It is unique in
 // the process, and never 0. A restart of the server ends all connections. So if the tenure is the same before
 // one statement is sent, and after a later statement has got its connection, the server was not restarted
-// between their answers.
-func (n *Node) Tenure() uint64 { return n.fitness.tenure.Load() }
+// between their answers. Behind a pooler, it is never the same.
+func (n *Node) Tenure() uint64 {
+	if n.fitness.pooled.Load() {
+		return tenures.Add(1)
+	}
+	return n.fitness.tenure.Load()
+}
 
 // Showed records the replay position that came with the answer to a read. tenure is that before the read
 // was sent.
@@ -101,7 +106,7 @@ func (n *Node) Doubt(why error) {
 // a failure of the node are ignored: SQL errors, the caller's own timeout, a reached connection
 // limit, and errors of Config.BeforeConnect.
 func (n *Node) Blame(err error) {
-	if _, own := errors.AsType[*beforeConnectError](err); own || !pool.Counts(err) {
+	if _, own := errors.AsType[*beforeConnectError](err); own || errors.Is(err, front.ErrOtherServer) || !pool.Counts(err) && !front.IsTemporary(err) {
 		return
 	}
 	n.counts.failures.Add(1)

@@ -35,6 +35,7 @@ func (n *Node) Direct(ctx context.Context, config *pgx.ConnConfig, nodePassword 
 			return err
 		}
 	}
+	guard(config, n.steer(config))
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		socket, err := dial(ctx, network, addr)
@@ -50,26 +51,29 @@ func (n *Node) Direct(ctx context.Context, config *pgx.ConnConfig, nodePassword 
 
 // DialExtra makes a connection like those of the pool, but with another application_name. The caller must close it.
 func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Conn, error) {
-	config, err := n.nextConfig(ctx)
+	config, path, err := n.nextConfig(ctx)
 	if err != nil {
 		return nil, err
 	}
 	config.OnNotice, config.OnNotification, config.Tracer = nil, nil, nil
 	config.RuntimeParams["application_name"] = applicationName
 	n.set.cfg.trace(config)
-	return pool.Dial(ctx, pool.DialOptions{Config: config, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
+	guard(config, path)
+	return pool.Dial(ctx, pool.DialOptions{Config: config, Path: path, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
 }
 
 // DialListener makes a connection for LISTEN.
 func (n *Node) DialListener(ctx context.Context) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, n.dialLimit(), fmt.Errorf("no connection within %v", n.dialLimit()))
 	defer cancel()
-	config, err := n.nextConfig(ctx)
+	config, path, err := n.nextConfig(ctx)
+	if path.Shares() {
+		return nil, fault.Unsent(n.name, path.Pooler.Refuse("Listen"))
+	}
 	if err == nil {
-		config.RuntimeParams["statement_timeout"] = "0" // LISTEN takes long if many notifications are stored
 		refuseUnconfirmed(&config.Config)
 		var pg *pgconn.PgConn
-		if pg, err = pgconn.ConnectConfig(ctx, &config.Config); err == nil {
+		if pg, err = n.connectOwn(ctx, config, map[string]string{"statement_timeout": "0"}); err == nil { // LISTEN takes long if many notifications are stored
 			return pg, nil
 		}
 	}

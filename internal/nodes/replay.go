@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
@@ -73,7 +74,7 @@ func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until
 // they need.
 func (n *Node) mayAnswer() bool {
 	lag, known := n.load.Lag()
-	return !n.load.Blocked() && !n.fitness.refusing(n.set.clock.now()) && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
+	return !n.load.Blocked() && !n.fitness.pooled.Load() && !n.fitness.refusing(n.set.clock.now()) && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
 }
 
 // pollReplay asks n for its replay position again and again, as long as reads wait.
@@ -106,7 +107,7 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot
 	var next wal.LSN
-	if v := In(p.set.View(), n.name); v != nil && v.Version >= 190000 {
+	if v := In(p.set.View(), n.name); v != nil && v.Version >= 190000 && p.set.Proof() == front.ByWAL {
 		next = p.next()
 		call.Main = pool.OneShot("WAIT FOR LSN '" + next.String() + "' WITH (MODE 'standby_replay', TIMEOUT '5ms', NO_THROW)")
 		if conn.Bind(call.Main, nil, nil) != nil {
@@ -121,10 +122,9 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	if event != pool.EventEnd {
 		err = errors.Join(err, conn.Drain(ctx))
 	}
-	if err != nil || !call.HasPosition || !call.Recovering || call.Position == 0 {
+	if err != nil || !call.HasPosition || !call.Recovering || call.Position == 0 || !n.Vouches(conn, call) || conn.Pooled() {
 		return false
 	}
-	n.load.SawReplay(call.Position)
 	if reached {
 		n.load.SawReplay(next)
 	}

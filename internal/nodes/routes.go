@@ -46,6 +46,9 @@ func (s *Set) rebuildLocked(view *topology.View) {
 			continue
 		}
 		r.byName[v.Name] = n
+		if name := n.entrance.address.Name; r.byName[name] == nil && s.nodes[name] == nil {
+			r.byName[name] = n
+		}
 		if host, _, err := net.SplitHostPort(v.Name); err == nil && r.byName[host] == nil {
 			r.byName[host] = n
 		}

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -30,6 +31,10 @@ type Set struct {
 
 	waits, primaryChanges atomic.Uint64
 
+	indirect atomic.Bool   // see Indirect
+	proof    atomic.Uint32 // see Proof
+	floor    atomic.Uint64 // see Floor; written under mu
+
 	mu          sync.Mutex
 	nodes       map[string]*Node // guarded by mu; by name
 	declared    int              // guarded by mu; number of nodes added so far
@@ -56,7 +61,7 @@ func New(cfg Config) *Set {
 	}
 	s.board = topology.NewBoard(declared...)
 	s.prober = &watch.Prober{
-		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Prepare: s.prepareProbe, Heard: s.heard, Log: cfg.Log,
+		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Prepare: s.prepareProbe, Answered: s.answered, Heard: s.heard, Log: cfg.Log,
 		Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
 	}
 	if cfg.ReplicasOnly {
@@ -164,6 +169,17 @@ func (s *Set) All() []*Node {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.nodes))
+}
+
+// node returns the node with a name; nil if there is none.
+func (s *Set) node(name string) *Node {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.nodes[name]
+}
+
+func (s *Set) probeInterval() time.Duration {
+	return cmp.Or(max(s.cfg.ProbeInterval, 0), watch.DefaultInterval)
 }
 
 // ProbeAll starts a probe of each node.

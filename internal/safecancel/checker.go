@@ -29,6 +29,8 @@ type Checker struct {
 	Connect func(context.Context) (*pgconn.PgConn, error)
 	// Needed is true if the server has synchronous standbys. Otherwise nothing is checked.
 	Needed atomic.Bool
+	// Blind is true if a pooler hides the process IDs of sessions. Each of them may then be committing.
+	Blind atomic.Bool
 }
 
 // Install changes config, so that the cancel requests of its connection are checked. A request that
@@ -83,6 +85,9 @@ const (
 // mayCommit reports whether a session may be in a commit. If the server cannot be asked, that is assumed.
 // It is not assumed if the user may never ask, because then no write could be cancelled.
 func (c *Checker) mayCommit(ctx context.Context, pid uint32) bool {
+	if c.Blind.Load() {
+		return true
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, checkLimit, fmt.Errorf("no answer within %v", checkLimit))
 	defer cancel()
 	conn, err := c.Connect(ctx)

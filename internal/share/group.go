@@ -90,6 +90,7 @@ var (
 	errSlow     = errors.New("a group of reads has exceeded its time limit")
 	errLarge    = errors.New("a read in a group has a large answer")
 	errUnproved = errors.New("the node has not proved its position")
+	errColumns  = errors.New("a read in a group has other columns than when it was prepared")
 	errEmpty    = errors.New("no read of the group can be sent")
 )
 
@@ -141,12 +142,12 @@ func (g *group) prepareMissing(ctx context.Context) error {
 
 // exchange sends the reads, with one proof before them and one position after them, and reads the answers.
 func (g *group) exchange(ctx context.Context) error {
-	conn, prove, look := g.conn, false, false
+	conn, prove, look, primary := g.conn, false, false, false
 	begun := time.Now()
 	for i, r := range g.reads {
 		if r.spoilt = !r.bind(conn, g.prepared[i]); !r.spoilt {
 			g.sent, g.batch = append(g.sent, r), append(g.batch, &r.bound)
-			prove, look = prove || g.mustProve(r), look || r.Look
+			prove, look, primary = prove || g.mustProve(r), look || r.Look, primary || r.OnPrimary
 		}
 	}
 	if len(g.sent) == 0 {
@@ -154,6 +155,7 @@ func (g *group) exchange(ctx context.Context) error {
 	}
 	call := g.line.node.NewCall(conn)
 	call.Batch, call.Check, call.Look, call.CommitsNothing = g.batch, prove, look, true
+	call.OnPrimary = primary && conn.Pooled()
 	call.CheckApart = prove && (conn.OneSnapshot() || !g.line.sharer.nodes.View().Settings.SnapshotPerStmt)
 	conn.Limit(g.limit, errSlow)
 	err := conn.Send(ctx)
@@ -180,6 +182,8 @@ func (g *group) receive(ctx context.Context, call *pool.Call) error {
 			g.conn.Limit(lastLook, errSlow)
 		case err != nil:
 			return err
+		case event != pool.EventEnd && g.batch[at].Prepared.Fields == nil:
+			return errColumns
 		case event == pool.EventRow:
 			if size += rowSize(g.conn.Row()); size > smallSize {
 				g.sent[at].text.owe(owedForHarm)
@@ -221,9 +225,8 @@ func (g *group) checkProof(call *pool.Call) error {
 		n.Probe()
 		return errUnproved
 	}
-	n.SawReplay(call.Position)
-	if g.conn.OneSnapshot() && !call.CheckApart {
-		return errUnproved // the snapshot was taken before the position was read
+	if !n.Vouches(g.conn, call) || g.conn.OneSnapshot() && !call.CheckApart {
+		return errUnproved // or the snapshot was taken before the position was read
 	}
 	var highest wal.LSN
 	for _, r := range g.sent {
@@ -252,7 +255,7 @@ func (g *group) failed(err error) {
 	case refused == nil:
 	case refused.Code == fault.CodeNoStatement:
 		g.conn.ForgetAll()
-	case refused.Code == fault.CodeUnsupported: // a prepared statement may have other columns now
+	case refused.Code == fault.CodeUnsupported, refused.Code == fault.CodeProtocol: // a prepared statement may have other columns now
 		g.conn.ForgetStatements()
 	}
 }

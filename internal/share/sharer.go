@@ -43,6 +43,7 @@ type Read struct {
 	Caller    Caller
 	SQL       string
 	MinLSN    wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
+	OnPrimary bool    // whether the node was chosen as the primary
 	ShownBy   uint64  // while the node has this tenure, it need not have replayed the last byte of MinLSN; 0 for none
 	MustProve bool    // whether the replica is not known to have MinLSN
 	Look      bool    // whether the caller needs Sight

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/nodes"
 )
 
@@ -60,6 +62,9 @@ func (c *Checker) WorthTrying(mayWait bool) bool {
 	r := c.nodes.Routes()
 	if r.Primary == nil || r.Guess || !r.View.Settled || len(r.Current) == 0 || c.poolSize < 2 {
 		return false
+	}
+	if c.nodes.Proof() != front.ByWAL || r.Primary.Path().Shares() || slices.ContainsFunc(r.Current, func(n *nodes.Node) bool { return n.Path().Shares() }) {
+		return false // the checks need WAL positions, and several connections to one server
 	}
 	if !mayWait && (r.Primary.Running() < c.poolSize-1 || c.offloaded.Load() >= int64(len(r.Current)*c.poolSize)) {
 		return false

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -60,7 +62,8 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('pg_catalog.pg_read_file(text,bigint,bigint,boolean)'), 'EXECUTE'),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
 	` pg_catalog.pg_current_snapshot()::pg_catalog.text, pg_catalog.current_setting('synchronous_standby_names'),` +
-	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END`
+	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END,` +
+	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port()`
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +
@@ -85,6 +88,9 @@ const (
 	colSnapshot
 	colStandbyNames
 	colInsert
+	colPID
+	colServerIP
+	colServerPort
 	columns // number of columns without those of the control file
 
 	colSystem = iota - 1
@@ -100,9 +106,12 @@ const (
 type asker struct {
 	conn *pgconn.PgConn
 
-	noControl   bool         // the user may not read the control file
-	sawRecovery bool         // the node was in recovery during this connection
-	historyOf   wal.Timeline // the timeline whose history file was read or found missing
+	noControl  bool         // the user may not read the control file
+	recovering *time.Time   // start time of the server when it was last in recovery during this connection; nil if it never was
+	pooled     bool         // a pooler may give each probe another session
+	prefix     string       // precedes each query
+	proof      front.Proof  // the best one that the server has not refused
+	historyOf  wal.Timeline // the timeline whose history file was read or found missing
 
 	hidden   bool         // the last probe has shown a replica, but not the timeline of its WAL receiver
 	found    wal.Position // that of the newest mark that the replica has shown
@@ -116,11 +125,9 @@ func (a *asker) ask(ctx context.Context) (topology.Observation, error) {
 
 	sent := time.Now()
 	row, err := a.probe()
-	if refusedWith(err, featureNotSupported) {
-		if _, err = a.query("SET default_transaction_isolation = 'read committed'", 0); err == nil {
-			sent = time.Now()
-			row, err = a.probe()
-		}
+	for err != nil && a.adapt(err) {
+		sent = time.Now()
+		row, err = a.probe()
 	}
 	if err != nil {
 		return topology.Observation{}, err
@@ -131,7 +138,7 @@ func (a *asker) ask(ctx context.Context) (topology.Observation, error) {
 		return topology.Observation{}, err
 	}
 	o.RTT = rtt
-	if string(row[colMayReadFile]) == "t" {
+	if string(row[colMayReadFile]) == "t" && a.proof == front.ByWAL {
 		if err := a.readHistory(&o); err != nil {
 			return topology.Observation{}, err
 		}
@@ -149,14 +156,28 @@ func (a *asker) closeAfter(ctx context.Context) (stop func() bool) {
 
 // probe asks for the control file too, unless that has been refused.
 func (a *asker) probe() ([][]byte, error) {
-	if !a.noControl {
-		row, err := a.query(probeSQL+controlSQL, allColumns)
-		if !refusedWith(err, insufficientPrivilege) {
-			return row, err
-		}
-		a.noControl = true
+	if a.noControl {
+		return a.query(a.proof.Rewrite(probeSQL, false), columns)
 	}
-	return a.query(probeSQL, columns)
+	return a.query(a.proof.Rewrite(probeSQL+controlSQL, false), allColumns)
+}
+
+// adapt makes the next probe ask for less, and reports whether that may help against err. Administrators revoke
+// functions, and Aurora answers those for the WAL with 0A000 or 55000.
+func (a *asker) adapt(err error) bool {
+	switch {
+	case refusedWith(err, featureNotSupported) && a.prefix == "":
+		a.prefix = front.ReadCommitted
+	case !slices.ContainsFunc([]string{insufficientPrivilege, featureNotSupported, "55000"}, func(code string) bool { return refusedWith(err, code) }):
+		return false
+	case !a.noControl:
+		a.noControl = true
+	case a.proof < front.NoProof:
+		a.proof, a.noControl = a.proof+1, false
+	default:
+		return false
+	}
+	return true
 }
 
 // refusedWith reports whether err is an error of the server with that SQLSTATE.
@@ -169,7 +190,7 @@ func refusedWith(err error, code string) bool {
 // which must have n columns. If n is 0, there must be no row.
 func (a *asker) query(sql string, n int) ([][]byte, error) {
 	fe := a.conn.Frontend()
-	fe.Send(&pgproto3.Query{String: sql})
+	fe.Send(&pgproto3.Query{String: a.prefix + sql})
 	if err := fe.Flush(); err != nil {
 		return nil, err
 	}
@@ -216,9 +237,11 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 		o.SystemID = uint64(r.number(colSystem))
 	}
 	fmt.Sscanf(r.text(colSnapshot), "%d:%d", &o.XMin, &o.XMax) //nolint:errcheck // 0 means that they are not known
+	o.PID, o.ServerAddr = uint32(r.number(colPID)), front.JoinAddr(r.text(colServerIP), r.text(colServerPort))
+	a.pooled = o.PID != 0 && o.PID != a.conn.PID()
 	replay := r.lsn(colReplay)
 	if r.text(colRecovery) == "t" {
-		a.sawRecovery = true
+		a.recovering = &o.StartedAt
 		o.Role = topology.RoleReplica
 		o.ReplayLSN = replay
 		o.Replayed = r.text(colReplayedEnd) != ""
@@ -231,9 +254,9 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 	o.CurrentLSN, o.InsertLSN = r.lsn(colFlush), r.lsn(colInsert).EndOfRecord(o.Settings.SegmentSize)
 	o.Snapshot = r.text(colSnapshot)
 	o.Timeline = wal.Timeline(r.hex(colTimeline))
-	if a.sawRecovery {
+	if a.recovering != nil && a.recovering.Equal(o.StartedAt) && a.proof == front.ByWAL {
 		// The node was in recovery earlier on this connection. It was promoted and not restarted,
-		// because a restart ends all connections. So the last replay position is the switch point.
+		// because it has the same start time. So the last replay position is the switch point.
 		// On another connection, that position may be the end of a crash recovery, far beyond the
 		// switch point.
 		o.SwitchLSN = replay
@@ -314,6 +337,9 @@ func (r *reader) integer(col, base int) int64 {
 func (r *reader) lsn(col int) wal.LSN {
 	if r.row[col] == nil {
 		return 0
+	}
+	if !strings.Contains(r.text(col), "/") { // see front.Proof.Rewrite
+		return wal.LSN(r.number(col))
 	}
 	l, err := wal.ParseLSN(r.text(col))
 	r.note(col, err)

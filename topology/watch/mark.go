@@ -80,7 +80,7 @@ func unproven(v *topology.View, i int) bool {
 func (w *watcher) tendMark(ctx context.Context) {
 	v := w.Board.Peek()
 	i := v.Index(w.node)
-	if !w.Mark || w.asker == nil || i < 0 {
+	if !w.Mark || w.asker == nil || w.asker.pooled || i < 0 { // behind a pooler, other clients would get the session with the view
 		return
 	}
 	var step func() error

@@ -8,10 +8,12 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -52,6 +54,10 @@ type Prober struct {
 	// count against Timeout, so it needs a limit of its own.
 	Prepare func(ctx context.Context, node string) (connect func(context.Context) (*pgconn.PgConn, error), err error)
 
+	// Answered, if not nil, is called with each answer before it is added to the board. An error makes the
+	// probe fail, and closes its connection.
+	Answered func(conn *pgconn.PgConn, o *topology.Observation) error
+
 	// Heard, if not nil, is called with the result of every probe, after it was added to the
 	// board. There is no call if the node accepts no further connection. Calls for different
 	// nodes may overlap.
@@ -64,6 +70,7 @@ type Prober struct {
 	Log *slog.Logger // nil: nothing is logged
 
 	marks marks
+	proof atomic.Uint32 // the worst front.Proof of all nodes, because their positions must be comparable
 
 	mu    sync.Mutex
 	kicks map[string]chan struct{} // guarded by mu; one channel for each watched node
@@ -268,16 +275,27 @@ func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectF
 		}
 		w.asker = &asker{conn: conn}
 	}
+	w.asker.proof = front.Proof(w.proof.Load())
 	o, err := w.asker.ask(ctx)
 	if err != nil {
 		w.hangUp()
 		return o, cmp.Or(context.Cause(ctx), err)
 	}
+	if worse := uint32(w.asker.proof); worse > w.proof.Load() {
+		w.proof.Store(worse)
+		w.Kick("")
+	}
 	w.asker.applyMark(&o)
-	if ctx.Err() != nil { // the end of the context has closed the socket
+	closed := ctx.Err() != nil // the end of the context has closed the socket
+	if o.Node = w.node; w.Answered != nil {
+		begun := time.Now()
+		err = w.Answered(w.asker.conn, &o)
+		o.RTT += time.Since(begun) // the board computes from it when the probe was sent
+	}
+	if closed || err != nil {
 		w.hangUp()
 	}
-	return o, nil
+	return o, err
 }
 
 func (w *watcher) hangUp() {

@@ -41,6 +41,9 @@ var values = map[string]column{
 	"pg_current_wal_insert_lsn()": {oid: lsnOID, size: 8, value: visible},
 	"pg_last_wal_replay_lsn()":    {oid: lsnOID, size: 8, value: onReplica(visible)},
 	"pg_last_wal_receive_lsn()":   {oid: lsnOID, size: 8, value: onReplica(visible)},
+	"pg_backend_pid()":            {oid: pgtype.Int4OID, size: 4, value: null},
+	"host(inet_server_addr())":    {oid: pgtype.TextOID, size: -1, value: null},
+	"inet_server_port()":          {oid: pgtype.Int4OID, size: 4, value: null},
 	"pg_advisory_unlock_all()":    text(voidOID, ""),
 
 	"pg_current_xact_id_if_assigned()":        number(xid8OID, 740),

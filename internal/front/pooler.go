@@ -1,0 +1,158 @@
+package front
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/multitracer"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/router"
+)
+
+// Mode is the mode of poolers that a DSN names. It has the values of helios.PoolerMode.
+type Mode uint8
+
+// The modes.
+const (
+	Auto Mode = iota
+	Session
+	Transaction
+)
+
+// A Pooler describes a program that accepts connections itself, and has its own connections to servers.
+type Pooler struct {
+	Found   bool
+	Shares  bool   // whether it may be in transaction mode
+	Assumed bool   // whether neither the pooler nor the DSN has named the mode
+	Unnamed bool   // whether Shares is set and the pooler may not keep track of prepared statements
+	Version string // of PgBouncer; "" if it is not known
+}
+
+// poolerOf returns the pooler of conn, whose backend has the given process ID. A pooler invents the ID in
+// BackendKeyData, so that it gets the cancel requests. PgBouncer 1.26 describes itself in parameters
+// (https://www.pgbouncer.org/changelog.html).
+func poolerOf(conn *pgconn.PgConn, pid uint32, stated Mode) Pooler {
+	if (pid == 0 || pid == conn.PID()) && stated != Transaction {
+		return Pooler{}
+	}
+	mode := conn.ParameterStatus("pgbouncer.pool_mode")
+	p := Pooler{Found: true, Version: conn.ParameterStatus("pgbouncer.version"), Assumed: mode == "" && stated == Auto}
+	p.Shares = stated == Transaction || mode != "session" && (mode != "" || stated != Session)
+	p.Unnamed = p.Shares && cmp.Or(conn.ParameterStatus("pgbouncer.max_prepared_statements"), "0") == "0"
+	return p
+}
+
+// String describes the pooler for people. It is "" if there is none.
+func (p Pooler) String() string {
+	name := "a pooler"
+	if p.Version != "" {
+		name = "PgBouncer " + p.Version
+	}
+	switch {
+	case !p.Found:
+		return ""
+	case p.Assumed:
+		return name + " that does not tell its mode"
+	case p.Shares:
+		return name + " in transaction mode"
+	default:
+		return name + " in session mode"
+	}
+}
+
+// ErrNeedsSession means that a pooler in transaction mode is in the way of a statement.
+var ErrNeedsSession = errors.New("it needs a session of the server, which the pooler shares with other clients")
+
+// Refuse returns the error for something that needs a session of the server.
+func (p Pooler) Refuse(what string) error {
+	remedy := "use SET LOCAL, pg_advisory_xact_lock or ON COMMIT DROP in a transaction, ALTER ROLE … SET, or a connection string without the pooler"
+	if p.Assumed {
+		remedy += "; if the pooler is in session mode, add pooler=session"
+	}
+	return fmt.Errorf("%s is refused behind %s: %w: %s", what, p, ErrNeedsSession, remedy)
+}
+
+// Guard changes config for a connection that the application may use through pgx. pgx then refuses what needs a
+// session of the server, and executes no statement of another client.
+func (p Pooler) Guard(config *pgx.ConnConfig) {
+	if !p.Shares {
+		return
+	}
+	if mode := config.DefaultQueryExecMode; mode == pgx.QueryExecModeDescribeExec || mode == pgx.QueryExecModeCacheStatement && p.Unnamed {
+		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+		config.DescriptionCacheCapacity = max(config.DescriptionCacheCapacity, 1)
+	}
+	tracers := []pgx.QueryTracer{guard{p}}
+	if config.Tracer != nil {
+		tracers = []pgx.QueryTracer{config.Tracer, guard{p}}
+	}
+	config.Tracer = multitracer.New(tracers...)
+}
+
+// A guard is a tracer that stops a statement by giving it a context that has ended.
+type guard struct{ pooler Pooler }
+
+func (g guard) check(ctx context.Context, sql string) context.Context {
+	stmt := router.Classify(sql)
+	if !stmt.Is(router.NeedsSession) {
+		return ctx
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	return refused{ctx, g.pooler.Refuse(stmt.Reason)}
+}
+
+// TraceQueryStart implements pgx.QueryTracer.
+func (g guard) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	return g.check(ctx, data.SQL)
+}
+
+// TraceBatchStart implements pgx.BatchTracer.
+func (g guard) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
+	for _, q := range data.Batch.QueuedQueries {
+		ctx = g.check(ctx, q.SQL)
+	}
+	return ctx
+}
+
+func (guard) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData)     {}
+func (guard) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
+func (guard) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
+
+// refused is a context that has ended with err, which pgconn returns (newContextAlreadyDoneError in errors.go).
+type refused struct {
+	context.Context //nolint:containedctx // it is a context itself
+	err             error
+}
+
+// Err implements context.Context.
+func (r refused) Err() error { return r.err }
+
+// OwnCode is the SQLSTATE of all errors of PgBouncer itself (send_pooler_error in proto.c).
+const OwnCode = "08P01"
+
+// RefusesParameter reports whether PgBouncer has refused a login because of a startup parameter.
+func RefusesParameter(err error) bool {
+	answer, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && answer.Code == OwnCode && strings.HasPrefix(answer.Message, "unsupported startup parameter")
+}
+
+// IsTemporary reports whether PgBouncer has refused a login or ended a connection because it has no
+// server or no room at the moment. The texts are those of client.c, janitor.c and objects.c.
+func IsTemporary(err error) bool {
+	answer, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || answer.Code != OwnCode {
+		return false
+	}
+	for _, part := range []string{"server", "timeout", "no more connections", "shutting down", "is disabled", "cannot connect"} {
+		if strings.Contains(answer.Message, part) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,117 @@
+package pool
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/front"
+)
+
+// This file adapts the protocol to a pooler in transaction mode. After each Sync outside a transaction, the
+// connection may continue in another session, on another server:
+//
+//   - A flush has one Sync. The next part of a call is sent when the last one was answered.
+//   - A question and the statement that relies on its answer are not separated by a Sync.
+//   - An unnamed statement is parsed in the flush that binds it. Unless the pooler keeps track of names, all
+//     statements are unnamed.
+
+// Path returns how the connection reaches its server; nil if that was not known when it was made.
+func (c *Conn) Path() *front.Path { return c.path }
+
+// Pooled reports whether a pooler may give each transaction another session of a server.
+func (c *Conn) Pooled() bool { return c.pooled }
+
+// follow makes the connection use the protocol that p requires.
+func (c *Conn) follow(p *front.Path) {
+	if c.path = p; p != nil {
+		c.pooled, c.unnamed, c.proof = p.Pooler.Shares, p.Pooler.Unnamed, p.Proof
+	}
+}
+
+// sendApart sends helpers in a transaction of their own, so that the next statement gets a newer snapshot.
+func (c *Conn) sendApart(r *Call, send func()) {
+	if !c.pooled {
+		send()
+		c.sendSync(r)
+		return
+	}
+	c.sendStep(r, HelperBegin)
+	send()
+	c.sendStep(r, helperEnd)
+}
+
+// holdBack leaves only the messages up to the first Sync or simple query in the outbox.
+func (o *outbox) holdBack() {
+	for end := 0; end < len(o.buf); {
+		kind := o.buf[end]
+		if end += messageSize(o.buf[end:]); kind == 'S' || kind == 'Q' {
+			o.later, o.buf = slices.Clone(o.buf[end:]), o.buf[:end]
+			return
+		}
+	}
+}
+
+// sendHeldBack sends the next part of the call.
+func (c *Conn) sendHeldBack() error {
+	c.written()
+	c.out.buf = append(c.out.buf, c.out.later...)
+	c.out.holdBack()
+	return unfinished(c.write(len(c.out.buf)))
+}
+
+// reparses reports whether each execution of p must parse it.
+func (c *Conn) reparses(p *Prepared) bool { return c.pooled && p.desc.Name == "" && p.text == "" }
+
+// appendParse appends a Parse message for p as the unnamed statement, with the types of its parameters.
+func appendParse(b []byte, p *Prepared) ([]byte, error) {
+	start := len(b)
+	b = append(append(append(beginMessage(b, 'P'), 0), p.desc.SQL...), 0)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(p.desc.ParamOIDs)))
+	for _, oid := range p.desc.ParamOIDs {
+		b = binary.BigEndian.AppendUint32(b, oid)
+	}
+	return b, endMessage(b[start:])
+}
+
+// running returns the application's statement whose answer comes next; nil if there is none.
+func (c *Conn) running() *Prepared {
+	switch r, kind := &c.call, c.current().kind; kind { //nolint:exhaustive // other steps have no Prepared
+	case stepMain:
+		return r.Main
+	case stepBatch:
+		return r.Batch[len(r.Batch)-r.left].Prepared
+	default:
+		return nil
+	}
+}
+
+// checkColumns compares the RowDescription of an execution of p with the one from its preparation. If a table
+// has changed, it sets p.Fields to nil. The columns are then those in the call, as for a OneShot.
+func (c *Conn) checkColumns(p *Prepared, body []byte) error {
+	if p.Fields != nil && bytes.Equal(p.description, body) {
+		return nil
+	}
+	err := c.takeFields(body)
+	if slices.EqualFunc(p.Fields, c.call.Fields, func(a, b pgconn.FieldDescription) bool { a.Format = b.Format; return a == b }) {
+		p.description = bytes.Clone(body)
+	} else {
+		c.Forget(p.desc.SQL)
+		p.Fields, p.Plan = nil, nil
+	}
+	return err
+}
+
+// errStandby replaces the error of helperPrimary.
+func errStandby() *pgconn.PgError {
+	return &pgconn.PgError{
+		Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: "25006", // read_only_sql_transaction
+		Message: "the pooler has passed a statement for the primary to a standby",
+	}
+}
+
+// OnlyOnPrimary precedes a Text that only reads, in the place of [Call.OnPrimary].
+const OnlyOnPrimary = `DO $$BEGIN IF pg_catalog.pg_is_in_recovery() THEN RAISE read_only_sql_transaction` +
+	` USING MESSAGE = 'the pooler has passed a statement for the primary to a standby'; END IF; END$$; `
