@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -91,7 +90,7 @@ func TestAFailoverIsOnlyAPause(t *testing.T) {
 			for !done.Load() {
 				if err := step(t.Context()); err != nil {
 					t.Errorf("%s: %v", name, err)
-					time.Sleep(time.Second)
+					return
 				}
 			}
 		})
@@ -102,7 +101,7 @@ func TestAFailoverIsOnlyAPause(t *testing.T) {
 			return err == nil && len(o.SyncSet.Members) == 2 && !slices.Contains(o.SyncSet.Members, o.Primary)
 		})
 		old, before := primaryOf(t, c), p.last.Load()
-		await(t, "more writes", func() bool { return p.last.Load() > before+50 })
+		await(t, "more writes", func() bool { return p.last.Load() > before+50 || t.Failed() })
 		if round%2 == 0 {
 			pgtest.OK(t, machineCrashes.inject(old))
 			awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name))

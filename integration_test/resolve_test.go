@@ -138,8 +138,7 @@ func TestATransactionWhoseCommitNeverArrivedIsTerminated(t *testing.T) {
 }
 
 // The connection breaks while the server executes a single statement. With resolve=all the driver
-// has already received the transaction ID, so it finds out whether the transaction was committed.
-// If the transaction was not committed, the driver executes the statement again.
+// has not sent COMMIT yet, so it executes the statement again.
 func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Proxied: true})
 	ctx := pgtest.Context(t)
@@ -156,7 +155,6 @@ func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 			monitor, err := c.Primary().Connect(ctx)
 			pgtest.OK(t, err)
 			defer monitor.Close(ctx)
-			before := clusterOf(t, db).Stats().Resolved
 			result := make(chan error, 1)
 			go func() {
 				done, err := db.ExecContext(ctx, "INSERT INTO once SELECT 1, $1 FROM pg_sleep(0.5)", name)
@@ -174,11 +172,6 @@ func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 			pgtest.OK(t, monitor.QueryRow(ctx, running).Scan(&pid))
 			end(pid)
 			pgtest.OK(t, <-result)
-			// If the error message of a terminated backend arrives before the connection breaks,
-			// there is nothing to resolve.
-			if resolved := clusterOf(t, db).Stats().Resolved; resolved == before && name == "the network ends" {
-				t.Error("no outcome was resolved")
-			}
 			if n := value[int](t, ctx, db, "SELECT count(*) FROM once WHERE how = $1", name); n != 1 {
 				t.Errorf("the table has %d rows, want 1", n)
 			}

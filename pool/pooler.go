@@ -63,7 +63,9 @@ func (c *Conn) sendHeldBack() error {
 }
 
 // reparses reports whether each execution of p must parse it.
-func (c *Conn) reparses(p *Prepared) bool { return c.pooled && p.desc.Name == "" && p.text == "" }
+func (c *Conn) reparses(p *Prepared) bool {
+	return p.reparsed || c.pooled && p.desc.Name == "" && p.text == ""
+}
 
 // appendParse appends a Parse message for p as the unnamed statement, with the types of its parameters.
 func appendParse(b []byte, p *Prepared) ([]byte, error) {

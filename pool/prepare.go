@@ -22,6 +22,7 @@ type Prepared struct {
 	text        string      // SQL text of a OneShot, sent with every execution; "" for other statements
 	formats     []int16     // of the result columns, as chosen by the driver
 	head        []byte      // the Bind message up to the arguments; nil until planBind has set it
+	reparsed    bool        // whether it is a result of Unnamed
 	description []byte      // the last RowDescription that checkColumns has accepted
 	params      []paramKind // how to encode the arguments; set together with head
 }
@@ -88,6 +89,14 @@ func (c *Conn) Known(sql string) bool { return c.prepared.byText[sql] != nil }
 // OneShot returns a statement that is parsed, bound and executed in one flush. Its parameters and
 // results are text. It needs no extra round trip and takes no memory on the server.
 func OneShot(sql string) *Prepared { return &Prepared{text: sql} }
+
+// Unnamed returns a statement with the parameters and result formats of p that is parsed for each execution.
+// If its columns are then not those of p, its Fields become nil, and the call has the columns.
+func (p *Prepared) Unnamed() *Prepared {
+	u := &Prepared{Fields: p.Fields, desc: p.desc, formats: p.formats, reparsed: true}
+	u.desc.Name = ""
+	return u
+}
 
 // describeAll parses and describes statements. The function wanted is that of PrepareIf, or nil.
 func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Call) bool) error {

@@ -109,8 +109,11 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 		f.check, r.place.mustProve = false, false
 	}
 	for i := range all {
-		if all[i] == nil {
-			all[i], prepared = prepared[0], prepared[1:]
+		if all[i] != nil {
+			continue
+		}
+		if all[i], prepared = prepared[0], prepared[1:]; r.q.unnamed() {
+			all[i] = all[i].Unnamed()
 		}
 	}
 	r.prepared = all[0]
@@ -172,11 +175,11 @@ func (b *RawBatch) Fields() []pgconn.FieldDescription {
 		return nil
 	}
 	c := b.cursor
-	if bound := c.run.q.batch.bound[b.at]; bound.Prepared.Fields != nil {
-		return bound.Fields()
-	}
 	if !b.done {
 		c.pending = c.advance() // the description precedes it
+	}
+	if bound := c.run.q.batch.bound[b.at]; bound.Prepared.Fields != nil {
+		return bound.Fields()
 	}
 	if c.ended {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -58,6 +59,9 @@ func (r *run) autocommit() frame {
 		return frame{}
 	case q.stmt.ByCatalog && q.atomic() && config.LSN != ledger.Off:
 		return frame{begin: "BEGIN", identify: true, durability: true, end: pool.HelperCommit, commitLSN: true}
+	case q.batch != nil && q.mode == pgx.QueryExecModeSimpleProtocol && q.stmt.Count > 1 && !q.stmt.TxControl:
+		// pgx sends one text, which is a transaction block (exec_simple_query in postgres.c).
+		return frame{begin: "BEGIN", identify: all, durability: q.stmt.SetsLocal, end: pool.HelperCommit, commitLSN: eager}
 	case !eager && !all:
 		return frame{}
 	}
