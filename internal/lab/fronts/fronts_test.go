@@ -65,7 +65,8 @@ func TestPgBouncerChangesBackendsOnlyInTransactionMode(t *testing.T) {
 			pgtest.OK(t, err)
 			first := ask(t, conn, pid)
 			pgtest.OK(t, tx.Rollback(t.Context()))
-			changed := ask(t, conn, pid) != first || ask(t, conn, pid) != first
+			second, third := ask(t, conn, pid), ask(t, conn, pid)
+			changed := second != first || third != first
 			if changed == tt.pooler.Session {
 				t.Errorf("backend changed: %t, want %t", changed, !changed)
 			}
