@@ -2,6 +2,7 @@ package patroni
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,6 +30,11 @@ type Options struct {
 	Programs string
 	// Settings are for PostgreSQL on all nodes.
 	Settings map[string]string
+	// LoopWait replaces the default time between two checks, in whole seconds. 0 keeps the default.
+	LoopWait time.Duration
+	// Lag is the delay with which node n3 replays commits. With a delay, n3 is never the primary or
+	// the synchronous standby.
+	Lag time.Duration
 	// Output returns the writer for the output of a node or of etcd.
 	Output func(name string) io.Writer
 }
@@ -96,20 +102,27 @@ func (c *Cluster) configure(n *Node, etcd string) error {
 	type object = map[string]any
 	settings := map[string]string{"unix_socket_directories": c.dir, "wal_log_hints": "on"}
 	maps.Copy(settings, c.opts.Settings)
+	loopWait := cmp.Or(c.opts.LoopWait, LoopWait)
 	user := object{"username": pgctl.Superuser}
+	recovery, tags := object{}, object{}
+	if c.opts.Lag != 0 && n.Name == "n3" { // Patroni undoes an ALTER SYSTEM of this setting
+		recovery["recovery_min_apply_delay"] = fmt.Sprintf("%dms", c.opts.Lag.Milliseconds())
+		tags["nofailover"], tags["nosync"] = true, true
+	}
 	text, err := json.Marshal(object{
-		"scope": "campaign", "name": n.Name,
+		"scope": "campaign", "name": n.Name, "tags": tags,
 		"restapi":  object{"listen": n.api, "connect_address": n.api},
 		"etcd3":    object{"hosts": etcd},
 		"watchdog": object{"mode": "off"},
 		"bootstrap": object{
-			"dcs":    object{"synchronous_mode": true, "postgresql": object{"use_pg_rewind": true}},
+			"dcs":    object{"loop_wait": int(loopWait.Seconds()), "synchronous_mode": true, "postgresql": object{"use_pg_rewind": true}},
 			"initdb": []any{object{"auth": "trust"}},
 		},
 		"postgresql": object{
 			"listen": n.Postgres, "connect_address": n.Postgres, "data_dir": n.dir(), "bin_dir": programs.Dir, "pgpass": n.dir() + ".pgpass",
 			"authentication": object{"superuser": user, "replication": object{"username": "replicator"}},
 			"parameters":     settings,
+			"recovery_conf":  recovery,
 			"basebackup":     object{"checkpoint": "fast"},
 		},
 	})

@@ -21,6 +21,9 @@ type Node struct {
 	patroni *process
 }
 
+// API returns the host:port of the node's REST API.
+func (n *Node) API() string { return n.api }
+
 func (n *Node) dir() string { return filepath.Join(n.cluster.dir, n.Name) }
 
 // Start starts Patroni, which starts PostgreSQL.
