@@ -81,7 +81,8 @@ func readOnPrimary(ctx context.Context, db *sql.DB, set *nodes.Set) error {
 	var patience nodes.Patience
 	for {
 		var standby bool
-		if err := db.QueryRowContext(ctx, "SELECT pg_catalog.pg_is_in_recovery()").Scan(&standby); err != nil || !standby {
+		err := db.QueryRowContext(ctx, "SELECT pg_catalog.pg_is_in_recovery()").Scan(&standby)
+		if !standby && fault.ConnectCode(err) != fault.CodeNotPrerequisite { // a standby may refuse the question for the position
 			return err
 		}
 		if err := set.Wait(ctx, &patience, set.Routes().Replaced, errDemoted); err != nil {
