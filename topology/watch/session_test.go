@@ -15,12 +15,12 @@ import (
 func TestStandbyIsUpIfSessionsAreSerializableByDefault(t *testing.T) {
 	probing(t, 2, func(b *bench) {
 		var mu sync.Mutex
-		changed := map[int]bool{} // by connection; true if it has changed its default isolation level
+		changed := map[int]bool{} // by connection; true if it names an isolation level
 		b.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case strings.HasPrefix(q.SQL, "SET default_transaction_isolation"):
+			case strings.HasPrefix(q.SQL, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"):
 				changed[q.Conn] = true
 				return pgfake.Reply{}, false
 			case q.Node == b.Node(2) && !changed[q.Conn]:
