@@ -59,7 +59,7 @@ func newPooledWorlds(t *testing.T, b fronts.PgBouncer) *worlds {
 	hosts := strings.Join(startPoolers(t, b, nodeAddrs(w.cluster.Nodes)), ",")
 	w.ours = openDSN(t, "helios://postgres@"+hosts+"/postgres?sslmode=disable")
 	ctx := pgtest.Context(t)
-	pgtest.OK(t, w.ours.PingContext(ctx))
+	exec(t, ctx, w.ours, "CREATE SCHEMA first; DROP SCHEMA first") // a replica proves nothing before it has replayed a commit
 	await(t, "a read on the replica", func() bool { return value[bool](t, ctx, w.ours, "SELECT pg_is_in_recovery()") })
 	return w
 }

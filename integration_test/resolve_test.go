@@ -179,26 +179,27 @@ func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 	}
 }
 
-// The connection breaks when the server answers INSERT … RETURNING. The driver finds out that the
-// row was committed, but the answer is lost. That must not look like an answer without rows.
-func TestLostRowsAreNotAnEmptyResult(t *testing.T) {
+// The answers of the server are lost while it executes INSERT … RETURNING. COMMIT waits for them, so the statement
+// runs again, and returns its row.
+func TestAStatementWhoseRowsAreLostRunsAgain(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Proxied: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "resolve=all")
 	exec(t, ctx, db, "CREATE TABLE once (id int)")
+	lock := c.Primary().Conn(t)
+	_, err := lock.Exec(ctx, "SELECT pg_advisory_lock(1)")
+	pgtest.OK(t, err)
 	result := make(chan error, 1)
 	go func() {
-		var id int
-		result <- db.QueryRowContext(ctx, "INSERT INTO once SELECT 1 FROM pg_sleep(0.5) RETURNING id").Scan(&id)
+		result <- db.QueryRowContext(ctx, "INSERT INTO once SELECT 1 FROM pg_advisory_xact_lock(1) RETURNING id").Scan(new(int))
 	}()
-	pgtest.OK(t, c.Primary().Await(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')"))
+	pgtest.OK(t, c.Primary().Await(ctx, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)"))
 	c.Primary().Proxy.DropReplies()
-	pgtest.OK(t, c.Primary().Await(ctx, "SELECT count(*) = 1 FROM once"))
-	pgtest.OK(t, c.Primary().Proxy.Heal())
+	pgtest.OK(t, lock.Close(ctx))
+	pgtest.OK(t, c.Primary().Await(ctx, "SELECT count(*) = 0 FROM pg_locks WHERE NOT granted"))
 	c.Primary().Proxy.Reset()
-	if err := <-result; !errors.Is(err, helios.ErrOutcomeUnknown) {
-		t.Errorf("the lost rows gave %v, want ErrOutcomeUnknown", err)
-	}
+	pgtest.OK(t, c.Primary().Proxy.Heal())
+	pgtest.OK(t, <-result)
 	if n := value[int](t, ctx, db, "SELECT count(*) FROM once"); n != 1 {
 		t.Errorf("the table has %d rows, want 1", n)
 	}

@@ -113,13 +113,14 @@ func (l *Ledger) raiseBaseline(view *topology.View) {
 		return
 	}
 	at := endOfCommits(view)
+	l.start.Advance(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: at})
 	if l.nodes.Proof() == front.NoProof {
 		l.shared.ReadAtUnknownLSN()
 	}
 	for i := range view.Nodes {
 		// Usually all replicas have this position already, and reads need no check.
-		if v := &view.Nodes[i]; l.nodes.Indirect() || i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
-			l.baseline.Advance(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: at})
+		if v := &view.Nodes[i]; i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
+			l.baseline.Advance(l.start.Token())
 			return
 		}
 	}

@@ -72,6 +72,9 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 		// programs, or other handles report them.
 		return 0, l.report(loss)
 	}
+	if l.nodes.Unseen() {
+		all = max(all, l.start.KeptLSN(r.View))
+	}
 	return max(min(lsn, enough), all, l.nodes.Floor(), l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
 }
 

@@ -57,6 +57,9 @@ func (s *Set) addBehind(e *entrance, a Address, f *find) (*Node, error) {
 	n.started.Store(f.started)
 	f.path.Proof = s.Proof()
 	n.take(new(f.path))
+	if s.View().Settled {
+		s.unseen.Store(true)
+	}
 	s.mu.Unlock()
 	return n, s.board.Add(declared)
 }

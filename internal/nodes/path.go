@@ -166,15 +166,16 @@ func (n *Node) take(p *front.Path) {
 	s := n.set
 	n.fitness.pooled.Store(p.Shares())
 	n.cancels.Blind.Store(p.Pooler.Found)
+	if p.Shares() {
+		s.unseen.Store(true)
+	}
 	if n.path.Swap(p) != nil {
+		s.unseen.Store(true)
 		n.fitness.connected(time.Now())
 		n.pool.Retire("")
 	}
 	if p.Pooler.Found {
 		s.cfg.Log.Info("pooler found", "node", n.name, "pooler", p.Pooler.String())
-	}
-	if !p.Direct {
-		s.indirect.Store(true)
 	}
 	if p.Proof == front.ByWAL || front.Proof(s.proof.Swap(uint32(p.Proof))) == p.Proof {
 		return
@@ -222,8 +223,8 @@ func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
 	return true
 }
 
-// Indirect reports whether a balancer or a pooler was found. Reads may then reach servers that no probe has seen.
-func (s *Set) Indirect() bool { return s.indirect.Load() }
+// Unseen reports whether reads may reach a server that was not behind its address when the first view was made.
+func (s *Set) Unseen() bool { return s.unseen.Load() }
 
 // Proof returns the proof of freshness that the servers permit.
 func (s *Set) Proof() front.Proof { return front.Proof(s.proof.Load()) }

@@ -31,9 +31,9 @@ type Set struct {
 
 	waits, primaryChanges atomic.Uint64
 
-	indirect atomic.Bool   // see Indirect
-	proof    atomic.Uint32 // see Proof
-	floor    atomic.Uint64 // see Floor; written under mu
+	unseen atomic.Bool   // see Unseen
+	proof  atomic.Uint32 // see Proof
+	floor  atomic.Uint64 // see Floor; written under mu
 
 	mu          sync.Mutex
 	nodes       map[string]*Node // guarded by mu; by name

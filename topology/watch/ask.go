@@ -58,12 +58,15 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` (SELECT CASE WHEN source IN ('configuration file', 'command line') THEN 'on' ELSE 'off' END` +
 	` FROM pg_catalog.pg_settings WHERE name = 'default_transaction_read_only') ELSE 'off' END,` +
 	` pg_catalog.current_setting('server_version_num'),` +
-	` pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint,` +
+	` ` + startedSQL + `,` +
 	` pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('pg_catalog.pg_read_file(text,bigint,bigint,boolean)'), 'EXECUTE'),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
 	` pg_catalog.pg_current_snapshot()::pg_catalog.text, pg_catalog.current_setting('synchronous_standby_names'),` +
 	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END,` +
 	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port()`
+
+// startedSQL is the start time of the server in Unix microseconds.
+const startedSQL = `pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint`
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +
@@ -108,15 +111,16 @@ type asker struct {
 
 	noControl  bool         // the user may not read the control file
 	recovering *time.Time   // start time of the server when it was last in recovery during this connection; nil if it never was
-	pooled     bool         // a pooler may give each probe another session
 	prefix     string       // precedes each query
 	proof      front.Proof  // the best one that the server has not refused
 	historyOf  wal.Timeline // the timeline whose history file was read or found missing
 
-	hidden   bool         // the last probe has shown a replica, but not the timeline of its WAL receiver
-	found    wal.Position // that of the newest mark that the replica has shown
-	made     *mark        // the mark that exists in this session; nil for none
-	refusing wal.Timeline // the timeline for which the primary could not be marked
+	hidden   bool                   // the last probe has shown a replica, but not the timeline of its WAL receiver
+	found    map[int64]wal.Position // that of the newest mark that the replica has shown, by its start time; a pooler may have several
+	pooled   bool                   // a pooler may give each query another session
+	seeking  time.Time              // behind a pooler: until when the mark is looked for
+	made     *mark                  // the mark that exists in this session; nil for none
+	refusing wal.Timeline           // the timeline for which the primary could not be marked
 }
 
 // ask sends the probe and reads its answer, until ctx ends.

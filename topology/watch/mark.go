@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -23,19 +24,20 @@ type mark struct {
 // marks is what the watchers of one Prober share about the mark. The zero value is ready for use.
 type marks struct {
 	mu      sync.Mutex
-	current *mark           // guarded by mu; nil for none
-	wanted  map[string]bool // guarded by mu; the replicas that have asked for a mark
+	current *mark                // guarded by mu; nil for none
+	wanted  map[string]time.Time // guarded by mu; the replicas that have asked for a mark, and their asker.seeking
 }
 
 // get returns the mark of a timeline. If there is none, it notes that the replica wants one, and reports
 // whether that is news.
-func (m *marks) get(timeline wal.Timeline, replica string) (_ *mark, news bool) {
+func (m *marks) get(timeline wal.Timeline, replica string, seeking time.Time) (_ *mark, news bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.wanted == nil {
-		m.wanted = map[string]bool{}
+		m.wanted = map[string]time.Time{}
 	}
-	news, m.wanted[replica] = !m.wanted[replica], true
+	_, known := m.wanted[replica]
+	news, m.wanted[replica] = !known, seeking
 	if m.current == nil || m.current.at.Timeline != timeline {
 		return nil, news
 	}
@@ -47,8 +49,8 @@ func (m *marks) get(timeline wal.Timeline, replica string) (_ *mark, news bool) 
 func (m *marks) needed(v *topology.View) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for name := range m.wanted {
-		if i := v.Index(name); i < 0 || !unproven(v, i) {
+	for name, seeking := range m.wanted {
+		if i := v.Index(name); i < 0 || !unproven(v, i) && time.Now().After(seeking) {
 			delete(m.wanted, name)
 		}
 	}
@@ -75,21 +77,28 @@ func unproven(v *topology.View, i int) bool {
 	return n.Role == topology.RoleReplica && n.State == topology.StateUp && n.Timeline < v.Timeline && !v.Told.Heard
 }
 
+// seekingProbes is the number of probes for which the search for a mark goes on behind a pooler, where the next probe
+// may reach another replica, whose timeline is known.
+const seekingProbes = 10
+
 // tendMark follows a probe. On the primary it creates or drops the mark, and on a replica it looks for
 // the mark. A failure says nothing about the node: the next probe tells.
 func (w *watcher) tendMark(ctx context.Context) {
 	v := w.Board.Peek()
 	i := v.Index(w.node)
-	if !w.Mark || w.asker == nil || w.asker.pooled || i < 0 { // behind a pooler, other clients would get the session with the view
+	if !w.Mark || w.asker == nil || i < 0 {
 		return
+	}
+	if w.asker.pooled && unproven(v, i) {
+		w.asker.seeking = time.Now().Add(seekingProbes * orDefault(w.Interval, DefaultInterval))
 	}
 	var step func() error
 	switch needed := i == v.Primary && w.marks.needed(v); {
-	case w.asker.hidden && unproven(v, i):
+	case w.asker.hidden && (unproven(v, i) || time.Now().Before(w.asker.seeking)):
 		step = func() error { return w.findMark(v) }
 	case needed && w.asker.made == nil && w.asker.refusing != v.Timeline:
 		step = func() error { return w.createMark(ctx, v.Timeline) }
-	case !needed && w.asker.made != nil:
+	case w.asker.made != nil && (!needed || w.asker.made.at.Timeline != v.Timeline): // a connection to a pooler outlives its server
 		step = w.dropMark
 	default:
 		return
@@ -112,26 +121,33 @@ func (w *watcher) findMark(v *topology.View) error {
 	if row, err := w.asker.query(hiddenReceiverSQL, 1); err != nil || string(row[0]) != "t" {
 		return err
 	}
-	m, news := w.marks.get(v.Timeline, w.node)
+	m, news := w.marks.get(v.Timeline, w.node, w.asker.seeking)
 	if m == nil {
 		if news && v.Primary >= 0 {
 			w.Kick(v.Nodes[v.Primary].Name)
 		}
 		return nil
 	}
-	row, err := w.asker.query(`SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relname = '`+m.name+`')`, 1)
-	if err == nil && string(row[0]) == "t" && w.asker.found != m.at {
-		w.asker.found = m.at
+	row, err := w.asker.query(`SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relname = '`+m.name+`'), `+startedSQL, 2)
+	if err != nil || string(row[0]) != "t" {
+		return err
+	}
+	r := reader{row: row}
+	if started := r.number(1); w.asker.found[started] != m.at {
+		if w.asker.found == nil {
+			w.asker.found = map[int64]wal.Position{}
+		}
+		w.asker.found[started] = m.at
 		w.Kick(w.node) // the next probe reports it, with a position that includes the mark
 	}
-	return err
+	return r.err
 }
 
 // applyMark raises the timeline in the observation of a replica to that of the mark that it has shown. The
-// proof holds as long as the connection, because the server may get other data only while it is stopped.
+// proof holds as long as the server runs, because it may get other data only while it is stopped.
 func (a *asker) applyMark(o *topology.Observation) {
-	if o.Role == topology.RoleReplica && a.found.Timeline > o.Timeline {
-		o.Timeline, o.TimelineLSN = a.found.Timeline, a.found.LSN
+	if found := a.found[o.StartedAt.UnixMicro()]; o.Role == topology.RoleReplica && found.Timeline > o.Timeline {
+		o.Timeline, o.TimelineLSN = found.Timeline, found.LSN
 	}
 }
 
@@ -169,7 +185,7 @@ func (w *watcher) createMark(ctx context.Context, timeline wal.Timeline) error {
 	return nil
 }
 
-// dropMark drops the mark. If that fails, the view ends with the session.
+// dropMark drops the mark. If that fails, or a pooler chooses another session, the view ends with its session.
 func (w *watcher) dropMark() error {
 	m := w.asker.made
 	w.asker.made = nil
