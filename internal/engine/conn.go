@@ -33,7 +33,7 @@ type Conn struct {
 	heldNode *nodes.Node    // the node of the held connection
 	heldFor  offload.Reason // why the first statement on it did not run on a replica
 	busy     bool           // whether a statement on the held connection is running, or its rows are still being read
-	ownBlock bool           // whether the driver has wrapped the last statement on the held connection in a transaction
+	ownBlock bool           // whether a transaction that is open on the held connection is left from the last call, and must be rolled back
 	alters   bool           // whether the schema was changed in a transaction that the application opened with BEGIN
 
 	loan  loan            // the use of the held connection through pgx

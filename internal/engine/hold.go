@@ -128,6 +128,7 @@ func (dc *Conn) hold(r *run) {
 	}
 	if dc.held == nil {
 		dc.held, dc.heldNode, dc.heldFor, dc.busy = r.conn, r.place.node, r.place.cause, true
+		dc.ownBlock = dc.tx == nil && r.conn.Result().Begin != ""
 	}
 	dc.pin(r.q.stmt)
 }

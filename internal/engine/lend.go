@@ -220,7 +220,8 @@ func (dc *Conn) resumeLoan() {
 	if dc.ownBlock && dc.held.TxStatus() != 'I' && dc.settle(context.Background()) != nil {
 		return
 	}
-	dc.held.Pgx() //nolint:errcheck // the connection is broken, and its next use fails
+	dc.ownBlock = false // from here on, an open transaction belongs to the application
+	dc.held.Pgx()       //nolint:errcheck // the connection is broken, and its next use fails
 }
 
 // endLoan ends the loan. If pgx is busy or has closed the connection, the connection is broken afterwards.
