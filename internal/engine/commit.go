@@ -86,7 +86,7 @@ func (t *tx) tryCommit(ctx context.Context) error {
 		t.rollback()
 		return pgx.ErrTxCommitRollback
 	}
-	if err := dc.settle(context.WithoutCancel(ctx)); err != nil {
+	if err := dc.settleAnyway(ctx); err != nil {
 		return err
 	}
 	if dc.held.TxStatus() == 'E' {

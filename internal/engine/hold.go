@@ -87,6 +87,11 @@ func (dc *Conn) settle(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return fault.Unsent(dc.heldNode.Name(), fault.Interrupted(ctx, context.Cause(ctx)))
 	}
+	return dc.settleAnyway(ctx)
+}
+
+// settleAnyway is like settle, but ignores the end of ctx.
+func (dc *Conn) settleAnyway(ctx context.Context) error {
 	if dc.loan.active {
 		if err := dc.takeBack(ctx); err != nil {
 			return err
