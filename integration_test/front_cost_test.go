@@ -1,0 +1,61 @@
+package integration_test
+
+import (
+	"database/sql"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/heliosdb/helios/internal/lab/fronts"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+)
+
+// BenchmarkBehindPgBouncer reports the throughput of helios as a multiple of that of pgx under database/sql, both behind
+// the same poolers in transaction mode. They take turns, and the result is the median of the ratios.
+func BenchmarkBehindPgBouncer(b *testing.B) {
+	const clients, calls = 8, 50
+	for _, tt := range []struct {
+		name, mode string // pgx needs another exec mode if the pooler does not track prepared statements
+		pooler     fronts.PgBouncer
+	}{{"new", "cache_statement", fronts.PgBouncer{}}, {"old", "cache_describe", fronts.PgBouncer{Old: true}}} {
+		c := pgtest.New(b, pgtest.Options{Replicas: 1})
+		var addrs []string
+		for _, n := range c.Nodes {
+			addrs = append(addrs, tt.pooler.Start(b, n.Addr()))
+		}
+		ours := openDSN(b, "helios://postgres@"+strings.Join(addrs, ",")+"/postgres?sslmode=disable")
+		theirs, err := sql.Open("pgx", "postgres://postgres@"+addrs[0]+"/postgres?sslmode=disable&default_query_exec_mode="+tt.mode)
+		pgtest.OK(b, err)
+		theirs.SetMaxIdleConns(clients)
+		ours.SetMaxIdleConns(clients)
+		b.Cleanup(func() { theirs.Close() })
+		exec(b, b.Context(), ours, "CREATE TABLE t AS SELECT id, 'name ' || id AS name FROM generate_series(0, 999) id; ALTER TABLE t ADD PRIMARY KEY (id)")
+		for workload, text := range map[string]string{"read": "SELECT id, name FROM t WHERE id = $1", "write": "UPDATE t SET name = name WHERE id = $1"} {
+			turn := func(db *sql.DB) float64 {
+				var running sync.WaitGroup
+				begun := time.Now()
+				for client := range clients {
+					running.Go(func() {
+						for i := range calls {
+							if _, err := db.Exec(text, client*calls+i); err != nil {
+								b.Error(err)
+							}
+						}
+					})
+				}
+				running.Wait()
+				return time.Since(begun).Seconds()
+			}
+			b.Run("pgbouncer="+tt.name+"/workload="+workload, func(b *testing.B) {
+				var ratios []float64
+				for b.Loop() {
+					ratios = append(ratios, turn(theirs)/turn(ours))
+				}
+				slices.Sort(ratios)
+				b.ReportMetric(ratios[len(ratios)/2], "x-pgx")
+			})
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package integration_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/lab/fronts"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+)
+
+// The driver keeps the description of a statement, although the server parses it for each execution.
+func TestColumnsMayChangeBehindAPooler(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{})
+	skipWithTLS(t, c)
+	ctx := pgtest.Context(t)
+	db := openDSN(t, "helios://postgres@"+fronts.PgBouncer{Old: true}.Start(t, c.Primary().Addr())+"/postgres?sslmode=disable&pool_max_conns=1&max_dials=1")
+	exec(t, ctx, db, "CREATE TABLE t AS SELECT 1094861636 AS a") // its bytes are ABCD
+	for _, tt := range []struct{ change, want string }{
+		{"SELECT", "[1094861636]"},
+		{"ALTER TABLE t ALTER a TYPE text USING 'text'", "[text]"},
+		{"ALTER TABLE t ALTER a TYPE float8 USING 1.5", "[1.5]"},
+		{"ALTER TABLE t ADD b int DEFAULT 2", "[1.5 2]"},
+		{"ALTER TABLE t ADD c int DEFAULT 3", "[1.5 2 3]"},
+	} {
+		pgtest.OK(t, c.Primary().Exec(ctx, tt.change))
+		for _, text := range []string{"SELECT * FROM t", "UPDATE t SET a = a RETURNING *"} {
+			rows, err := db.QueryContext(ctx, text)
+			pgtest.OK(t, err)
+			names, err := rows.Columns()
+			pgtest.OK(t, err)
+			values, targets := make([]string, len(names)), make([]any, len(names))
+			for i := range values {
+				targets[i] = &values[i]
+			}
+			for rows.Next() {
+				pgtest.OK(t, rows.Scan(targets...))
+			}
+			if got := fmt.Sprint(values); got != tt.want || rows.Err() != nil {
+				t.Errorf("after %s: %s = %s, %v, want %s", tt.change, text, got, rows.Err(), tt.want)
+			}
+			pgtest.OK(t, rows.Close())
+		}
+	}
+}
+
+// A statement for the primary may fail if the pooler passes it to a standby, but must not be answered there.
+func TestAPoolerOverAllServersGivesNoAnswerOfAStandbyForThePrimary(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	skipWithTLS(t, c)
+	ctx, addr := pgtest.Context(t), fronts.Addr(t)
+	fronts.StartHAProxy(t, fronts.Listener{Addr: addr, Servers: nodeAddrs(c.Nodes)})
+	db := openDSN(t, "helios://postgres@"+fronts.PgBouncer{}.Start(t, addr)+"/postgres?sslmode=disable&probe_interval=20ms")
+	for _, text := range []string{"SELECT pg_is_in_recovery()", "SELECT pg_is_in_recovery(); SELECT 1"} {
+		answers := 0
+		await(t, "20 answers", func() bool {
+			var standby bool
+			if db.QueryRowContext(helios.Primary(ctx), text).Scan(&standby) == nil {
+				answers++
+			}
+			if standby {
+				t.Fatalf("a standby has answered %s", text)
+			}
+			return answers == 20
+		})
+	}
+}
+
+func TestAnOrdinaryUserReadsOnThePrimaryIfNoProofIsPermitted(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	ctx := pgtest.Context(t)
+	pgtest.OK(t, c.CreateUser(ctx, "app", ""))
+	pgtest.OK(t, c.Primary().Exec(ctx, revokeWALFunctions+"; REVOKE ALL ON FUNCTION pg_current_snapshot FROM PUBLIC; CREATE TABLE t (id int); GRANT ALL ON t TO app"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	pgtest.OK(t, c.Replicas()[0].Exec(ctx, "SELECT pg_wal_replay_pause()"))
+	db := openAs(t, c, "app")
+	own := helios.WithSession(ctx, helios.NewSession())
+	for want := 1; want <= 3; want++ {
+		exec(t, own, db, "INSERT INTO t VALUES (1)")
+		if got, inSession := value[int](t, ctx, db, "SELECT count(*) FROM t"), value[int](t, own, db, "SELECT count(*) FROM t"); got != want || inSession != want {
+			t.Errorf("reads find %d rows, and %d in the session, want %d", got, inSession, want)
+		}
+	}
+	if proof := statusOf(clusterOf(t, db), c.Primary()).Proof; proof != "none" {
+		t.Errorf("Proof = %q, want none", proof)
+	}
+}
