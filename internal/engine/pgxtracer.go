@@ -5,10 +5,12 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/front"
 )
 
 // A pgxTracer tells the witness of a connection what pgx executes, and notes the names of prepared statements. It
-// passes all calls on to the application's tracer. Package multitracer of pgx would link pgxpool into every program.
+// stops what cannot work behind a pooler. It passes all calls on to the application's tracer. Package multitracer of pgx would link pgxpool into every program.
 type pgxTracer struct {
 	next pgx.QueryTracer // may be nil
 }
@@ -39,9 +41,9 @@ func endCall(conn *pgx.Conn) {
 func (t pgxTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
 	beginCall(ctx, conn, data.SQL)
 	if t.next != nil {
-		return t.next.TraceQueryStart(ctx, conn, data)
+		ctx = t.next.TraceQueryStart(ctx, conn, data)
 	}
-	return ctx
+	return front.Check(ctx, conn, data.SQL)
 }
 
 // TraceQueryEnd implements pgx.QueryTracer.
@@ -60,9 +62,9 @@ func (t pgxTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx
 	}
 	beginCall(ctx, conn, texts...)
 	if next, ok := t.next.(pgx.BatchTracer); ok {
-		return next.TraceBatchStart(ctx, conn, data)
+		ctx = next.TraceBatchStart(ctx, conn, data)
 	}
-	return ctx
+	return front.Check(ctx, conn, texts...)
 }
 
 // TraceBatchQuery implements pgx.BatchTracer.
@@ -106,9 +108,9 @@ func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data p
 		ctx = context.WithValue(ctx, prepareKey{}, data)
 	}
 	if next, ok := t.next.(pgx.PrepareTracer); ok {
-		return next.TracePrepareStart(ctx, conn, data)
+		ctx = next.TracePrepareStart(ctx, conn, data)
 	}
-	return ctx
+	return front.CheckName(ctx, conn, data.Name)
 }
 
 // TracePrepareEnd implements pgx.PrepareTracer.

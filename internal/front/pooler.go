@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/multitracer"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/router"
@@ -77,8 +76,8 @@ func (p Pooler) Refuse(what string) error {
 	return fmt.Errorf("%s is refused behind %s: %w: %s", what, p, ErrNeedsSession, remedy)
 }
 
-// Guard changes config for a connection that the application may use through pgx. pgx then refuses what needs a
-// session of the server, and executes no statement of another client.
+// Guard changes config for a connection that the application may use through pgx. pgx then executes no statement of
+// another client, and Check works for the connection.
 func (p Pooler) Guard(config *pgx.ConnConfig) {
 	if !p.Shares {
 		return
@@ -87,42 +86,47 @@ func (p Pooler) Guard(config *pgx.ConnConfig) {
 		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 		config.DescriptionCacheCapacity = max(config.DescriptionCacheCapacity, 1)
 	}
-	tracers := []pgx.QueryTracer{guard{p}}
-	if config.Tracer != nil {
-		tracers = []pgx.QueryTracer{config.Tracer, guard{p}}
+	after := config.AfterConnect
+	config.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		conn.CustomData()[poolerKey] = p
+		if after == nil {
+			return nil
+		}
+		return after(ctx, conn)
 	}
-	config.Tracer = multitracer.New(tracers...)
 }
 
-// A guard is a tracer that stops a statement by giving it a context that has ended.
-type guard struct{ pooler Pooler }
+// poolerKey is the key of the Pooler in the custom data of a connection with a Guard.
+const poolerKey = "helios_pooler"
 
-func (g guard) check(ctx context.Context, sql string) context.Context {
-	stmt := router.Classify(sql)
-	if !stmt.Is(router.NeedsSession) {
+// Check is for a tracer of conn. If a pooler is in the way of one of the texts, it returns a context that has
+// ended, so that pgx sends nothing.
+func Check(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
+	p, guarded := conn.PgConn().CustomData()[poolerKey].(Pooler)
+	if !guarded {
 		return ctx
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	cancel()
-	return refused{ctx, g.pooler.Refuse(stmt.Reason)}
-}
-
-// TraceQueryStart implements pgx.QueryTracer.
-func (g guard) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	return g.check(ctx, data.SQL)
-}
-
-// TraceBatchStart implements pgx.BatchTracer.
-func (g guard) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
-	for _, q := range data.Batch.QueuedQueries {
-		ctx = g.check(ctx, q.SQL)
+	for _, sql := range texts {
+		if stmt := router.Classify(sql); stmt.Is(router.NeedsSession) {
+			return p.stop(ctx, stmt.Reason)
+		}
 	}
 	return ctx
 }
 
-func (guard) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData)     {}
-func (guard) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
-func (guard) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
+// CheckName is like Check, for a statement that pgx prepares under a name.
+func CheckName(ctx context.Context, conn *pgx.Conn, name string) context.Context {
+	if p, _ := conn.PgConn().CustomData()[poolerKey].(Pooler); p.Unnamed && name != "" {
+		return p.stop(ctx, "Prepare with a name")
+	}
+	return ctx
+}
+
+func (p Pooler) stop(ctx context.Context, what string) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	return refused{ctx, p.Refuse(what)}
+}
 
 // refused is a context that has ended with err, which pgconn returns (newContextAlreadyDoneError in errors.go).
 type refused struct {
