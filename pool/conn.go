@@ -150,7 +150,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 		}
 		// pgx calls this for each attempt; the last attempt is the successful one.
 		c.in, c.out.to, c.side = inbox{from: r}, w, pgxSide{conn: c, owns: true}
-		return build(&c.side, w)
+		return build(&c.side, pgxWriter{c, w})
 	}
 	conn, err := pgx.ConnectConfig(context.WithValue(ctx, connecting{}, true), config)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -53,6 +54,21 @@ func (s *pgxSide) Read(p []byte) (int, error) {
 		s.rest = nil // so that the inbox can release a large buffer
 	}
 	return n, nil
+}
+
+// A pgxWriter is the writer to which pgx sends its messages.
+type pgxWriter struct {
+	conn *Conn
+	to   io.Writer
+}
+
+// Write implements io.Writer. If the connection was aborted for a reason, the error contains it.
+func (w pgxWriter) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+	if cause := w.conn.cause.Load(); err != nil && cause != nil {
+		err = fmt.Errorf("%w: %w", err, *cause)
+	}
+	return n, err
 }
 
 // next takes the next message from the inbox.
