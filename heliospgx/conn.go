@@ -120,6 +120,9 @@ func (c *Conn) begin(ctx context.Context, txOptions pgx.TxOptions) (*transaction
 // until Release, and both may be used in turn. Later reads see what pgx has written: those without a session,
 // those of the session in the context of Acquire, and those of the session in the context of the write.
 //
+// If the first call is in a read-only transaction that has already sent a query to a replica, Conn returns that
+// connection. It is closed at the end of the transaction, and the next call returns one to the primary.
+//
 // Conn returns nil after Release, and if there is no primary within failover_wait.
 func (c *Conn) Conn() *pgx.Conn {
 	if c.pool == nil {

@@ -25,6 +25,7 @@ type pgxClient struct {
 	c        pgxAcquired
 	resets   bool      // whether Release ends the state of c on the server
 	kept     *pgx.Conn // result of an earlier call of c.Conn
+	keptEnds bool      // whether kept can be on a replica, where it ends with the transaction
 	txs      []pgx.Tx  // the transaction and its savepoints
 	readOnly bool      // whether the transaction can be on a replica
 	parted   bool      // true after a documented difference; the program then ends
@@ -177,7 +178,7 @@ func (on pgxTarget) of(p *pgxClient) pgxCaller {
 		return p.tx().Conn()
 	}
 	if p.kept == nil {
-		p.kept = p.c.Conn()
+		p.kept, p.keptEnds = p.c.Conn(), p.readOnly
 	}
 	return p.kept
 }

@@ -116,6 +116,8 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		err = dc.obtainFailed(ctx)
 	case dc.held == nil, dc.tx != nil && !dc.tx.begun: // BEGIN is sent with the first statement, and pgx would not send it
 		err = dc.obtain(ctx)
+	case !l.active && dc.canLeaveReplica():
+		err = dc.obtain(ctx) // pinText does not begin on a replica, see tx.add
 	case !dc.busy && !dc.held.WithPgx():
 		err = dc.settle(ctx)
 	}
@@ -144,6 +146,12 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		return dc.held.Peek(), nil
 	}
 	return dc.held.Pgx()
+}
+
+// canLeaveReplica reports whether the transaction is on a replica and has read nothing, so that it can begin
+// again on the primary.
+func (dc *Conn) canLeaveReplica() bool {
+	return dc.tx != nil && dc.tx.onReplica && dc.tx.reads == 0 && !dc.busy && dc.held.TxStatus() == 'T'
 }
 
 // obtain makes dc hold a connection to the primary, on which the transaction has begun if there is one.
@@ -241,6 +249,17 @@ func (dc *Conn) endLoan() {
 	delete(data, namesKey)
 	l.active, l.open = false, false
 }
+
+// revokeLoan ends an open loan before dc is released, because the transaction on a replica has ended. It closes the
+// connection: the application still has the *pgx.Conn, and would share it with the next caller of the pool.
+func (dc *Conn) revokeLoan() {
+	dc.endLoan()
+	dc.held.Abort(errLoanRevoked)
+	dc.hasState = false
+}
+
+var errLoanRevoked = errors.New("helios: this connection to a replica has ended with its read-only transaction: " +
+	"ask for the connection again, or begin the transaction with helios.Primary(ctx)")
 
 // AfterPgx returns err, the result of a function that has used the open transaction. If the transaction was
 // lost with a lent connection, err may be an error of pgx. AfterPgx then adds ErrNotCommitted.

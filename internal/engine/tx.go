@@ -189,7 +189,7 @@ func (t *tx) add(ctx context.Context, q *query) error {
 	return nil
 }
 
-// A setting is a statement such as SET LOCAL. It reads no data.
+// A setting is a statement such as SET LOCAL or SAVEPOINT. It reads no data.
 type setting struct {
 	sql  string
 	args []any
@@ -199,7 +199,7 @@ type setting struct {
 // restartOnPrimary.
 func (t *tx) record(q *query) {
 	switch {
-	case !q.stmt.Is(router.OnlySets) || q.batch != nil:
+	case !q.stmt.Is(router.OnlySets|router.Savepoint) || q.batch != nil:
 		t.reads++
 	case t.reads == 0:
 		t.settings = append(t.settings, setting{q.stmt.SQL, slices.Clone(q.args)})
@@ -331,9 +331,10 @@ func (t *tx) rollback() {
 
 // leaveReplica makes sure that dc does not keep the connection after a transaction on a replica,
 // even if there is state on the connection. Later statements may have to run on another node.
+// If all statements run on replicas, a lent connection stays.
 func (t *tx) leaveReplica() {
-	if t.onReplica {
-		t.dc.pinned = false
+	if dc := t.dc; t.onReplica && (!dc.loan.open || !dc.cluster.config.ReplicasOnly) {
+		dc.pinned = false
 	}
 }
 
@@ -364,7 +365,11 @@ func (t *tx) loseConn(why error) {
 func (t *tx) releaseConn() {
 	dc := t.dc
 	dc.busy = false
-	if !dc.pinned && dc.held != nil {
-		dc.giveBackHeld()
+	if dc.pinned || dc.held == nil {
+		return
 	}
+	if dc.loan.open {
+		dc.revokeLoan()
+	}
+	dc.giveBackHeld()
 }
