@@ -3,7 +3,6 @@ package heliospgx
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -61,24 +60,8 @@ func sendBatch(ctx context.Context, dc *engine.Conn, b *pgx.Batch) (*batchResult
 		return r, ctx.Err()
 	}
 	var err error
-	r.raw, err = dc.SendBatch(ctx, withTexts(ctx, dc, b))
+	r.raw, err = dc.SendBatch(ctx, b)
 	return r, err
-}
-
-// withTexts returns b, or a copy in which texts replace the names of prepared statements.
-func withTexts(ctx context.Context, dc *engine.Conn, b *pgx.Batch) *pgx.Batch {
-	changed := b
-	for i, q := range b.QueuedQueries {
-		text := dc.Text(ctx, q.SQL)
-		if text == q.SQL {
-			continue
-		}
-		if changed == b {
-			changed = &pgx.Batch{QueuedQueries: slices.Clone(b.QueuedQueries)}
-		}
-		changed.QueuedQueries[i] = &pgx.QueuedQuery{SQL: text, Arguments: q.Arguments}
-	}
-	return changed
 }
 
 // batchResults implements pgx.BatchResults.

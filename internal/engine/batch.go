@@ -20,16 +20,20 @@ import (
 type batch struct {
 	source *pgx.Batch
 	texts  []string
+	named  []int // indexes of the texts that were given as the name of a prepared statement
 	args   [][]any
 	bound  []*pool.Bound
 }
 
-// newBatch applies the QueryRewriters in the arguments of b, such as pgx.NamedArgs.
-func newBatch(ctx context.Context, b *pgx.Batch) (*batch, error) {
+// newBatch applies the QueryRewriters in the arguments of b, such as pgx.NamedArgs, and replaces names by texts.
+func (dc *Conn) newBatch(ctx context.Context, b *pgx.Batch) (*batch, error) {
 	all := &batch{source: b}
-	for _, item := range b.QueuedQueries {
-		q := query{args: item.Arguments}
-		sql, err := q.takePgxOptions(ctx, item.SQL)
+	for i, item := range b.QueuedQueries {
+		q, text := query{args: item.Arguments}, dc.Text(ctx, item.SQL)
+		if text != item.SQL {
+			all.named = append(all.named, i)
+		}
+		sql, err := q.takePgxOptions(ctx, text)
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +62,7 @@ func (b *batch) text() string {
 // SendBatch sends all statements of b in one flush. They run on one node and, unless they contain BEGIN
 // or COMMIT, in one transaction. The caller must close the result before it uses the connection again.
 func (dc *Conn) SendBatch(ctx context.Context, b *pgx.Batch) (*RawBatch, error) {
-	all, err := newBatch(ctx, b)
+	all, err := dc.newBatch(ctx, b)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +91,7 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 	b := r.q.batch
 	all, texts := make([]*pool.Prepared, len(b.texts)), make([]string, 0, len(b.texts))
 	for i, sql := range b.texts {
-		if r.oneShotInBatch(sql) {
+		if _, named := slices.BinarySearch(b.named, i); r.oneShotInBatch(sql, named) {
 			all[i] = pool.OneShot(sql)
 			continue
 		}
@@ -122,9 +126,9 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 
 // oneShotInBatch reports whether a statement of the batch is parsed only for its execution. It then sees what the
 // earlier ones have done, and its columns come with its answer. Those of FETCH and EXECUTE depend on the session.
-func (r *run) oneShotInBatch(sql string) bool {
+func (r *run) oneShotInBatch(sql string, named bool) bool {
 	switch {
-	case r.q.mode == pgx.QueryExecModeExec || r.q.mode == pgx.QueryExecModeSimpleProtocol:
+	case !named && (r.q.mode == pgx.QueryExecModeExec || r.q.mode == pgx.QueryExecModeSimpleProtocol):
 		return true
 	case r.q.stmt.Class <= router.Write:
 		return false
