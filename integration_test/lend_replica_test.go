@@ -82,3 +82,22 @@ func TestAConnectionThatIsFirstLentInAReadOnlyTransaction(t *testing.T) {
 		}
 	})
 }
+
+// The position of a write of pgx is not known. A program that reads only in transactions must find it out too.
+func TestReadOnlyTransactionsReturnToTheReplicaAfterAWriteOfPgx(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	ctx := pgtest.Context(t)
+	p := openPgx(t, c, "probe_timeout=1m")
+	pgxExec(t, ctx, p, "CREATE TABLE t (a int)")
+	for rows := 1; rows <= 3; rows++ {
+		_, err := p.CopyFrom(ctx, pgx.Identifier{"t"}, []string{"a"}, oneRow())
+		pgtest.OK(t, err)
+		await(t, "a transaction on the replica", func() (onReplica bool) {
+			pgtest.OK(t, pgx.BeginTxFunc(ctx, p, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
+				pgxWant(t, ctx, tx, rows, "SELECT count(*) FROM t")
+				return tx.Conn().QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&onReplica)
+			}))
+			return onReplica
+		})
+	}
+}

@@ -244,7 +244,8 @@ func (t *tx) runsOnReplica(n *nodes.Node) bool {
 func (t *tx) openingFrame(r *run) frame {
 	t.onReplica = r.place.replica
 	r.q.onReplica = t.mayUseReplica && t.runsOnReplica(r.place.node)
-	return frame{check: r.place.mustProve, checkApart: true, primaryLSN: r.place.checkVisible, begin: t.begin, identify: t.asksIdentity(&r.q), snapshotLSN: r.q.tracked}
+	locates := t.mayUseReplica && r.place.unlocated != 0 // otherwise all later transactions would stay on the primary too
+	return frame{check: r.place.mustProve, checkApart: true, primaryLSN: r.place.checkVisible || locates, begin: t.begin, identify: t.asksIdentity(&r.q), snapshotLSN: r.q.tracked}
 }
 
 // asksIdentity reports whether the driver asks for the transaction ID after the statement. The
