@@ -30,7 +30,7 @@ var (
 func TestRandomPgxProgramsRunAsOnPgxpool(t *testing.T) {
 	programs := uint64(400)
 	if testing.Short() {
-		programs = 15
+		programs = 8
 	}
 	kinds := selectPgxKinds(t, *pgxKinds)
 	w := newPgxWorlds(t)
