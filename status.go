@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/topology"
@@ -32,6 +33,9 @@ type NodeStatus struct {
 	Server  string `json:"server,omitempty"` // IP address and port at which the server itself listens, if that is not Address
 	Pooler  string `json:"pooler,omitempty"` // describes the pooler in front of it, for people
 	Proof   string `json:"proof,omitempty"`  // what replicas compare to prove that they have a write: wal, xid or none
+
+	// PoolerMode is session, transaction or unknown; "" without a pooler. The driver treats unknown like transaction.
+	PoolerMode string `json:"pooler_mode,omitempty"`
 
 	Conns         pool.Stats `json:"conns"`
 	BytesSent     int64      `json:"bytes_sent"`
@@ -102,7 +106,7 @@ func (c *Cluster) Status() Status {
 				s.Server = ""
 			}
 			if p := n.Path(); p != nil {
-				s.Pooler, s.Proof = p.Pooler.String(), p.Proof.String()
+				s.Pooler, s.PoolerMode, s.Proof = p.Pooler.String(), modeOf(p.Pooler), p.Proof.String()
 			}
 			counts := n.Counts()
 			s.Conns, s.BytesSent, s.BytesReceived = n.Conns(), counts.BytesSent, counts.BytesReceived
@@ -115,6 +119,20 @@ func (c *Cluster) Status() Status {
 		st.Nodes = append(st.Nodes, s)
 	}
 	return st
+}
+
+// modeOf returns the value of NodeStatus.PoolerMode.
+func modeOf(p front.Pooler) string {
+	switch {
+	case !p.Found:
+		return ""
+	case p.Assumed:
+		return "unknown"
+	case p.Shares:
+		return "transaction"
+	default:
+		return "session"
+	}
 }
 
 // Stats returns the current counters.

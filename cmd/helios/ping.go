@@ -27,6 +27,9 @@ func pingCommand() cli.Command {
 helios://app@db1,db2,db3/shop. Do not put a password into it: PGPASSWORD and the
 password file are read as usual.
 
+Below the table, ping names each address with a pooler, several servers, or a server
+that refuses the WAL functions, and says what that means for a program.
+
 The exit code is 1 if no node takes writes.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			p := &ping{}
@@ -120,12 +123,16 @@ type answer struct {
 	Split    bool         `json:"split_brain"`      // true if there are two primaries on one timeline
 	Nodes    []nodeAnswer `json:"nodes"`
 
+	Addresses []addressAnswer `json:"addresses"`
+
 	Companion *helios.CompanionStatus `json:"companion,omitempty"` // omitted if the DSN has no companion
 }
 
 // nodeAnswer is the output for one node. Unknown values are omitted.
 type nodeAnswer struct {
 	Name      string   `json:"name"`
+	Address   string   `json:"address"`
+	Server    string   `json:"server,omitempty"` // where the server itself listens, if that is not Address
 	Role      string   `json:"role"`
 	State     string   `json:"state"`
 	Reason    string   `json:"reason,omitempty"` // why the node is not up
@@ -139,6 +146,7 @@ type nodeAnswer struct {
 // answerOf returns the output for a status, without the password.
 func answerOf(status helios.Status, password string) answer {
 	a := answer{SystemID: status.SystemID, Primary: status.Primary, Split: status.Split, Companion: status.Companion}
+	a.Addresses = addressesOf(status.Nodes)
 	for i := range status.Nodes {
 		n := nodeAnswerOf(&status.Nodes[i])
 		if password != "" {
@@ -151,7 +159,7 @@ func answerOf(status helios.Status, password string) answer {
 
 // nodeAnswerOf returns the output for one node's status.
 func nodeAnswerOf(n *helios.NodeStatus) nodeAnswer {
-	a := nodeAnswer{Name: n.Name, Role: n.Role, State: n.State, Reason: n.Reason}
+	a := nodeAnswer{Name: n.Name, Address: n.Address, Server: n.Server, Role: n.Role, State: n.State, Reason: n.Reason}
 	if n.SeenAt.IsZero() {
 		return a
 	}
@@ -161,7 +169,9 @@ func nodeAnswerOf(n *helios.NodeStatus) nodeAnswer {
 	} else if n.Lag >= 0 {
 		a.LagMS = new(cli.Milliseconds(n.Lag))
 	}
-	a.Timeline, a.LSN = uint32(n.Timeline), lsn.String()
+	if !lacksWAL(n.Proof) { // otherwise they are numbers of the driver
+		a.Timeline, a.LSN = uint32(n.Timeline), lsn.String()
+	}
 	a.RoundTrip = new(cli.Milliseconds(n.RTT))
 	a.Version = fmt.Sprintf("%d.%d", n.Version/10000, n.Version%10000)
 	return a
@@ -190,10 +200,17 @@ func (a *answer) write(w io.Writer, asJSON bool) error {
 	for i := range a.Nodes {
 		fmt.Fprintln(table, strings.Join(a.Nodes[i].row(), "\t"))
 	}
-	if err := table.Flush(); err != nil || a.Companion == nil {
+	if err := table.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "companions: %s\n", a.Companion)
+	var text strings.Builder
+	if a.Companion != nil {
+		fmt.Fprintf(&text, "companions: %s\n", a.Companion)
+	}
+	for i := range a.Addresses {
+		text.WriteString(a.Addresses[i].text())
+	}
+	_, err := io.WriteString(w, text.String())
 	return err
 }
 
