@@ -72,6 +72,11 @@ type Config struct {
 	// writing, even if the catalog says otherwise. Each is a function name, with or without its schema.
 	ReadFunctions, WriteFunctions []string
 
+	// Patroni names the REST API of Patroni, each as host:port, with https:// in front for TLS. The value :port
+	// means this port on each of Hosts, and auto means :8008. The driver also uses the members that Patroni
+	// lists, and sends them the same password as Hosts.
+	Patroni []string
+
 	// Companion names the companion servers to listen to, each as host:port. The value
 	// :port means this port on each of Hosts, and auto means :7101.
 	Companion []string
@@ -167,6 +172,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.Var((*nameList)(&c.ReadFunctions), "read_functions", "functions of the application that only read, even if the catalog says otherwise: `price_of,app.report`")
 	fs.Var((*nameList)(&c.WriteFunctions), "write_functions", "functions of the application that must run on the primary, even if the catalog says otherwise: `audit,app.next_number`")
 	fs.TextVar(&c.TargetSessionAttrs, sessionAttrsKey, c.TargetSessionAttrs, "which nodes may be used, as in libpq: `any | read-write | read-only | primary | standby | prefer-standby`")
+	fs.Var((*nameList)(&c.Patroni), "patroni", "REST API of Patroni, which lists the members; :port means this port on each host, auto means :8008: `host:port,https://host:port`")
 	fs.Var((*nameList)(&c.Companion), "companion", "companion servers to listen to; :port means this port on each host, auto means :7101: `host:port,host:port`")
 	fs.StringVar(&c.CompanionSSLMode, "companion_sslmode", c.CompanionSSLMode, "sslmode for companions; if not given, verify-full with companion_sslrootcert, else the sslmode of the nodes")
 	fs.StringVar(&c.CompanionSSLRootCert, "companion_sslrootcert", c.CompanionSSLRootCert, "sslrootcert for companions")
@@ -222,7 +228,7 @@ func (c *Config) Clone() *Config {
 	n.Zones = slices.Clone(c.Zones)
 	n.Weights = slices.Clone(c.Weights)
 	n.ReadFunctions, n.WriteFunctions = slices.Clone(c.ReadFunctions), slices.Clone(c.WriteFunctions)
-	n.Companion = slices.Clone(c.Companion)
+	n.Companion, n.Patroni = slices.Clone(c.Companion), slices.Clone(c.Patroni)
 	return &n
 }
 

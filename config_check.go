@@ -33,6 +33,7 @@ func (c *Config) check() error {
 		c.checkOwn(),
 		c.checkLists(),
 		c.checkCompanions(),
+		c.checkPatroni(),
 		c.checkDurations(),
 		c.checkNumbers(),
 		c.checkConsistency(),
@@ -216,7 +217,7 @@ func (c *Config) checkNumbers() error {
 	if c.PoolMinConns > c.PoolMaxConns {
 		return keyError("pool_min_conns", "%d is more than pool_max_conns=%d", c.PoolMinConns, c.PoolMaxConns)
 	}
-	if c.MinReplicas >= len(c.Hosts) && len(c.Companion) == 0 {
+	if c.MinReplicas >= len(c.Hosts) && len(c.Companion) == 0 && len(c.Patroni) == 0 {
 		return keyError("min_replicas", "%d replicas and a primary are more than the %d hosts: no write would be accepted", c.MinReplicas, len(c.Hosts))
 	}
 	return nil

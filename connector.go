@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/patroni"
 	"github.com/heliosdb/helios/pool"
 )
 
@@ -202,6 +204,13 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		a.Zone, a.Weight = cfg.ZoneOf(i), cfg.WeightOf(i)
 		e.Addresses = append(e.Addresses, a)
 	}
+	if urls := cfg.patroniURLs(); len(urls) > 0 {
+		var roots *x509.CertPool // those of sslrootcert, else of the system
+		if nodeTLS := e.Addresses[0].Config.TLSConfig; nodeTLS != nil {
+			roots = nodeTLS.RootCAs
+		}
+		e.Patroni = patroni.New(urls, cfg.ProbeTimeout, roots, s.dial).List
+	}
 	for _, addr := range cfg.companions() {
 		ways, err := cfg.companionTLS(addr)
 		if err != nil {
@@ -231,7 +240,7 @@ func (s *extras) address(cfg *Config, host Host) (nodes.Address, error) {
 	return nodes.Address{Name: host.String(), Weight: 1, Config: config}, nil
 }
 
-// parseAddress is like address, for the text of a host. reported means that a companion has named it.
+// parseAddress is like address, for the text of a host. reported means that a companion, Patroni or Aurora has named it.
 func (s *extras) parseAddress(cfg *Config, text string, reported bool) (nodes.Address, error) {
 	host, err := parseHost(text)
 	switch {

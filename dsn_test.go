@@ -141,6 +141,8 @@ func TestEveryKeySetsItsField(t *testing.T) {
 		"read_functions":        {"price_of,app.report", func(c *Config) { c.ReadFunctions = []string{"price_of", "app.report"} }},
 		"write_functions":       {"audit", func(c *Config) { c.WriteFunctions = []string{"audit"} }},
 		"companion":             {"h1:7777,[::1]:7777", func(c *Config) { c.Companion = []string{"h1:7777", "[::1]:7777"} }},
+		"pooler":                {"session", func(c *Config) { c.Pooler = PoolerSession }},
+		"patroni":               {"h1:8008,https://[::1]:8008,auto", func(c *Config) { c.Patroni = []string{"h1:8008", "https://[::1]:8008", "auto"} }},
 		"companion_sslmode":     {"verify-ca", func(c *Config) { c.CompanionSSLMode = "verify-ca" }},
 		"companion_sslrootcert": {"ca.crt", func(c *Config) { c.CompanionSSLRootCert = "ca.crt" }},
 		"companion_sslcert":     {"app.crt", func(c *Config) { c.CompanionSSLCert = "app.crt" }},

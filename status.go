@@ -55,6 +55,15 @@ type Status struct {
 	Nodes    []NodeStatus `json:"nodes"`
 
 	Companion *CompanionStatus `json:"companion,omitempty"` // nil if the DSN names none
+	Members   *MembersStatus   `json:"members,omitempty"`   // nil unless Patroni or Aurora lists the members
+}
+
+// MembersStatus describes the last list of members from Patroni or Aurora.
+type MembersStatus struct {
+	Source  string    `json:"source"`           // patroni or aurora
+	Listed  int       `json:"listed"`           // number of members in the list
+	HeardAt time.Time `json:"heard_at"`         // when the list arrived; zero until the driver has probed the members of the first one
+	Reason  string    `json:"reason,omitempty"` // why there is no newer list, or a member is not used
 }
 
 // Stats has the counters of the driver since the cluster was opened.
@@ -84,6 +93,12 @@ func (c *Cluster) Status() Status {
 	if r.Primary != nil {
 		st.Primary = r.Primary.Name()
 	}
+	if m := c.inner().Nodes().Roster(); m != nil {
+		st.Members = &MembersStatus{Source: m.Source, Listed: m.Members, HeardAt: m.HeardAt}
+		if m.Err != nil {
+			st.Members.Reason = m.Err.Error()
+		}
+	}
 	for i := range view.Nodes {
 		v := &view.Nodes[i]
 		heard := cmp.Or(nodes.In(newest, v.Name), v)
@@ -97,6 +112,9 @@ func (c *Cluster) Status() Status {
 		}
 		if v.State == topology.StateUp && v.Role == topology.RoleReplica && !v.OnTimeline(view.Timeline) {
 			s.Reason = fmt.Sprintf("not known to be on timeline %s: session and bounded reads avoid it (grant pg_monitor to the user so that the driver learns the timeline sooner)", view.Timeline)
+		}
+		if nodes.IsUpReplica(v) && c.inner().Nodes().Excludes(v.Name) {
+			s.Reason = "gets no reads: it has Patroni's tag noloadbalance"
 		}
 		if v.State == topology.StateDown {
 			s.Lag = -1

@@ -90,7 +90,7 @@ func (p *ping) ask(ctx context.Context, cfg *helios.Config) (helios.Status, erro
 	if err != nil && !errors.Is(err, helios.ErrNoReplica) {
 		return helios.Status{}, err
 	}
-	status := awaitCompanion(ctx, cluster)
+	status := awaitReports(ctx, cluster)
 	for i := range status.Nodes {
 		if n := &status.Nodes[i]; n.State == "unknown" {
 			n.Reason = cmp.Or(n.Reason, fmt.Sprintf("no answer within %v", p.timeout))
@@ -99,14 +99,15 @@ func (p *ping) ask(ctx context.Context, cfg *helios.Config) (helios.Status, erro
 	return status, nil
 }
 
-// awaitCompanion returns the status of the cluster. If the DSN names companions, it first waits
-// until one of them has answered or failed.
-func awaitCompanion(ctx context.Context, cluster *helios.Cluster) helios.Status {
+// awaitReports returns the status of the cluster. It first waits until a companion, Patroni or
+// Aurora has answered or failed, if the cluster has one.
+func awaitReports(ctx context.Context, cluster *helios.Cluster) helios.Status {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		status := cluster.Status()
-		if of := status.Companion; of == nil || of.Heard || of.Reason != "" || ctx.Err() != nil {
+		of, list := status.Companion, status.Members
+		if (of == nil || of.Heard || of.Reason != "") && (list == nil || !list.HeardAt.IsZero() || list.Reason != "") || ctx.Err() != nil {
 			return status
 		}
 		select {
@@ -126,6 +127,7 @@ type answer struct {
 	Addresses []addressAnswer `json:"addresses"`
 
 	Companion *helios.CompanionStatus `json:"companion,omitempty"` // omitted if the DSN has no companion
+	Members   *helios.MembersStatus   `json:"members,omitempty"`   // omitted unless Patroni or Aurora lists them
 }
 
 // nodeAnswer is the output for one node. Unknown values are omitted.
@@ -145,7 +147,7 @@ type nodeAnswer struct {
 
 // answerOf returns the output for a status, without the password.
 func answerOf(status helios.Status, password string) answer {
-	a := answer{SystemID: status.SystemID, Primary: status.Primary, Split: status.Split, Companion: status.Companion}
+	a := answer{SystemID: status.SystemID, Primary: status.Primary, Split: status.Split, Companion: status.Companion, Members: status.Members}
 	a.Addresses = addressesOf(status.Nodes)
 	for i := range status.Nodes {
 		n := nodeAnswerOf(&status.Nodes[i])
@@ -206,6 +208,13 @@ func (a *answer) write(w io.Writer, asJSON bool) error {
 	var text strings.Builder
 	if a.Companion != nil {
 		fmt.Fprintf(&text, "companions: %s\n", a.Companion)
+	}
+	switch m := a.Members; {
+	case m == nil:
+	case m.Reason != "" || m.HeardAt.IsZero():
+		fmt.Fprintf(&text, "%s: %s\n", m.Source, cmp.Or(m.Reason, "no list of members yet"))
+	default:
+		fmt.Fprintf(&text, "%s: %d members\n", m.Source, m.Listed)
 	}
 	for i := range a.Addresses {
 		text.WriteString(a.Addresses[i].text())

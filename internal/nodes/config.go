@@ -20,7 +20,7 @@ type Config struct {
 	Addresses []Address // those of the DSN; at least one
 	Log       *slog.Logger
 
-	// Parse returns the address of a node that is added later. reported means that a companion has named it.
+	// Parse returns the address of a node that is added later. reported means that a companion or a directory has named it.
 	Parse func(text string, reported bool) (Address, error)
 
 	BeforeConnect func(context.Context, *pgx.ConnConfig) error // may be nil
@@ -36,6 +36,7 @@ type Config struct {
 
 	Pooler     front.Mode
 	Companions Companions
+	Patroni    func(context.Context) (front.Listing, error) // asks Patroni for the members; may be nil
 }
 
 // An Address is where the driver connects for one node.

@@ -60,7 +60,7 @@ func (s *Set) rebuildLocked(view *topology.View) {
 		case i == view.LastPrimary && v.Role == topology.RolePrimary && v.State == topology.StateUp:
 			r.ReadablePrimary = n
 		}
-		if IsUpReplica(v) {
+		if IsUpReplica(v) && !s.Excludes(v.Name) {
 			r.addReplica(n, v)
 		}
 	}
@@ -93,7 +93,7 @@ func (s *Set) guessLocked(r *Routes) {
 		case n == nil:
 		case i == r.View.LastPrimary:
 			r.Primary, r.Guess = n, true
-		case v.Role == topology.RoleReplica:
+		case v.Role == topology.RoleReplica && !s.Excludes(v.Name):
 			r.addReplica(n, v)
 		}
 	}

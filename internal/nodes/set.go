@@ -3,7 +3,6 @@ package nodes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -24,6 +23,7 @@ type Set struct {
 	board      *topology.Board
 	prober     *watch.Prober
 	companions *companions            // nil if the DSN names none
+	roster     *roster                // nil if no directory lists the members
 	routes     atomic.Pointer[Routes] // never nil
 	clock      ruleClock              // gives the balancer the time
 	snapshot   snapshot.Primary
@@ -70,6 +70,9 @@ func New(cfg Config) *Set {
 	if len(cfg.Companions.TLS) > 0 {
 		s.companions = newCompanions(s)
 	}
+	if cfg.Patroni != nil {
+		s.roster = newRoster(s, directory{name: "patroni", every: patroniEvery, early: true, list: cfg.Patroni})
+	}
 	s.board.OnChange(s.apply)
 	s.rebuildLocked(s.board.Peek())
 	return s
@@ -93,11 +96,7 @@ func (s *Set) Start() error {
 	}
 	s.knownBy = time.Now().Add(2 * s.cfg.ProbeTimeout)
 	s.observer.Started()
-	s.running.Go(func() {
-		if err := s.prober.Run(s.ended); err != nil && !errors.Is(err, fault.ErrClosed) {
-			s.cfg.Log.Error("probes have stopped: the driver no longer notices changes of the cluster", "error", err)
-		}
-	})
+	s.running.Go(func() { s.watch(s.ended) })
 	if s.companions != nil {
 		s.running.Go(func() {
 			s.companions.listener.Run(s.ended) //nolint:errcheck // it returns only when the cluster is closed
