@@ -46,6 +46,7 @@ type Config struct {
 	FailoverWait        time.Duration  // how long a write waits for a primary before it is sent; 0 does not wait
 	ProbeInterval       time.Duration  // time between two probes of a node while the cluster has a primary
 	ProbeTimeout        time.Duration  // a probe fails if it takes longer than this
+	SleepAfter          time.Duration  // probes stop and connections are closed after this time without a statement; 0: never
 	PoolMaxConns        int            // maximum number of connections to one node
 	PoolMinConns        int            // number of connections to one node that stay open while idle
 	MaxDials            int            // maximum number of connections to one node that are opened at the same time
@@ -154,6 +155,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.DurationVar(&c.FailoverWait, "failover_wait", c.FailoverWait, "how long a write waits for a primary before it is sent, if the cluster was reachable before; 0 does not wait")
 	fs.DurationVar(&c.ProbeInterval, "probe_interval", c.ProbeInterval, "time between two probes of a node while the cluster has a primary")
 	fs.DurationVar(&c.ProbeTimeout, "probe_timeout", c.ProbeTimeout, "time after which a probe has failed")
+	fs.DurationVar(&c.SleepAfter, "sleep_after", c.SleepAfter, "time without a statement after which the driver stops its probes and closes its connections, so that servers can sleep; 0 means never")
 	fs.IntVar(&c.PoolMaxConns, "pool_max_conns", c.PoolMaxConns, "maximum number of connections to one node")
 	fs.IntVar(&c.PoolMinConns, "pool_min_conns", c.PoolMinConns, "number of connections to one node that are kept open while idle")
 	fs.IntVar(&c.PoolMinIdleConns, "pool_min_idle_conns", c.PoolMinIdleConns, "number of idle connections to one node that are kept ready in addition to those in use")

@@ -36,6 +36,7 @@ func (c *Config) check() error {
 		c.checkPatroni(),
 		c.checkDurations(),
 		c.checkNumbers(),
+		c.checkSleep(),
 		c.checkConsistency(),
 		c.checkTarget(),
 	)
@@ -219,6 +220,20 @@ func (c *Config) checkNumbers() error {
 	}
 	if c.MinReplicas >= len(c.Hosts) && len(c.Companion) == 0 && len(c.Patroni) == 0 {
 		return keyError("min_replicas", "%d replicas and a primary are more than the %d hosts: no write would be accepted", c.MinReplicas, len(c.Hosts))
+	}
+	return nil
+}
+
+// checkSleep refuses sleep_after together with keys that keep the servers awake.
+func (c *Config) checkSleep() error {
+	switch {
+	case c.SleepAfter == 0:
+	case c.SleepAfter < time.Second:
+		return keyError("sleep_after", "%v must be at least 1s, or 0 for never", c.SleepAfter)
+	case c.PoolMinConns > 0 || c.PoolMinIdleConns > 0:
+		return keyError("sleep_after", "contradicts pool_min_conns and pool_min_idle_conns, whose connections would wake the servers: remove them")
+	case len(c.Companion) > 0:
+		return keyError("sleep_after", "contradicts companion, because companions keep their servers awake: remove one of the keys")
 	}
 	return nil
 }

@@ -176,7 +176,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect, Hooks: s.hooks,
 			ProbeInterval: cfg.ProbeInterval, ProbeTimeout: cfg.ProbeTimeout, FailoverWait: cfg.FailoverWait,
 			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(), PrimaryOnly: cfg.primaryOnly(),
-			Pooler: front.Mode(cfg.Pooler),
+			Pooler: front.Mode(cfg.Pooler), SleepAfter: cfg.SleepAfter,
 			Pool: pool.Config{
 				MaxConns: cfg.PoolMaxConns, MinConns: cfg.PoolMinConns, MaxDials: cfg.MaxDials,
 				MaxIdle: cfg.PoolMaxConnIdleTime, MaxLifetime: cfg.PoolMaxConnLifetime, Jitter: cfg.PoolMaxConnLifetimeJitter,

@@ -53,6 +53,7 @@ type Status struct {
 	Primary  string       `json:"primary"`     // "" if there is none
 	Split    bool         `json:"split_brain"` // whether there are two primaries on one timeline
 	Nodes    []NodeStatus `json:"nodes"`
+	Asleep   bool         `json:"asleep,omitempty"` // whether sleep_after has stopped the probes; all nodes are then unknown
 
 	Companion *CompanionStatus `json:"companion,omitempty"` // nil if the DSN names none
 	Members   *MembersStatus   `json:"members,omitempty"`   // nil unless Patroni or Aurora lists the members
@@ -90,6 +91,7 @@ func (c *Cluster) Status() Status {
 	r := c.inner().Nodes().Routes()
 	view, newest := r.View, c.inner().Nodes().Latest()
 	st := Status{Database: c.inner().Database(), SystemID: view.SystemID, Timeline: view.Timeline, Split: view.Split, Companion: c.companionStatus(view.Told)}
+	st.Asleep = c.inner().Nodes().Asleep()
 	if r.Primary != nil {
 		st.Primary = r.Primary.Name()
 	}

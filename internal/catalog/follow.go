@@ -49,6 +49,7 @@ type follower struct {
 	checkTook time.Duration // its duration
 	droppedAt time.Time     // when dropUnused was last called
 	failures  int           // rounds in a row
+	sleeps    uint64        // the value of nodes.Set.Sleeps at the last step
 	expiry    *time.Timer   // ends the trust
 }
 
@@ -82,6 +83,7 @@ type round struct {
 
 // step performs a round if one is due. It returns the pause before the next step, and a channel that ends it.
 func (f *follower) step(r *nodes.Routes) (pause time.Duration, wake <-chan struct{}) {
+	f.dropAfterSleep()
 	f.dropUnused()
 	primary := cmp.Or(r.Primary, r.ReadablePrimary)
 	due, pause := f.plan(primary != nil && !r.Guess)
@@ -293,6 +295,23 @@ func (f *follower) publish(due round, facts map[name]router.Fact, begun time.Tim
 	if news {
 		f.reclassifyLocked()
 	}
+}
+
+// dropAfterSleep forgets all names when the probes stop. Without replicas there are no checks, so the
+// first statement after the sleep must look them up again.
+func (f *follower) dropAfterSleep() {
+	sleeps := f.nodes.Sleeps()
+	if sleeps == f.sleeps {
+		return
+	}
+	f.sleeps, f.checkedAt, f.failures = sleeps, time.Time{}, 0
+	clear(f.objects)
+	f.mu.Lock()
+	clear(f.names)
+	f.full.Store(false)
+	f.reclassifyLocked()
+	f.mu.Unlock()
+	f.newGeneration()
 }
 
 // dropUnused forgets the names that no statement has needed for keptFor, so that the checks cost nothing in an

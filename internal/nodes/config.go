@@ -29,6 +29,7 @@ type Config struct {
 	Pool pool.Config // the limits of each node's pool
 
 	ProbeInterval, ProbeTimeout, FailoverWait, MaxLag time.Duration
+	SleepAfter                                        time.Duration
 	Zone                                              string
 	Balance                                           router.Balance
 	ReplicasOnly                                      bool // whether target_session_attrs excludes the primary

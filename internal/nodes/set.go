@@ -24,6 +24,7 @@ type Set struct {
 	prober     *watch.Prober
 	companions *companions            // nil if the DSN names none
 	roster     *roster                // nil if no directory lists the members
+	sleeper    *sleeper               // nil without sleep_after
 	routes     atomic.Pointer[Routes] // never nil
 	clock      ruleClock              // gives the balancer the time
 	snapshot   snapshot.Primary
@@ -41,6 +42,7 @@ type Set struct {
 	applied     uint64           // guarded by mu; version of the view that the current routes are based on
 	lastPrimary *Node            // guarded by mu; the last primary; nil if there was none
 	lastEpoch   uint64           // guarded by mu; the epoch of lastPrimary
+	resumed     uint64           // guarded by mu; the value of Sleeps when a primary was last found
 	knownBy     time.Time        // until this time, statements wait for nodes that were not probed yet; zero before Start
 	closed      atomic.Bool      // written under mu
 	stop        context.CancelCauseFunc
@@ -73,6 +75,9 @@ func New(cfg Config) *Set {
 	if cfg.Patroni != nil {
 		s.roster = newRoster(s, directory{name: "patroni", every: patroniEvery, early: true, list: cfg.Patroni})
 	}
+	if cfg.SleepAfter > 0 {
+		s.sleeper = &sleeper{set: s, after: cfg.SleepAfter, alarm: make(chan struct{}, 1)}
+	}
 	s.board.OnChange(s.apply)
 	s.rebuildLocked(s.board.Peek())
 	return s
@@ -96,7 +101,11 @@ func (s *Set) Start() error {
 	}
 	s.knownBy = time.Now().Add(2 * s.cfg.ProbeTimeout)
 	s.observer.Started()
-	s.running.Go(func() { s.watch(s.ended) })
+	if s.sleeper != nil {
+		s.running.Go(s.sleeper.run)
+	} else {
+		s.running.Go(func() { s.watch(s.ended) })
+	}
 	if s.companions != nil {
 		s.running.Go(func() {
 			s.companions.listener.Run(s.ended) //nolint:errcheck // it returns only when the cluster is closed

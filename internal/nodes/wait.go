@@ -28,6 +28,7 @@ var retryPauses = wait.Backoff{First: 5 * time.Millisecond, Longest: 160 * time.
 func (s *Set) Wait(ctx context.Context, t *Patience, changed <-chan struct{}, why error) error {
 	now := time.Now()
 	s.Routes().need()
+	s.sleeper.wake()
 	if t.Deadline.IsZero() {
 		t.Deadline = now.Add(s.cfg.FailoverWait)
 		s.waits.Add(1)
@@ -58,15 +59,24 @@ func (s *Set) Pause(ctx context.Context, d time.Duration, changed <-chan struct{
 	return nil
 }
 
-// IsKnown reports whether statements may use r. After the start they wait for the first answer of every
-// node, because any node may be the newer primary. The limit depends on probe_timeout, not on failover_wait.
+// IsKnown reports whether statements may use r. After the start and after a sleep they wait for the first answer
+// of every node, because any node may be the newer primary. The limit depends on probe_timeout, not on failover_wait.
 func (s *Set) IsKnown(r *Routes) bool { return r.View.Settled || s.waitedForProbes(r) }
 
 // waitedForProbes reports whether the time for the first probes is over. The time that the first calls of
 // Config.BeforeConnect take does not count.
 func (s *Set) waitedForProbes(r *Routes) bool {
+	knownBy := s.firstProbesEnd()
 	last, running := s.firstConfigs(r)
-	return !running && !time.Now().Before(s.knownBy) && (last == 0 || s.Elapsed()-last >= int64(2*s.cfg.ProbeTimeout))
+	return !running && !time.Now().Before(knownBy) && (last == 0 || s.Elapsed()-last >= int64(2*s.cfg.ProbeTimeout))
+}
+
+// firstProbesEnd returns the end of the time for the first probes after the start or a sleep. It ends a sleep.
+func (s *Set) firstProbesEnd() time.Time {
+	if woke := s.sleeper.wake(); !woke.IsZero() {
+		return woke.Add(2 * s.cfg.ProbeTimeout)
+	}
+	return s.knownBy
 }
 
 // firstConfigs returns the value of Elapsed when the last of the prober's first calls of Config.BeforeConnect
@@ -90,7 +100,7 @@ func (s *Set) AwaitKnown(ctx context.Context, r *Routes) error {
 	if _, running := s.firstConfigs(r); running {
 		why = "the function of WithBeforeConnect has not returned yet"
 	}
-	pause := time.Until(s.knownBy)
+	pause := time.Until(s.firstProbesEnd())
 	if pause <= 0 {
 		pause = retryPauses.Longest
 	}
