@@ -173,7 +173,7 @@ func (l *Ledger) awaitTurn(ctx context.Context, limit time.Duration) (end func()
 
 // askForPosition does the work of learnPosition() for one caller.
 func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
-	r := l.nodes.Routes()
+	r := l.nodes.Awake(ctx)
 	n := cmp.Or(r.Primary, r.ReadablePrimary)
 	if n == nil {
 		return ErrUnknownPosition

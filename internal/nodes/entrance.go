@@ -88,6 +88,9 @@ func (e *entrance) watch() {
 		if len(e.nodes()) == 0 {
 			return
 		}
+		if s.Asleep() {
+			continue
+		}
 		if waited, pause = 0, min(2*pause, searchEvery); e.search(s.cfg.ProbeTimeout) {
 			pause = 1
 		}

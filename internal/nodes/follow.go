@@ -35,7 +35,7 @@ func (s *Set) apply(old, view *topology.View) {
 	}
 	s.applied = view.Version
 	before := s.routes.Load()
-	if view.Settled && (!before.View.Settled || s.lastPrimary == nil) {
+	if view.Settled && (!before.View.Settled || s.lastPrimary == nil || s.resumed != s.Sleeps()) {
 		s.observer.FirstView(view, func() { s.rebuildLocked(view) })
 	} else {
 		s.rebuildLocked(view)
@@ -111,7 +111,7 @@ func (s *Set) fenceIfStillDown(n *Node) {
 // followPrimaryLocked acts on a change of the primary.
 func (s *Set) followPrimaryLocked(before, after *Routes) {
 	view, held := after.View, before.View.Told.Hold && before.ReadablePrimary == after.Primary
-	if after.Primary == nil || before.Primary == after.Primary || held {
+	if after.Primary == nil || before.Primary == after.Primary || held || s.resumesLocked(after.Primary) {
 		return
 	}
 	s.fenceFormerPrimaryLocked(after)

@@ -86,6 +86,7 @@ func (n *Node) DialListener(ctx context.Context) (*pgconn.PgConn, error) {
 // AwaitSuccessor waits for a reason to leave n, and returns it: another node is the primary, or n was
 // removed from the cluster. While there is no primary, n may still become the primary again.
 func (n *Node) AwaitSuccessor(ctx context.Context) error {
+	defer n.set.sleeper.hold()() // only probes find a successor
 	for {
 		r := n.set.Routes()
 		switch {

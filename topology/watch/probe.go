@@ -38,7 +38,7 @@ const (
 const tooManyConnections = "53300"
 
 // A Prober sends probes to every node of a board. Set its fields before Run and do not change
-// them after. Kick is safe for concurrent use. Run is called once.
+// them after. Kick is safe for concurrent use. Run may be called again after it has returned.
 type Prober struct {
 	Board    *topology.Board
 	Interval time.Duration // time between two probes of a node while there is a primary, ±10 %
