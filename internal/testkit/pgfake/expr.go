@@ -31,7 +31,7 @@ type env struct {
 }
 
 // A parser parses a SELECT without tables: literals, parameters, calls of the model's functions,
-// CASE, casts, comparisons, / and sub-selects. The field bad is set if the text contains anything
+// CASE, casts, comparisons, +, *, / and sub-selects. The field bad is set if the text contains anything
 // else.
 type parser struct {
 	tokens []string
@@ -207,11 +207,11 @@ func (p *parser) negation() term {
 
 // comparison parses an operand, or two with a comparison operator.
 func (p *parser) comparison() term {
-	left := p.quotient()
+	left := p.sum()
 	switch op := p.peek(); {
 	case slices.Contains(comparisons, op):
 		p.next()
-		return combine(left, p.quotient(), func(a, b value) (value, error) { return compare(op, a, b) })
+		return combine(left, p.sum(), func(a, b value) (value, error) { return compare(op, a, b) })
 	case op == "IS":
 		p.next()
 		not := p.accept("NOT")
@@ -223,13 +223,27 @@ func (p *parser) comparison() term {
 	return left
 }
 
-// quotient parses operands with / between them.
-func (p *parser) quotient() term {
-	left := p.cast()
-	for p.accept("/") {
-		left = combine(left, p.cast(), divide)
+// sum parses products with + between them.
+func (p *parser) sum() term {
+	left := p.product()
+	for p.accept("+") {
+		left = combine(left, p.product(), arithmetic(func(x, y int64) int64 { return x + y }))
 	}
 	return left
+}
+
+// product parses operands with * or / between them.
+func (p *parser) product() term {
+	for left := p.cast(); ; {
+		switch {
+		case p.accept("/"):
+			left = combine(left, p.cast(), divide)
+		case p.accept("*"):
+			left = combine(left, p.cast(), arithmetic(func(x, y int64) int64 { return x * y }))
+		default:
+			return left
+		}
+	}
 }
 
 // cast parses an operand and its casts.

@@ -21,6 +21,18 @@ func apply(t term, f func(value) (value, error)) term {
 	}}
 }
 
+// arithmetic returns an operator for integers.
+func arithmetic(f func(x, y int64) int64) func(a, b value) (value, error) {
+	return func(a, b value) (value, error) {
+		x, okX := asInt(a.v)
+		y, okY := asInt(b.v)
+		if !okX || !okY {
+			return value{nil, a.oid}, nil
+		}
+		return value{f(x, y), a.oid}, nil
+	}
+}
+
 // combine returns a term for a binary operator.
 func combine(left, right term, f func(a, b value) (value, error)) term {
 	return term{"?column?", func(e *env) (value, error) {
@@ -141,6 +153,8 @@ func asLSN(v any) (wal.LSN, bool) {
 // asText returns PostgreSQL's text form.
 func asText(v any) string {
 	switch v := v.(type) {
+	case uint64:
+		return strconv.FormatUint(v, 10)
 	case string:
 		return v
 	case int64:
