@@ -128,6 +128,9 @@ func (c *Cluster) Status() Status {
 			if p := n.Path(); p != nil {
 				s.Pooler, s.PoolerMode, s.Proof = p.Pooler.String(), modeOf(p.Pooler), p.Proof.String()
 			}
+			if nodes.IsUpReplica(v) {
+				s.Lag = n.Lag(heard)
+			}
 			counts := n.Counts()
 			s.Conns, s.BytesSent, s.BytesReceived = n.Conns(), counts.BytesSent, counts.BytesReceived
 			s.Reads, s.Writes, s.Failures = counts.Reads, counts.Writes, counts.Failures
@@ -186,7 +189,8 @@ func (c *Cluster) Lag(name string) (lag time.Duration, ok bool) {
 	case v.Role == topology.RolePrimary:
 		return 0, true
 	default:
-		return v.Lag, v.Lag >= 0
+		lag = n.Lag(v)
+		return lag, lag >= 0
 	}
 }
 

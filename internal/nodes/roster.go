@@ -146,6 +146,7 @@ func (r *roster) follow(view *topology.View) {
 		changed, problem = removed || added, cmp.Or(problem, unused)
 	}
 	r.exclude(r.set.Latest())
+	r.noteLags(r.set.Latest())
 	if !changed {
 		r.report(problem)
 	}

@@ -74,6 +74,8 @@ func New(cfg Config) *Set {
 	}
 	if cfg.Patroni != nil {
 		s.roster = newRoster(s, directory{name: "patroni", every: patroniEvery, early: true, list: cfg.Patroni})
+	} else if d, ok := s.auroraDirectory(); ok && s.companions == nil {
+		s.roster = newRoster(s, d)
 	}
 	if cfg.SleepAfter > 0 {
 		s.sleeper = &sleeper{set: s, after: cfg.SleepAfter, alarm: make(chan struct{}, 1)}
