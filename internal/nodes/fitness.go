@@ -52,7 +52,8 @@ type fitness struct {
 	connectedAt time.Time // guarded by mu; when the last connection was made
 	startedAt   time.Time // guarded by mu; start time of the server, from the first probe after connectedAt; zero before that probe
 
-	refusal atomic.Pointer[refusal] // nil if there was none since the last connection
+	refusal atomic.Pointer[refusal]   // nil if there was none since the last connection
+	listed  atomic.Pointer[listedLag] // nil unless a directory has told the lag
 
 	pooled    atomic.Bool   // whether each answer may come from another server, so that no position is kept
 	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
@@ -126,7 +127,7 @@ func (f *fitness) viewed(before, after *topology.Node, now time.Time) {
 
 // setLag notes the replica's lag, which the balancer compares with max_lag. A replica with an
 // unknown lag (-1) still gets reads.
-func (f *fitness) setLag(lag time.Duration) { f.load.SetLag(lag) }
+func (f *fitness) setLag(lag time.Duration) { f.load.SetLag(f.listed.Load().or(lag)) }
 
 // failed weighs a connection that could not be made or that broke.
 func (f *fitness) failed(err error) {
