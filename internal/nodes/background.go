@@ -17,6 +17,6 @@ func (s *Set) watch(ctx context.Context) {
 		<-listed.Done()
 	}
 	if err := s.prober.Run(ctx); ctx.Err() == nil {
-		s.cfg.Log.Error("probes have stopped: the driver no longer notices changes of the cluster", "error", err)
+		s.cfg.Log.ErrorContext(ctx, "probes have stopped: the driver no longer notices changes of the cluster", "error", err)
 	}
 }

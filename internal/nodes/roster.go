@@ -160,7 +160,7 @@ func (r *roster) report(problem error) {
 		r.warned = false
 	case !r.warned:
 		r.warned = true
-		r.set.cfg.Log.Warn("list of members not followed: the driver keeps its nodes", "source", r.name, "error", problem)
+		r.set.cfg.Log.Warn("list of members not followed: the driver keeps its nodes", "listed_by", r.name, "error", problem)
 	}
 }
 
@@ -221,7 +221,7 @@ func (r *roster) addListed(view *topology.View) (changed bool, unused error) {
 			unused = fmt.Errorf("member %.100q is not used: %.200s", m.Addr, strings.TrimPrefix(err.Error(), "helios: "))
 			continue
 		}
-		s.cfg.Log.Info("node added: the cluster lists it", "node", m.Addr, "source", r.name)
+		s.cfg.Log.Info("node added: the cluster lists it", "node", m.Addr, "listed_by", r.name)
 		changed = true
 	}
 	return changed, unused
