@@ -47,3 +47,13 @@ func TestPingFindsAPooler(t *testing.T) {
 		t.Errorf("ping = %d, %q, want the pooler and its mode:\n%s", code, stderr, out)
 	}
 }
+
+func TestPingCountsTheServersBehindABalancer(t *testing.T) {
+	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
+	all := fronts.Listener{Addr: fronts.Addr(t), Servers: []string{cluster.Nodes[0].Addr(), cluster.Nodes[1].Addr()}}
+	fronts.StartHAProxy(t, all)
+	code, out, stderr := runHelios(pgtest.Context(t), "", "ping", "--timeout", "1m", "helios://postgres@"+all.Addr+"/postgres?sslmode=disable&probe_timeout=1m")
+	if code != cli.ExitOK || !strings.Contains(out, all.Addr+": 2 servers\n") {
+		t.Errorf("ping = %d, %q, want two servers:\n%s", code, stderr, out)
+	}
+}
