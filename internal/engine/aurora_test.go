@@ -21,7 +21,8 @@ const (
 
 type instances = atomic.Pointer[[][]any]
 
-// playAurora is like play, with three instances. The DSN names only the writer endpoint, which always leads to n1.
+// playAurora is like play, with three instances. The DSN names only the writer endpoint, which leads to n1 until n1
+// runs as a replica.
 func playAurora(t *testing.T, params string, isAurora bool, f func(s *stage, rows *instances)) {
 	synctest.Test(t, func(t *testing.T) {
 		s, rows := &stage{T: t, Cluster: pgfake.NewCluster(3), hosts: []string{auroraWriter}}, new(instances)
@@ -33,7 +34,11 @@ func playAurora(t *testing.T, params string, isAurora bool, f func(s *stage, row
 			s.ActLikeAurora(func() [][]any { return *rows.Load() })
 		}
 		s.open(params, helios.WithLookupFunc(func(_ context.Context, host string) ([]string, error) {
-			return []string{strings.TrimSuffix(strings.Replace(host, auroraWriter, "n1", 1), auroraDomain)}, nil
+			writer := "n1"
+			if !s.Node(1).IsPrimary() {
+				writer = s.Primary().Name
+			}
+			return []string{strings.TrimSuffix(strings.Replace(host, auroraWriter, writer, 1), auroraDomain)}, nil
 		}))
 		defer s.close()
 		s.pass(2 * time.Second)
@@ -98,6 +103,15 @@ func TestAFailoverOfAuroraNeedsNoChangeOfDNS(t *testing.T) {
 		s.exec(s.Context(), s.db, auroraWrite)
 		s.wantExecuted(auroraWrite, "n1", "n2")
 		s.wantReadsOn("n2")
+
+		s.Node(1).Follow(s.Node(2)) // now DNS follows
+		s.Node(1).Start()
+		for range 100 {
+			s.exec(s.Context(), s.db, auroraWrite)
+		}
+		s.pass(time.Minute)
+		s.wantReadsOn("n1")
+		s.wantNodes(auroraWriter + " n3" + auroraDomain + " n1" + auroraDomain)
 	})
 }
 

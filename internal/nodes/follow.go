@@ -75,6 +75,10 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 	case topology.StateUp:
 		n.pool.Warm()
 	case topology.StateRefused:
+		if was == topology.StateUp && old.StartedAt.Equal(now.StartedAt) && twinIn(s.View().Nodes, now) != nil {
+			n.pool.Retire("") // only the name of the server has changed, so its statements may end normally
+			return
+		}
 		n.pool.Fence(fault.Unsent(n.name, errors.New(now.Reason)))
 	case topology.StateDown:
 		s.running.Go(func() { s.fenceIfStillDown(n) })

@@ -51,6 +51,16 @@ type twin struct {
 	started time.Time // of the server; after a restart, the name may lead to another one
 }
 
+// twinIn returns the first of nodes that is up and the same server as v, under another name; nil if there is none.
+func twinIn(nodes []topology.Node, v *topology.Node) *topology.Node {
+	for i := range nodes {
+		if o := &nodes[i]; o.Name != v.Name && o.State == topology.StateUp && o.Role == v.Role && !o.StartedAt.IsZero() && o.StartedAt.Equal(v.StartedAt) && o.SystemID == v.SystemID {
+			return o
+		}
+	}
+	return nil
+}
+
 // A RosterStatus describes the last answer of a directory. It has only Source until the first answer is in force.
 type RosterStatus struct {
 	Source  string
@@ -189,11 +199,11 @@ func (r *roster) removeUnlisted(view *topology.View) (changed bool) {
 			continue
 		}
 		if v := &view.Nodes[own]; r.lists(name) {
-			i := slices.IndexFunc(view.Nodes[:own], func(o topology.Node) bool { return o.State == topology.StateUp && v.SameServer(&o) })
-			if i < 0 || v.State != topology.StateRefused {
+			other := twinIn(view.Nodes[:own], v)
+			if other == nil || v.State != topology.StateRefused {
 				continue
 			}
-			r.twins[name], why = twin{view.Nodes[i].Name, view.Nodes[i].StartedAt}, "is the same server as "+view.Nodes[i].Name
+			r.twins[name], why = twin{other.Name, other.StartedAt}, "is the same server as "+other.Name
 		}
 		s.cfg.Log.Info("node removed", "node", name, "reason", why)
 		for _, behind := range n.entrance.nodes() {
