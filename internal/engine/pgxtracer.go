@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/router"
 )
 
 // A pgxTracer tells the witness of a connection what pgx executes, and notes the names of prepared statements. It
@@ -30,6 +31,20 @@ func beginCall(ctx context.Context, conn *pgx.Conn, texts ...string) {
 	}
 }
 
+// checkPooler returns a context that has ended if a pooler is in the way of one of the texts.
+func checkPooler(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
+	p := front.Guarding(conn)
+	if !p.Shares {
+		return ctx
+	}
+	for _, sql := range texts {
+		if stmt := router.Classify(sql); stmt.Is(router.NeedsSession) {
+			return p.Stop(ctx, stmt.Reason)
+		}
+	}
+	return ctx
+}
+
 // endCall is the counterpart of beginCall.
 func endCall(conn *pgx.Conn) {
 	if w := WitnessOf(conn); w != nil {
@@ -43,7 +58,7 @@ func (t pgxTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx
 	if t.next != nil {
 		ctx = t.next.TraceQueryStart(ctx, conn, data)
 	}
-	return front.Check(ctx, conn, data.SQL)
+	return checkPooler(ctx, conn, data.SQL)
 }
 
 // TraceQueryEnd implements pgx.QueryTracer.
@@ -64,7 +79,7 @@ func (t pgxTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx
 	if next, ok := t.next.(pgx.BatchTracer); ok {
 		ctx = next.TraceBatchStart(ctx, conn, data)
 	}
-	return front.Check(ctx, conn, texts...)
+	return checkPooler(ctx, conn, texts...)
 }
 
 // TraceBatchQuery implements pgx.BatchTracer.
@@ -110,7 +125,10 @@ func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data p
 	if next, ok := t.next.(pgx.PrepareTracer); ok {
 		ctx = next.TracePrepareStart(ctx, conn, data)
 	}
-	return front.CheckName(ctx, conn, data.Name)
+	if p := front.Guarding(conn); p.Unnamed && data.Name != "" {
+		return p.Stop(ctx, "Prepare with a name")
+	}
+	return ctx
 }
 
 // TracePrepareEnd implements pgx.PrepareTracer.

@@ -9,8 +9,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/heliosdb/helios/router"
 )
 
 // Mode is the mode of poolers that a DSN names. It has the values of helios.PoolerMode.
@@ -77,7 +75,7 @@ func (p Pooler) Refuse(what string) error {
 }
 
 // Guard changes config for a connection that the application may use through pgx. pgx then executes no statement of
-// another client, and Check works for the connection.
+// another client, and Guarding works for the connection.
 func (p Pooler) Guard(config *pgx.ConnConfig) {
 	if !p.Shares {
 		return
@@ -99,30 +97,14 @@ func (p Pooler) Guard(config *pgx.ConnConfig) {
 // poolerKey is the key of the Pooler in the custom data of a connection with a Guard.
 const poolerKey = "helios_pooler"
 
-// Check is for a tracer of conn. If a pooler is in the way of one of the texts, it returns a context that has
-// ended, so that pgx sends nothing.
-func Check(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
-	p, guarded := conn.PgConn().CustomData()[poolerKey].(Pooler)
-	if !guarded {
-		return ctx
-	}
-	for _, sql := range texts {
-		if stmt := router.Classify(sql); stmt.Is(router.NeedsSession) {
-			return p.stop(ctx, stmt.Reason)
-		}
-	}
-	return ctx
+// Guarding returns the pooler whose Guard conn has. It is the zero Pooler if there is none.
+func Guarding(conn *pgx.Conn) Pooler {
+	p, _ := conn.PgConn().CustomData()[poolerKey].(Pooler)
+	return p
 }
 
-// CheckName is like Check, for a statement that pgx prepares under a name.
-func CheckName(ctx context.Context, conn *pgx.Conn, name string) context.Context {
-	if p, _ := conn.PgConn().CustomData()[poolerKey].(Pooler); p.Unnamed && name != "" {
-		return p.stop(ctx, "Prepare with a name")
-	}
-	return ctx
-}
-
-func (p Pooler) stop(ctx context.Context, what string) context.Context {
+// Stop is for a tracer of pgx. It returns a context that has ended with the error of Refuse, so that pgx sends nothing.
+func (p Pooler) Stop(ctx context.Context, what string) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	cancel()
 	return refused{ctx, p.Refuse(what)}

@@ -3,7 +3,6 @@ package nodes
 import (
 	"context"
 	"errors"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -235,8 +234,8 @@ func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 	if len(kept) == 0 {
 		return false
 	}
-	for _, n := range slices.Collect(maps.Keys(gone)) {
-		e.set.cfg.Log.Info("server has left an address", "node", n.name, "reason", gone[n])
+	for n, why := range gone {
+		e.set.cfg.Log.Info("server has left an address", "node", n.name, "reason", why)
 		e.set.dismiss(n)
 	}
 	return changed || len(gone) > 0

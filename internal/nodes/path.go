@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,9 +81,7 @@ func (n *Node) steer(config *pgx.ConnConfig) *front.Path {
 func (n *Node) connectOwn(ctx context.Context, config *pgx.ConnConfig, parameters map[string]string) (*pgconn.PgConn, error) {
 	if !n.plain.Load() {
 		with := config.Config.Copy()
-		for name, value := range parameters {
-			with.RuntimeParams[name] = value
-		}
+		maps.Copy(with.RuntimeParams, parameters)
 		if conn, err := pgconn.ConnectConfig(ctx, with); !front.RefusesParameter(err) {
 			return conn, err
 		}

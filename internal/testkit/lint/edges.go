@@ -143,7 +143,7 @@ func Edges() []Edge { //nolint:funlen // a table
 			Why: "lag/stats only calculates too, but with a library for quantiles that the driver does not need",
 		},
 		{
-			From: []string{"./topology/watch"}, Only: []string{"./topology", "./internal/wait", "github.com/jackc/pgx/v5/...", "golang.org/x/sync/..."},
+			From: []string{"./topology/watch"}, Only: []string{"./topology", "./internal/front", "./internal/wait", "github.com/jackc/pgx/v5/...", "golang.org/x/sync/..."},
 			Why: "watch reports what it sees to a topology.Board: the packages above it act on that",
 		},
 		{
@@ -165,7 +165,7 @@ func Edges() []Edge { //nolint:funlen // a table
 		{
 			From:  []string{"./pool"},
 			Never: []string{".", "./router/...", "./topology/watch/...", "./lag/...", "./server/..."},
-			Only:  []string{"./wal", "./internal/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
+			Only:  []string{"./wal", "./internal/front", "./internal/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
 			Why:   "a pool manages connections to one node: the packages above it classify and route statements",
 		},
 		{
