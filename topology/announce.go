@@ -116,6 +116,9 @@ func (v *View) abandoned(b *Bulletin, nodeOf []int) bool {
 	if b.Phase != phaseReady || b.Timeline == 0 || b.Timeline >= v.Timeline || b.Timeline < v.Told.Timeline {
 		return false
 	}
+	if v.Timeline-b.Timeline > mostAbandoned {
+		return false
+	}
 	later := v.firstTold.Heard && (b.Epoch > v.firstTold.Epoch || b.Epoch == v.firstTold.Epoch && !v.firstTold.Ready)
 	for j := range v.Nodes {
 		n := &v.Nodes[j]
@@ -129,6 +132,10 @@ func (v *View) abandoned(b *Bulletin, nodeOf []int) bool {
 	}
 	return true
 }
+
+// mostAbandoned is the greatest number of timelines that a cluster gives up at once. The timeline of servers that
+// refuse the WAL functions is further away: it is no real one.
+const mostAbandoned = 1000
 
 // rejoined reports whether the server was restarted after it was on its highest timeline, and is
 // now reported as a replica on t or an older timeline.

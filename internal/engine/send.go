@@ -214,6 +214,9 @@ func (r *run) markState() {
 		r.conn.DirtyStatements()
 	}
 	if tx := r.dc.tx; tx != nil {
+		if tx.identity.XID == 0 {
+			tx.identity = pool.Identity{} // that the transaction had no ID says nothing about this statement
+		}
 		tx.beforeSend(&r.q)
 		tx.notifies = tx.notifies || stmt.Is(router.MayNotify)
 	}

@@ -3,6 +3,7 @@ package engine_test
 import (
 	"context"
 	"database/sql"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,6 +111,28 @@ func TestACommitGetsAllTheTimeThatTheCallerGives(t *testing.T) {
 			s.Node(1).Inject("COMMIT", 1, pgfake.Fault{Delay: time.Minute})
 			s.wantError("Commit", tx.Commit(), want)
 			s.pass(time.Minute)
+		})
+	}
+}
+
+// A transaction without an ID has written nothing. But a later read may write through a view.
+func TestALostCommitOfATransactionWithoutAnID(t *testing.T) {
+	const nothing = "UPDATE t SET v = 1 WHERE false"
+	for last, want := range map[string]error{nothing: helios.ErrNotCommitted, where: helios.ErrOutcomeUnknown} {
+		play(t, 2, "", func(s *stage) {
+			s.Handle(nothing, pgfake.Reply{Tag: "UPDATE 0"})
+			s.HandleFunc(func(_ *pgfake.Node, sql string) (pgfake.Reply, bool) {
+				return pgfake.Row(nil, int64(1), nil, nil, "000000010000000000000001"), strings.Contains(sql, "pg_current_xact_id_if_assigned")
+			})
+			s.wantError(last, lostAnswers["executed, and the server lives"].lose(s, func() error {
+				tx, err := s.db.Begin()
+				if err != nil {
+					return err
+				}
+				s.exec(s.Context(), tx, nothing)
+				s.exec(s.Context(), tx, last)
+				return tx.Commit()
+			}), want)
 		})
 	}
 }

@@ -27,6 +27,7 @@ type entrance struct {
 
 	mu       sync.Mutex     // held during a search
 	absent   map[string]int // guarded by mu; for each record of a node, the number of look-ups in a row without it
+	silent   map[*Node]int  // guarded by mu; for each node that is down, the number of searches in a row that have found it so
 	rotating bool           // guarded by mu; whether the name has only some of its records at a time
 }
 
@@ -35,6 +36,8 @@ const (
 	searchEvery = 20
 	// maxServers limits the nodes of one entrance.
 	maxServers = 32
+	// silentSearches is the number of searches that leave a node alone although it is down. It may only be slow.
+	silentSearches = 3
 	// drainLimit is the time that the statements of a node get after its record has disappeared.
 	drainLimit = time.Minute
 )
@@ -216,10 +219,13 @@ func (e *entrance) add(f *find, all []*Node) *Node {
 func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 	e.countAbsent(all, records)
 	var kept []*Node
-	gone := map[*Node]error{}
+	gone, silent := map[*Node]error{}, e.silent
+	e.silent = map[*Node]int{}
 	for _, n := range all {
 		p, started := n.path.Load(), n.started.Load()
 		switch {
+		case n.isDown() && silent[n] < silentSearches:
+			e.silent[n] = silent[n] + 1
 		case n.isDown():
 			gone[n] = errors.New("it does not answer")
 		case p == nil:
