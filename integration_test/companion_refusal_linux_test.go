@@ -102,8 +102,9 @@ func TestALonePrimaryIsNotStoppedForRefusingSessions(t *testing.T) {
 	n := primaryOf(t, c)
 	postmaster := postmasterOf(t, n)
 	startup := holdInCrashRecovery(t, n)
-	awaitHealthRoute(t, n, "/health", http.StatusServiceUnavailable, "recovery")
-	awaitFinding(t, c, "refuses_sessions", n, "recovery")
+	const refusal = "the database system is" // "in recovery mode", or later "not yet accepting connections"
+	awaitHealthRoute(t, n, "/health", http.StatusServiceUnavailable, refusal)
+	awaitFinding(t, c, "refuses_sessions", n, refusal)
 	began := time.Now()
 	awaitBulletin(t, c, "promote_budget has passed twice", func(b *topology.Bulletin) bool {
 		return b.Nodes[0].State == "starting" && time.Since(began)-b.Nodes[0].Age > 4*time.Second

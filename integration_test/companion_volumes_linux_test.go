@@ -138,9 +138,14 @@ func TestAReinitWithoutSpaceIsRefused(t *testing.T) {
 	used := int64(st.Blocks-st.Bfree) * st.Bsize
 	pgtest.OK(t, syscall.Mount("", volume, "", syscall.MS_REMOUNT, "size="+strconv.FormatInt(used+40<<20, 10)))
 	started := answerOf(t, n, "pg_postmaster_start_time()")
-	if _, err := operator(t, c.Nodes...).Reinit(pgtest.Context(t), n.Name); err == nil || !strings.Contains(err.Error(), "not enough space") {
-		t.Fatalf("Reinit = %v, want a refusal for lack of space", err)
-	}
+	orders := operator(t, c.Nodes...)
+	await(t, "a refusal for lack of space", func() bool {
+		_, err := orders.Reinit(pgtest.Context(t), n.Name)
+		if err == nil {
+			t.Fatal("Reinit = nil, want a refusal for lack of space")
+		}
+		return strings.Contains(err.Error(), "not enough space") // a busy machine may be without a leader for a moment
+	})
 	awaitBulletin(t, c, "n2 streams", companions.Healthy(2))
 	if now := answerOf(t, n, "pg_postmaster_start_time()"); now != started {
 		t.Errorf("n2 was started at %q, want %s", now, started)
