@@ -137,7 +137,7 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		if l.names == nil {
 			l.names = map[string]string{}
 		}
-		l.active, l.witness.node, l.witness.standby = true, dc.heldNode, dc.held.InRecovery()
+		l.active, l.witness.node, l.witness.standby = true, dc.heldNode, dc.heldOnStandby()
 		data := dc.held.Peek().PgConn().CustomData()
 		data[witnessKey], data[namesKey] = l.witness, l.names
 		dc.held.Lend(l.witness)
@@ -152,6 +152,11 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 // again on the primary.
 func (dc *Conn) canLeaveReplica() bool {
 	return dc.tx != nil && dc.tx.onReplica && dc.tx.reads == 0 && !dc.busy && dc.held.TxStatus() == 'T'
+}
+
+// heldOnStandby reports whether the held connection goes to a standby. PostgreSQL 13 and poolers do not report that.
+func (dc *Conn) heldOnStandby() bool {
+	return dc.held.InRecovery() || dc.tx != nil && dc.tx.onReplica || dc.cluster.config.ReplicasOnly && dc.heldNode != dc.cluster.nodes.Routes().Primary
 }
 
 // obtain makes dc hold a connection to the primary, on which the transaction has begun if there is one.
