@@ -355,16 +355,19 @@ func (k *ledgerWriters) awaitSame(primary *companions.Node) {
 	}
 }
 
-// noSlotHoldsWAL fails the test if the primary has an inactive replication slot.
+// noSlotHoldsWAL fails the test if a replication slot of the primary stays inactive.
 func (k *ledgerWriters) noSlotHoldsWAL(primary *companions.Node) {
 	k.t.Helper()
 	conn := connectTo(k.t, primary)
 	defer conn.Close(context.Background())
-	var slots int
-	pgtest.OK(k.t, conn.QueryRow(pgtest.Context(k.t), "SELECT count(*) FROM pg_replication_slots WHERE NOT active").Scan(&slots))
-	if slots > 0 {
-		k.t.Errorf("%d inactive slots hold WAL on %s", slots, primary.Name)
-	}
+	pgtest.OK(k.t, poll(pgtest.Context(k.t), 50*time.Millisecond, func() error {
+		var slots string
+		err := conn.QueryRow(pgtest.Context(k.t), "SELECT coalesce(string_agg(slot_name, ' '), '') FROM pg_replication_slots WHERE NOT active").Scan(&slots)
+		if err == nil && slots != "" {
+			err = fmt.Errorf("inactive slots hold WAL on %s: %s", primary.Name, slots)
+		}
+		return err
+	}))
 }
 
 // connectTo opens a connection to a node without the driver. It waits until the server has started.
