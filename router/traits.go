@@ -59,6 +59,8 @@ const (
 	// NeedsSession means that the text leaves or uses state of the server session that outlasts its transaction.
 	// What functions of the application do is not known.
 	NeedsSession
+	// ChangesRows means that the first statement is INSERT, UPDATE, DELETE or MERGE.
+	ChangesRows
 
 	traitsKnown Trait = 1 << 31
 )
@@ -100,6 +102,7 @@ func (s *Statement) findTraits() uint32 {
 	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || s.SetsLocal && s.setsBuiltInParameter())
 	set(MayNotify, all&Opaque != 0 || s.Class >= Write && s.hasName("notify", "pg_notify"))
 	set(NeedsSession, s.needsSession())
+	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }

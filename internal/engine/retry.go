@@ -254,6 +254,7 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 		return false
 	case err != nil: // the reason is unknown, but the write was refused
 		n.Blame(err)
+	case r.conn.Pooled() && t.repeated < pooledRefusals: // the question may have reached another server
 	default: // the server accepts writes again, or a trigger has made the transaction read-only
 		if t.readOnlyRefusals++; t.readOnlyRefusals > 1 {
 			return false
@@ -269,6 +270,9 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 func (r *run) mayBeReadOnly() bool {
 	return r.touchedBefore || r.conn.Touched() && r.q.stmt.Class > router.Write
 }
+
+// pooledRefusals is the number of repetitions behind a pooler before such a refusal counts.
+const pooledRefusals = 8
 
 // maxRefusals is the maximum number of repetitions after a node has refused a write as read-only.
 const maxRefusals = 100

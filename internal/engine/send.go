@@ -188,6 +188,7 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 // requirePrimary makes the call fail on a standby, to which a pooler may pass it.
 func (r *run) requirePrimary(call *pool.Call) {
 	switch stmt := r.q.stmt; {
+	case stmt.Count == 1 && stmt.Is(router.ChangesRows): // a standby refuses it anyway
 	case call.Text == "":
 		call.OnPrimary, call.CheckApart = true, r.dc.tx != nil || stmt.Class > router.Write
 	case !r.q.writes() && r.dc.tx == nil: // a standby refuses the writes of other texts
