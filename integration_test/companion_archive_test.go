@@ -229,9 +229,10 @@ func TestTheArchiveIsCompleteAfterTwoFailovers(t *testing.T) {
 // The archive gets none of that WAL, and all of the cluster's.
 func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 	binaries, err := pgctl.FindBinaries()
-	if err != nil {
+	if err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
 	}
+	pgtest.OK(t, err)
 	conf := refusingCommand
 	if binaries.Major() >= 15 {
 		conf = "archive_library = basic_archive\nbasic_archive.archive_directory = 'ARCHIVE'\n"
