@@ -8,7 +8,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
-// The guarantees hold with the plain connection string, whatever is between program and servers.
+// The guarantees hold with the plain connection string, behind each kind of pooler and balancer.
 func TestGuaranteesHoldBehindFronts(t *testing.T) {
 	for _, tt := range []struct {
 		name  string

@@ -64,8 +64,8 @@ func withNodes(err error, r *nodes.Routes) error {
 // worthWaiting reports whether q should wait after the error err, because a node may become
 // suitable within failover_wait. With replica_fallback=error, a read waits in two cases: until a
 // replica has caught up, or until a primary has returned the position of earlier writes. The read
-// does not wait if there is no replica, or if the application must first give back a connection
-// that it has borrowed from the driver.
+// does not wait if there is no replica, or if the application must first close the results
+// of a write.
 func (c *chooser) worthWaiting(q *query, err error) bool {
 	if errors.Is(err, fault.ErrNoReplica) && c.config.NoFallback {
 		return errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition) && !q.session.IsLent()

@@ -16,7 +16,7 @@ import (
 
 // A Path says how connections reach a server. It is immutable.
 type Path struct {
-	Addr    string // what was dialled: IP address and port, or a socket
+	Addr    string // the dialled IP address and port, or the path of a socket
 	TLS     bool
 	Direct  bool  // whether the server itself listens at Addr
 	Started int64 // the server's start time in Unix microseconds, which identifies it; 0 if Direct or Pooler.Shares
@@ -79,8 +79,11 @@ func sameAddr(a, b string) bool {
 // ReadCommitted precedes a query in the same text. A standby refuses queries if sessions are serializable by default.
 const ReadCommitted = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; `
 
+// StartedSQL is the start time of the server in Unix microseconds. Probes and other connections compare their results.
+const StartedSQL = `pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint`
+
 const askSQL = ReadCommitted + `SELECT pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port(),` +
-	` pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint`
+	` ` + StartedSQL
 
 // Ask asks the server about itself.
 func Ask(ctx context.Context, conn *pgconn.PgConn) (Answer, error) {

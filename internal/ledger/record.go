@@ -63,9 +63,7 @@ func (l *Ledger) record(w *Write, tables router.Tables) error {
 		l.MayHaveWritten(n, w.Session)
 		return fault.Unknown(n.Name(), errNotReplicated)
 	case w.Call.CommitLSN != 0:
-		if w.Commit != pool.CommitReplicated {
-			l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
-		}
+		l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
 		return l.position(n, w.Session, w.Call, 0, w.Asked, tables)
 	case w.DeferredOn != 0:
 		l.verdict.wrote(w.Commit, session.Token{})

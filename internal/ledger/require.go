@@ -132,7 +132,7 @@ func (l *Ledger) LocateOnPrimary(s *session.State) uint64 {
 }
 
 // Locate finds out the positions of all writes of the session so far, and reports whether it has
-// succeeded. It fails while the application may be writing through pgx.
+// succeeded. It fails while the application reads the results of a write that has not ended.
 func (l *Ledger) Locate(ctx context.Context, s *session.State, turn time.Duration) bool {
 	return !s.IsLent() && l.learnPosition(ctx, s, turn) == nil
 }

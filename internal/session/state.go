@@ -28,7 +28,7 @@ type State struct {
 	lastAcked     atomic.Uint64 // the last of them that was reported to the application as successful
 	lastUnflushed atomic.Uint64 // the last of them that may have been committed without waiting for its flush
 	lastOwn       atomic.Uint64 // the last of them that the session has made itself
-	lent          atomic.Int64  // connections on which the application may be writing through pgx
+	lent          atomic.Int64  // writes whose results the application reads before the write has ended
 
 	// onReplica contains the newest data that the session has read on replicas. The primary may not show
 	// this data yet, because its commit still waits for standbys.
@@ -196,13 +196,13 @@ func (s *State) Clone() *State {
 	return c
 }
 
-// Lend records that the application may write on a connection through pgx, until TakeBack.
+// Lend records that the application has results of a write that has not ended, until TakeBack.
 func (s *State) Lend() { s.lent.Add(1) }
 
-// IsLent reports whether the application may be writing through pgx.
+// IsLent reports whether there is such a write.
 func (s *State) IsLent() bool { return s.lent.Load() > 0 }
 
-// TakeBack records that the application has stopped using a connection through pgx.
+// TakeBack records that such a write has ended.
 func (s *State) TakeBack() {
 	s.WroteAtUnknownLSN(true, router.Tables{})
 	s.lent.Add(-1)

@@ -58,15 +58,12 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` (SELECT CASE WHEN source IN ('configuration file', 'command line') THEN 'on' ELSE 'off' END` +
 	` FROM pg_catalog.pg_settings WHERE name = 'default_transaction_read_only') ELSE 'off' END,` +
 	` pg_catalog.current_setting('server_version_num'),` +
-	` ` + startedSQL + `,` +
+	` ` + front.StartedSQL + `,` +
 	` pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('pg_catalog.pg_read_file(text,bigint,bigint,boolean)'), 'EXECUTE'),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
 	` pg_catalog.pg_current_snapshot()::pg_catalog.text, pg_catalog.current_setting('synchronous_standby_names'),` +
 	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END,` +
 	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port()`
-
-// startedSQL is the start time of the server in Unix microseconds.
-const startedSQL = `pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint`
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +

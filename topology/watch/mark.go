@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -128,7 +129,7 @@ func (w *watcher) findMark(v *topology.View) error {
 		}
 		return nil
 	}
-	row, err := w.asker.query(`SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relname = '`+m.name+`'), `+startedSQL, 2)
+	row, err := w.asker.query(`SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relname = '`+m.name+`'), `+front.StartedSQL, 2)
 	if err != nil || string(row[0]) != "t" {
 		return err
 	}
