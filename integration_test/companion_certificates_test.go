@@ -34,7 +34,7 @@ func TestPostgreSQLUsesRenewedCertificates(t *testing.T) {
 	await(t, n.Name+" to use the certificate that was renewed while its companion was down", func() bool { return servedCertificate(t, n) != before })
 }
 
-// renewCertificate renews the certificate of a node, as docs/companion.md says.
+// renewCertificate renews the certificate of a node, as docs/maintenance.md says.
 func renewCertificate(t testing.TB, n *companions.Node) {
 	t.Helper()
 	at := slices.IndexFunc(n.Flags, func(flag string) bool { return strings.HasPrefix(flag, "--tls=") })

@@ -17,7 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/pgctl"
 )
 
-// operatorOfDocs sets up clusters as docs/companion.md describes. Commands, files and connection
+// operatorOfDocs sets up clusters as the manual describes. Commands, files and connection
 // strings come from the page. Hosts, ports and directories are replaced by those of the test.
 type operatorOfDocs struct {
 	t       *testing.T
@@ -28,7 +28,7 @@ type operatorOfDocs struct {
 	servers []*osexec.Cmd     // companions that were started
 }
 
-// Operators can set up a cluster with the commands of docs/companion.md, on one machine and
+// Operators can set up a cluster with the commands of the manual, on one machine and
 // on three.
 func TestDocsCompanion(t *testing.T) {
 	if _, err := pgctl.FindBinaries(); err != nil && os.Getenv("CI") != "true" {
@@ -36,13 +36,13 @@ func TestDocsCompanion(t *testing.T) {
 	}
 	programs := t.TempDir()
 	buildGo(t, filepath.Join(programs, "helios"), modulePath+"/cmd/helios")
-	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs)) })
-	t.Run("three machines", func(t *testing.T) { followThreeMachines(newOperatorOfDocs(t, programs)) })
+	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs, "companion.md")) })
+	t.Run("three machines", func(t *testing.T) { followThreeMachines(newOperatorOfDocs(t, programs, "setup.md")) })
 }
 
-func newOperatorOfDocs(t *testing.T, programs string) *operatorOfDocs {
+func newOperatorOfDocs(t *testing.T, programs, file string) *operatorOfDocs {
 	t.Helper()
-	page, err := os.ReadFile("../docs/companion.md")
+	page, err := os.ReadFile("../docs/" + file)
 	pgtest.OK(t, err)
 	dir, err := pgctl.MakeTempDir("helios-docs-")
 	pgtest.OK(t, err)
@@ -129,13 +129,13 @@ func followThreeMachines(o *operatorOfDocs) {
 	}
 	o.places = strings.NewReplacer(append([]string{"db1,db2,db3", strings.Join(hosts, ",")}, places...)...)
 
-	o.find("### 1. Make certificates")
+	o.find("## 1. Make certificates")
 	for command := range strings.Lines(o.example("sh")) {
 		o.run(strings.TrimSpace(command))
 	}
-	o.find("### 2. Write the configuration")
+	o.find("## 2. Write the configuration")
 	first := o.example("ini")
-	o.find("### 3. Start the companions")
+	o.find("## 3. Start the companions")
 	_, command, _ := strings.Cut(o.example("ini"), "ExecStart=/usr/local/bin/")
 	command, _, _ = strings.Cut(command, "\n")
 	for _, n := range []string{"1", "2", "3"} {
@@ -144,7 +144,7 @@ func followThreeMachines(o *operatorOfDocs) {
 	}
 	o.awaitNodes(strings.TrimSpace(o.example("sh")))
 
-	o.find("### 4. Connect programs")
+	o.find("## 4. Connect programs")
 	o.onPrimary(hosts[0], o.example("sql"))
 	o.write(strings.TrimSpace(o.example("")))
 	o.stop()
@@ -186,7 +186,7 @@ func (o *operatorOfDocs) find(heading string) {
 	o.t.Helper()
 	_, rest, found := strings.Cut(o.page, "\n"+heading+"\n")
 	if !found {
-		o.t.Fatalf("docs/companion.md has no more %q", heading)
+		o.t.Fatalf("the page has no more %q", heading)
 	}
 	o.page = rest
 }
@@ -197,7 +197,7 @@ func (o *operatorOfDocs) example(language string) string {
 	_, rest, found := strings.Cut(o.page, "\n```"+language+"\n")
 	text, rest, ends := strings.Cut(rest, "\n```\n")
 	if !found || !ends {
-		o.t.Fatalf("docs/companion.md has no more example in %q", language)
+		o.t.Fatalf("the page has no more example in %q", language)
 	}
 	o.page = rest
 	return text + "\n"

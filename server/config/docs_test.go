@@ -15,18 +15,18 @@ func TestDocumentationListsEveryKey(t *testing.T) {
 	for _, k := range config.Keys() {
 		of[k.Scope] = append(of[k.Scope], lint.Key{Name: k.Name, Default: k.Default, Values: k.Values, Help: k.Help})
 	}
-	readme.Compare(t, "../../docs/companion.md", "keys of a node", of[config.ScopeNode])
-	readme.Compare(t, "../../docs/companion.md", "keys of a cluster", of[config.ScopeCluster])
+	readme.Compare(t, "../../docs/configuration.md", "keys of a node", of[config.ScopeNode])
+	readme.Compare(t, "../../docs/configuration.md", "keys of a cluster", of[config.ScopeCluster])
 }
 
 // In async mode, a primary that is cut off acknowledges commits until its lease ends, and no standby
 // gets them.
 func TestDocumentationSaysWhatAPartitionLoses(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/companion.md")
+	docs, err := os.ReadFile("../../docs/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !regexp.MustCompile("(?m)^- In `async`, a primary that is cut off .*lease").Match(docs) {
-		t.Error("docs/companion.md does not say that a partition loses the commits of a lease in async mode")
+		t.Error("docs/configuration.md does not say that a partition loses the commits of a lease in async mode")
 	}
 }
