@@ -281,6 +281,7 @@ func (s *Server) handler() http.Handler {
 		}
 		return s.handleJoin(ctx, m)
 	}))
+	peers.HandleFunc("POST "+pathPlan, handle(s.plan))
 	peers.HandleFunc("POST "+pathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
 		return empty{}, s.order(ctx, o)
 	}))

@@ -50,6 +50,7 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"Done": reflect.TypeFor[api.Done](), "Error": reflect.TypeFor[api.Error](), "Health": reflect.TypeFor[api.Health](),
 		"History": reflect.TypeFor[api.History](), "Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),
 		"Member": reflect.TypeFor[failover.Member](), "Overview": reflect.TypeFor[api.Overview](), "Position": reflect.TypeFor[wal.Position](),
+		"Plan":      reflect.TypeFor[api.Plan](),
 		"Problem":   reflect.TypeFor[topology.Problem](),
 		"Quantiles": reflect.TypeFor[stats.Quantiles](), "ReplicaLag": reflect.TypeFor[stats.ReplicaReport](),
 		"Reported": reflect.TypeFor[topology.Reported](), "Sealed": reflect.TypeFor[failover.Sealed](), "Settings": reflect.TypeFor[api.Settings](),

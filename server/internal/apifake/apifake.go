@@ -134,6 +134,11 @@ func (c *Cluster) Do(ctx context.Context, o api.Order) error {
 	return do(ctx, o)
 }
 
+// Plan implements api.Planner. The only step is the name of the order.
+func (c *Cluster) Plan(_ context.Context, o api.Order) ([]string, error) {
+	return []string{o.Name()}, nil
+}
+
 // sampled is the time of the events in Sample.
 var sampled = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
