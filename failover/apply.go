@@ -34,6 +34,7 @@ func (s *State) Apply(c Command) (*State, error) {
 	add(c.Elect != nil, func(n *State) error { return n.elect(*c.Elect) })
 	add(c.Ready != nil, func(n *State) error { return n.ready(*c.Ready) })
 	add(c.SyncSet != nil, func(n *State) error { return n.changeSyncSet(*c.SyncSet) })
+	add(c.Formats != nil, func(n *State) error { return n.recordFormats(*c.Formats) })
 	if len(applied) != 1 {
 		return nil, fmt.Errorf("failover: a command must make exactly one change, not %d", len(applied))
 	}
@@ -120,6 +121,7 @@ func (s *State) leave(at time.Time, name string) error {
 	}
 	removed[name] = at
 	s.Removed = removed
+	s.forgetFormats()
 	return nil
 }
 

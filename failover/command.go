@@ -22,6 +22,10 @@ type Command struct {
 	Elect      *Elect      `json:"elect,omitempty"`
 	Ready      *Ready      `json:"ready,omitempty"`
 	SyncSet    *SyncSet    `json:"sync_set,omitempty"`
+
+	// The following commands need [FormatOperations]. They are pointers, so that a Command stays comparable.
+
+	Formats *map[string]Format `json:"formats,omitempty"` // replaces State.Formats
 }
 
 // Found begins epoch 1 in PhaseElected and names the first primary. This can be a new server, or

@@ -117,6 +117,9 @@ type State struct {
 	Switchover *Switchover  `json:"switchover,omitempty"` // the switchover in progress
 	Cancelled  string       `json:"cancelled,omitempty"`  // why the last switchover ended before its fence
 	History    []Transition `json:"history"`              // newest last; at most HistoryLimit
+
+	// Formats has the format that each member reported last. A member may be missing.
+	Formats map[string]Format `json:"formats,omitempty"`
 }
 
 // HistoryLimit is the number of transitions that a State keeps.

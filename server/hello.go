@@ -28,6 +28,8 @@ type hello struct {
 	Peers  bool   `json:"peers"`  // it has peers, so it takes part in the choice of a founder
 	Ballot uint64 `json:"ballot"` // identifies its offer to be the founder; 0 if it makes none
 	Backs  uint64 `json:"backs"`  // the Ballot that it supports; 0 for none
+
+	Format failover.Format `json:"format,omitempty"` // of the log that it knows
 }
 
 // An answer is the result of a greeting.
@@ -84,6 +86,7 @@ func (s *Server) describe() hello {
 		Self: s.cfg.Self, Run: s.run, Cluster: s.clusterID(), HasData: !s.cfg.Self.Witness && s.node.HasData(), Replica: isReplica(s.cfg.dataDir),
 		Alone: len(s.cfg.Join)+len(s.cfg.Peers) == 0, Peers: len(s.cfg.Peers) > 0,
 	}
+	h.Format = failover.CurrentFormat
 	h.Ballot, h.Backs = s.founding.ballots()
 	return h
 }

@@ -198,6 +198,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.becomeMember(ctx) })
 	group.Go(func() error { return s.yieldToClaim(ctx) })
 	group.Go(func() error { return s.recheckSubscribers(ctx) })
+	group.Go(func() error { return s.recordFormats(ctx) })
 	err := group.Wait()
 	s.work.Wait()
 	s.peers.close()
