@@ -38,13 +38,20 @@ func Help(commands func() []Command) Command {
 	}
 }
 
+// What the help and the man pages say about the whole program.
+const (
+	programAbout = "helios is a database/sql driver for PostgreSQL clusters. This program runs its companion server, and shows what the driver does."
+	programArgs  = "COMMAND [FLAGS] [ARGUMENTS]"
+	exitCodes    = "0 success, 1 failure or a problem found,\n2 wrong command line, 3 no companion answers, 4 a companion refused, 130 interrupted."
+)
+
 // listCommands lists all commands.
 func listCommands(w io.Writer, all []Command) error {
-	fmt.Fprint(w, "helios is a database/sql driver for PostgreSQL clusters. This program runs its companion server, and shows what the driver does.\n\nUsage: helios COMMAND [FLAGS] [ARGUMENTS]\n\n")
+	fmt.Fprintf(w, "%s\n\nUsage: helios %s\n\n", programAbout, programArgs)
 	if err := listAll(w, all); err != nil {
 		return err
 	}
-	_, err := fmt.Fprint(w, "\nhelios help COMMAND describes a command. Exit codes: 0 success, 1 failure or a problem found,\n2 wrong command line, 3 no companion answers, 4 a companion refused, 130 interrupted.\n")
+	_, err := fmt.Fprintf(w, "\nhelios help COMMAND describes a command. Exit codes: %s\n", exitCodes)
 	return err
 }
 
@@ -57,20 +64,28 @@ func listAll(w io.Writer, all []Command) error {
 	return table.Flush()
 }
 
-// help writes the description of a command and its flags.
-func (c *Command) help(w io.Writer) error {
+// flagSet returns the flags of a command. A group has none.
+func (c *Command) flagSet() *flag.FlagSet {
 	fs := NewFlagSet(c.Name)
 	if c.Parts == nil {
 		c.Flags(fs)
 	}
-	usage := "Usage: helios " + c.Name
+	return fs
+}
+
+// usage returns the form of the command line. fs has the command's flags.
+func (c *Command) usage(fs *flag.FlagSet) string {
+	usage := strings.TrimSpace("helios " + c.Name)
 	if hasFlags(fs) {
 		usage += " [FLAGS]"
 	}
-	if c.Args != "" {
-		usage += " " + c.Args
-	}
-	fmt.Fprintf(w, "helios %s: %s.\n\n%s\n\n%s\n", c.Name, c.Summary, usage, c.About)
+	return strings.TrimSpace(usage + " " + c.Args)
+}
+
+// help writes the description of a command and its flags.
+func (c *Command) help(w io.Writer) error {
+	fs := c.flagSet()
+	fmt.Fprintf(w, "helios %s: %s.\n\nUsage: %s\n\n%s\n", c.Name, c.Summary, c.usage(fs), c.About)
 	switch {
 	case c.Parts != nil:
 		fmt.Fprintln(w)
