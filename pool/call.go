@@ -212,6 +212,9 @@ func (c *Conn) Send(ctx context.Context) error {
 	if c.fresh != nil {
 		c.keepFresh()
 	}
+	if c.namedProof.inCall {
+		c.namedProof.complete(&c.out, c.owed)
+	}
 	if c.pooled && c.owed > 1 {
 		c.out.holdBack()
 	}

@@ -38,6 +38,7 @@ type Conn struct {
 	path            *front.Path // see Path
 	pooled, unnamed bool        // see front.Pooler
 	proof           front.Proof
+	namedProof      namedProof // used only if unnamed is set
 
 	beforeClose func(*pgx.Conn) // nil if there is none, or if it was called
 

@@ -110,6 +110,9 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 		if len(body) != 1 {
 			return EventEnd, false, errors.New("the server sent an invalid ReadyForQuery")
 		}
+		if c.unnamed && c.namedProof.ended(&c.out) {
+			return EventEnd, false, unfinished(c.out.send())
+		}
 		if found = c.takeReady(body[0]); found && c.call.due {
 			return EventEnd, false, c.sendDue()
 		}
@@ -306,6 +309,9 @@ func (c *Conn) takeParsed() {
 // takeError keeps the first error. The server skips all steps up to the next Sync.
 func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	r := &c.call
+	if c.namedProof.refused(r, m.Code) {
+		return
+	}
 	answer, at, atBind := pgconn.ErrorResponseToPgError(m), r.stage(), r.binding()
 	r.confirmed, r.due = false, false
 	if c.current() == (step{kind: stepHelper, helper: helperPrimary}) && m.Code == "22012" { // division_by_zero

@@ -135,6 +135,10 @@ func (c *Conn) Warns() bool { return c.helpers.sendsWarnings }
 // sendHelper sends h, and prepares it first if necessary.
 func (c *Conn) sendHelper(h Helper) {
 	if c.unnamed {
+		if h == HelperPosition && c.call.n == 1 && c.txStatus == 'I' && c.namedProof.worthwhile() {
+			c.namedProof.bind(&c.out, func() string { return c.helperText(h) })
+			return
+		}
 		c.out.parse("", c.helperText(h))
 		c.out.executeBinary("")
 		return

@@ -204,6 +204,7 @@ func (c *Conn) ForgetAll() {
 	c.discarded, c.fresh = nil, nil
 	c.helpers.prepared = [helperCount]bool{}
 	c.helpers.generation++
+	c.namedProof.parsed = false
 }
 
 // closeDiscarded asks the server to close the statements that are not needed any more. It is no

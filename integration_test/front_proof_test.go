@@ -1,0 +1,68 @@
+package integration_test
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	paths "github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/pool"
+)
+
+// A pooler may pass a read to a session in which the proof is not prepared. DEALLOCATE ALL has the same effect on a
+// direct connection, at a moment that the test chooses.
+func TestAReadSucceedsInASessionThatLacksTheProof(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{})
+	ctx := pgtest.Context(t)
+	config, err := pgx.ParseConfig(c.Primary().DSN())
+	pgtest.OK(t, err)
+	path := &paths.Path{Pooler: paths.Pooler{Found: true, Shares: true, Unnamed: true}}
+	conn, err := pool.Dial(ctx, pool.DialOptions{Config: config, Traffic: new(pool.Traffic), Path: path})
+	pgtest.OK(t, err)
+	defer conn.Close()
+	run := func(text string) {
+		conn.NewCall().Text = text
+		pgtest.OK(t, nodes.Exchange(ctx, conn))
+	}
+	run("CREATE SEQUENCE executions")
+	count := pool.OneShot("SELECT count(*) FROM pg_prepared_statements, nextval('executions')")
+	readHasNamedProof := func(whole bool) (named bool) {
+		pgtest.OK(t, conn.Bind(count, nil, nil))
+		call := conn.NewCall()
+		call.Check, call.Main, call.Look, call.Whole = true, count, true, whole
+		pgtest.OK(t, conn.Send(ctx))
+		event, err := conn.Next(ctx)
+		if event != pool.EventRow || err != nil {
+			t.Fatalf("Next = %v, %v, and the server's error is %v, want a row", event, err, call.Err)
+		}
+		named = string(conn.Row()[0]) == "1"
+		if err := conn.Drain(ctx); err != nil || call.Err != nil || call.Position == 0 || !conn.Clean() {
+			t.Fatalf("the read ended with %v, %v, position %v, clean %v", err, call.Err, call.Position, conn.Clean())
+		}
+		return named
+	}
+
+	for i := range 10 {
+		if i%2 == 1 {
+			run("DEALLOCATE ALL")
+		}
+		if !readHasNamedProof(i > 5) {
+			t.Errorf("read %d: the proof is not prepared", i)
+		}
+	}
+	if got := value[int](t, ctx, openDSN(t, c.DSN()), "SELECT last_value FROM executions"); got != 10 {
+		t.Errorf("10 reads were executed %d times", got)
+	}
+
+	named := 0
+	for range 100 {
+		if run("DEALLOCATE ALL"); readHasNamedProof(false) {
+			named++
+		}
+	}
+	if named > 20 {
+		t.Errorf("the proof was prepared for %d of 100 reads although no session keeps it, want at most 20", named)
+	}
+}
