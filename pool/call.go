@@ -1,10 +1,8 @@
 package pool
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -186,249 +184,24 @@ func (e *InterruptedError) Unwrap() error { return e.Err }
 // connection remains usable, but some answers may still have to be read.
 var ErrCopy = errors.New("COPY FROM STDIN and COPY TO STDOUT need the copy protocol: use CopyFrom or PgConn of the *pgx.Conn that PgxConn returns inside sql.Conn.Raw")
 
-// NewCall returns the empty call of the connection. Fill it in, and then call Send. The answers of
-// the previous call are lost.
-func (c *Conn) NewCall() *Call {
-	c.call = Call{}
-	return &c.call
+// binding reports whether the answer to the Bind of the current step is still missing. The server
+// has then not begun to execute this step.
+func (r *Call) binding() bool {
+	return r.at < r.n && r.steps[r.at].kind < stepSync && r.bound != r.at+1
 }
 
-// Send sends the call in one flush. All answers to the earlier calls must have been read.
-//
-// When ctx ends, Next returns an *[InterruptedError]. Some answers then still have to be read, and
-// Clean reports false. A *[LostError] with Sent=false means that the server has received nothing.
-func (c *Conn) Send(ctx context.Context) error {
-	r := &c.call
-	r.sentBefore = c.wire.sent.Load()
-	if ctx.Err() != nil {
-		return &InterruptedError{Err: context.Cause(ctx)}
-	}
-	if len(c.discarded) > 0 {
-		c.closeDiscarded()
-	}
-	c.sendBefore(r)
-	c.sendMain(r)
-	c.sendAfter(r)
-	if c.fresh != nil {
-		c.keepFresh()
-	}
-	if c.namedProof.inCall {
-		c.namedProof.complete(&c.out, c.owed)
-	}
-	if c.pooled && c.owed > 1 {
-		c.out.holdBack()
-	}
-	c.arm(ctx)
-	if err := c.write(r.size); err != nil {
-		c.giveUp(ctx)
-		return c.failure(ctx, err)
-	}
-	return nil
-}
-
-// Result returns the last call, with the answers that have been read so far.
-func (c *Conn) Result() *Call { return &c.call }
-
-// sendBefore sends the helpers before the statement.
-func (c *Conn) sendBefore(r *Call) {
-	question := HelperPosition
-	if r.OnPrimary {
-		question = helperPrimary
-	}
-	switch {
-	case !r.Check && !r.OnPrimary:
-	case r.CheckApart:
-		c.sendApart(r, func() {
-			c.avoidSerializable(r)
-			c.sendStep(r, question)
-		})
-	default:
-		c.sendStep(r, question)
-	}
-	if r.ReadLSN {
-		c.sendApart(r, func() { c.sendCommitted(r) })
-	}
-	switch {
-	case r.Begin == "" || r.Text != "": // sendMain sends BEGIN and Text together
-	case r.Begin == "BEGIN":
-		c.sendStep(r, HelperBegin)
-	default:
-		c.add(r, step{kind: stepBegin})
-		c.sendBegin(r.Begin)
-	}
-}
-
-// sendMain sends the application's statement.
-func (c *Conn) sendMain(r *Call) {
-	switch {
-	case r.Text != "":
-		if r.n > 0 && r.steps[r.n-1].kind < stepSync {
-			c.sendSync(r) // otherwise the server would skip Text after an error in a helper
-		}
-		text := r.Text
-		if r.Begin != "" { // in one text, so that Text is not executed if BEGIN fails
-			text = r.Begin + "; " + text
-		}
-		c.out.addTexts('Q', text)
-		c.add(r, step{kind: stepSimple})
-		c.owed++
-		return
-	case r.Main == nil && r.Batch == nil:
-		return
-	}
-	if r.Batch != nil {
-		c.sendBatch(r)
-	} else {
-		c.add(r, step{kind: stepMain})
-		c.sendPrepared(r.Main)
-	}
-	if r.ApartFromEnd {
-		c.sendSync(r)
-	}
-}
-
-// sendAfter sends the helpers after the statement, and the last Sync.
-func (c *Conn) sendAfter(r *Call) {
-	if r.Look {
-		c.sendStep(r, HelperSight)
-	}
-	switch {
-	case r.Assign:
-		c.sendStep(r, HelperAssign)
-	case r.Identify:
-		c.sendStep(r, HelperIdentity)
-	}
-	if r.due = r.CommitApart; r.due {
-		c.sendSync(r)
-		return
-	}
-	c.sendEnd(r)
-}
-
-// sendEnd sends the end of the transaction, the helpers around it, and the last Sync.
-func (c *Conn) sendEnd(r *Call) {
-	if r.Durability {
-		c.sendStep(r, HelperDurability)
-	}
-	if r.End != HelperNone {
-		c.sendStep(r, r.End)
-	}
-	if r.Confirm {
-		c.sendConfirm(r)
-	}
-	if r.Committed {
-		c.sendCommitted(r)
-	}
-	if r.Locks {
-		c.sendStep(r, HelperLocks)
-	}
-	if r.n == 0 || r.steps[r.n-1].kind < stepSync {
-		c.sendSync(r)
-	}
-}
-
-// sendDue sends the part of the call that depends on the answers so far: the end of a call with
-// CommitApart, or a helperConfirm that has turned out to be necessary.
-func (c *Conn) sendDue() error {
-	r := &c.call
-	r.due = false
-	c.written()
-	if r.Unconfirmed {
-		c.sendStep(r, helperConfirm)
-		c.sendSync(r)
-	} else {
-		c.sendEnd(r)
-	}
-	return unfinished(c.out.send())
-}
-
-// unfinished returns the error for a later part of a call that could not be sent.
-func unfinished(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("sending the rest of the call: %v", err) //nolint:errorlint // after a partial write, a timeout is no mere interruption
-}
-
-// sendStep sends a helper as the next step of the call.
-func (c *Conn) sendStep(r *Call, h Helper) {
-	c.add(r, step{kind: stepHelper, helper: h})
-	c.sendHelper(h)
-}
-
-// sendCommitted sends HelperCommitted or HelperShown.
-func (c *Conn) sendCommitted(r *Call) {
-	helper := HelperCommitted
-	if r.Shown {
-		helper = HelperShown
-	}
-	c.sendStep(r, helper)
-}
-
-// sendConfirm sends helperWarns or helperConfirm, which must follow the commit. Without an End, a Sync commits the
-// statement, so sendConfirm sends this Sync first if necessary.
-func (c *Conn) sendConfirm(r *Call) {
-	if r.End == HelperNone && r.steps[r.n-1].kind < stepSync {
-		c.sendSync(r)
-	}
-	r.Unconfirmed = true
-	if c.helpers.silent {
-		c.sendStep(r, helperConfirm)
-	} else {
-		c.sendStep(r, helperWarns)
-	}
-}
-
-// add appends a step.
-func (c *Conn) add(r *Call, s step) {
-	r.steps[r.n] = s
-	r.n++
-}
-
-// sendSync sends a Sync.
-func (c *Conn) sendSync(r *Call) {
-	c.out.add(syncMessage)
-	c.add(r, step{kind: stepSync})
-	c.owed++
-}
-
-// failure returns the error for the caller after an error of the socket. The connection remains
-// usable only if the error is the end of a time limit or of the context.
-func (c *Conn) failure(ctx context.Context, err error) error {
-	sent := c.describing == nil && // Parse and Describe execute nothing
-		c.wire.sent.Load() != c.call.sentBefore
-	r := &c.call
-	r.Withheld, r.due = r.Withheld || r.due && !r.Unconfirmed, false
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		c.Abort(nil) // this also ends write
-	}
-	c.written() // before disarm, which removes the deadline of write
-	c.disarm()
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		switch {
-		case ctx.Err() != nil:
-			return &InterruptedError{Sent: sent, Err: context.Cause(ctx), Withheld: r.Withheld}
-		case c.limit.cause != nil:
-			return &InterruptedError{Sent: sent, Err: c.limit.cause, Withheld: r.Withheld}
+// stage returns the part of the call to which the current step belongs.
+func (r *Call) stage() Stage {
+	for i := range r.n {
+		switch kind := r.steps[i].kind; {
+		case kind != stepMain && kind != stepSimple && kind != stepBatch:
+		case r.at < i:
+			return StageBefore
+		case r.at == i, r.at == i+1 && r.at < r.n && r.steps[r.at].kind == stepSync:
+			return StageMain // the Sync after the statement commits it, so an error of this Sync belongs to the statement
+		default:
+			return StageAfter
 		}
 	}
-	c.Abort(nil)
-	r.lost = true
-	if cause := c.cause.Load(); cause != nil {
-		err = *cause
-	}
-	if c.call.endReason != nil {
-		err = c.call.endReason
-	}
-	return &LostError{Sent: sent, Warned: c.call.Warned, Err: err, LastWords: c.call.lastWords, Unexecuted: c.call.unexecuted}
-}
-
-// giveUp closes a connection on which sending has failed. A part of a message may have been sent,
-// so no other can follow.
-func (c *Conn) giveUp(ctx context.Context) {
-	if ctx.Err() != nil {
-		c.Abort(context.Cause(ctx))
-		return
-	}
-	c.Abort(nil)
+	return StageAfter
 }

@@ -379,3 +379,15 @@ func (c *Conn) Absorb() bool {
 	}
 	return !c.broken.Load()
 }
+
+// User returns the name of the role that has logged in.
+func (c *Conn) User() string { return c.user }
+
+// Warns reports whether the answer to an earlier Confirm has shown that the server sends warnings
+// on this connection. If Warns returns false, or if the session may have changed
+// client_min_messages, set Confirm in every call that commits.
+func (c *Conn) Warns() bool { return c.helpers.sendsWarnings }
+
+// CommitMode returns the mode that the last answer to Confirm or Committed has shown. It does not hold for
+// a session that has changed its settings.
+func (c *Conn) CommitMode() CommitMode { return c.helpers.commit }

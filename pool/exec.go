@@ -1,15 +1,11 @@
 package pool
 
 import (
-	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
-	"slices"
-
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
-
-	"github.com/heliosdb/helios/internal/front"
+	"os"
+	"time"
 )
 
 // Event is the result of Next.
@@ -70,7 +66,7 @@ func (c *Conn) Next(ctx context.Context) (Event, error) {
 func (c *Conn) ended(ctx context.Context, err error) error {
 	switch {
 	case err == ErrCopy: //nolint:errorlint // take returns it unwrapped
-		c.disarm()
+		c.watch.disarm()
 		c.call.Withheld, c.call.due = c.call.due, false
 		return err
 	case err != nil:
@@ -78,74 +74,11 @@ func (c *Conn) ended(ctx context.Context, err error) error {
 		return c.failure(ctx, err)
 	}
 	c.written()
-	c.disarm()
+	c.watch.disarm()
 	if c.call.copying {
 		return ErrCopy
 	}
 	return nil
-}
-
-// receive handles one message. found reports whether the message is an event for the application.
-func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err error) {
-	switch kind {
-	case kindCloseComplete, kindCopyData, kindCopyDone:
-	case kindNoData:
-		c.takeDescription(nil)
-	case kindBindComplete:
-		c.call.bound = c.call.at + 1
-	case kindParseComplete:
-		c.takeParsed()
-	case kindDataRow:
-		found, err = c.takeRow(body)
-		return EventRow, found, err
-	case kindCommandComplete:
-		found = c.current().kind == stepBatch
-		c.takeComplete(body[:max(len(body)-1, 0)]) // without the zero byte at its end
-		return EventComplete, found, nil
-	case kindEmptyQuery:
-		found = c.current().kind == stepBatch
-		c.takeComplete(nil)
-		return EventComplete, found, nil
-	case kindReady:
-		if len(body) != 1 {
-			return EventEnd, false, errors.New("the server sent an invalid ReadyForQuery")
-		}
-		if c.unnamed && c.namedProof.ended(&c.out) {
-			return EventEnd, false, unfinished(c.out.send())
-		}
-		if found = c.takeReady(body[0]); found && c.call.due {
-			return EventEnd, false, c.sendDue()
-		}
-		if len(c.out.later) > 0 {
-			return EventEnd, false, c.sendHeldBack()
-		}
-		if c.in.release() {
-			clear(c.row[:cap(c.row)]) // the columns were parts of the released buffer
-		}
-		return EventEnd, found, nil
-	case kindDescription:
-		if p := c.running(); p != nil && c.reparses(p) {
-			return EventEnd, false, c.checkColumns(p, body)
-		}
-		err = c.takeFields(body)
-		c.takeDescription(c.call.Fields)
-		return EventResult, c.current().kind == stepSimple, err
-	default:
-		msg, err := decode(kind, body)
-		if err == nil {
-			err = c.take(msg)
-		}
-		return EventEnd, false, err
-	}
-	return EventEnd, false, nil
-}
-
-// takeFields stores the columns of a RowDescription in the call.
-func (c *Conn) takeFields(body []byte) error {
-	var m pgproto3.RowDescription
-	err := m.Decode(body)
-	c.call.Fields = fieldDescriptions(&m)
-	return err
 }
 
 // AwaitPosition reads the answer to a HelperPosition that has a Sync of its own. Next reads the
@@ -177,222 +110,128 @@ func (c *Conn) Drain(ctx context.Context) error {
 // Row returns the row that Next has found. It is valid until the next call of Next.
 func (c *Conn) Row() [][]byte { return c.row }
 
-// current returns the step whose answer comes next.
-func (c *Conn) current() step {
-	if c.call.at >= c.call.n {
-		return step{kind: stepSync}
-	}
-	return c.call.steps[c.call.at]
-}
-
-// takeRow handles a row, and reports whether it is for the application.
-func (c *Conn) takeRow(body []byte) (bool, error) {
-	s := c.current()
-	if s.kind == stepBegin || s.kind == stepSync {
-		return false, nil
-	}
-	row, err := readRow(c.row, body)
-	if err != nil {
-		return false, err
-	}
-	c.row = row
-	if s.kind == stepHelper {
-		c.takeHelperRow(s.helper, row)
-		return false, nil
-	}
-	return true, nil
-}
-
-// takeReady handles the answer to a Sync, and reports whether it was the last one.
-func (c *Conn) takeReady(txStatus byte) bool {
-	c.txStatus = txStatus
-	c.owed--
+// failure returns the error for the caller after an error of the socket. The connection remains
+// usable only if the error is the end of a time limit or of the context.
+func (c *Conn) failure(ctx context.Context, err error) error {
+	sent := c.describing == nil && // Parse and Describe execute nothing
+		c.wire.sent.Load() != c.call.sentBefore
 	r := &c.call
-	if c.owed == 0 && r.Unconfirmed && !r.due {
-		r.Unconfirmed, r.Warned = false, r.Warned || !r.confirmed
+	r.Withheld, r.due = r.Withheld || r.due && !r.Unconfirmed, false
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.Abort(nil) // this also ends write
 	}
-	for r.at < r.n {
-		kind := r.steps[r.at].kind
-		r.at++
-		r.Answered = r.Answered || r.Completed && !r.CommitApart
-		if kind >= stepSync {
-			break
+	c.written() // before disarm, which removes the deadline of write
+	c.watch.disarm()
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		switch {
+		case ctx.Err() != nil:
+			return &InterruptedError{Sent: sent, Err: context.Cause(ctx), Withheld: r.Withheld}
+		case c.limit.cause != nil:
+			return &InterruptedError{Sent: sent, Err: c.limit.cause, Withheld: r.Withheld}
 		}
 	}
-	return c.owed == 0
+	c.Abort(nil)
+	r.lost = true
+	if cause := c.cause.Load(); cause != nil {
+		err = *cause
+	}
+	if c.call.endReason != nil {
+		err = c.call.endReason
+	}
+	return &LostError{Sent: sent, Warned: c.call.Warned, Err: err, LastWords: c.call.lastWords, Unexecuted: c.call.unexecuted}
 }
 
-// take handles the less frequent messages.
-func (c *Conn) take(msg pgproto3.BackendMessage) error {
-	switch m := msg.(type) {
-	case *pgproto3.ErrorResponse:
-		c.takeError(m)
-	case *pgproto3.NoticeResponse:
-		c.takeNotice(m)
-	case *pgproto3.ParameterStatus:
-		c.takeStatus(m)
-	case *pgproto3.ParameterDescription:
-		if len(c.describing) > 0 {
-			c.describing[0].desc.ParamOIDs = slices.Clone(m.ParameterOIDs)
-		}
-	case *pgproto3.NotificationResponse:
-		c.takeNotification(m)
-	case *pgproto3.CopyInResponse:
-		return c.refuseCopy()
-	case *pgproto3.CopyOutResponse, *pgproto3.CopyBothResponse:
-		return ErrCopy
+// The results of a call with Whole are kept until the call has ended. A server that is being
+// shut down can send the rows of a write, and then a FATAL error instead of the commit. A standby
+// can refuse the second statement of a batch. If the application had the first rows, the call could not be sent
+// again. The wait costs little, because the server sends a short answer in one piece, at the Sync.
+
+// Maximum sizes of the results that are kept.
+const (
+	mostWhole       = 64 << 10
+	mostBeforeApart = 1 << 20 // with CommitApart, which does not commit before the application has read larger results
+)
+
+// keepResults reads the call until it ends or its results are too large. The results stay in c.in.kept.
+func (c *Conn) keepResults(ctx context.Context) error {
+	r, most := &c.call, mostWhole
+	if r.CommitApart {
+		most = mostBeforeApart
 	}
+	r.gathered = true
+	if c.in.kept = c.in.kept[:0]; cap(c.in.kept) > keptInbox {
+		c.in.kept = nil
+	}
+	for c.owed > 0 && len(c.in.kept) <= most {
+		kind, body, err := c.in.next()
+		if err != nil {
+			return c.failure(ctx, err)
+		}
+		described := kind == kindDescription && c.current().kind == stepBatch
+		event, found, err := c.receive(kind, body)
+		switch {
+		case err != nil || found && event == EventEnd:
+			if err = c.ended(ctx, err); err != nil {
+				return err
+			}
+		case !found && !described:
+		case len(body) > most: // a copy would double the memory for a large value
+			r.last, r.lastKind = body, kind
+			most = -1
+		default:
+			c.in.kept = append(binary.BigEndian.AppendUint32(append(c.in.kept, kind), uint32(len(body)+4)), body...)
+		}
+	}
+	c.Recall()
 	return nil
 }
 
-// refuseCopy ends a COPY FROM STDIN that waits for data. The server ignores the Sync that was sent
-// with the COPY, and answers the Sync sent here instead. After a simple query, it answers both the
-// query and this Sync.
-func (c *Conn) refuseCopy() error {
-	c.call.copying = true
-	if c.current().kind == stepSimple {
-		c.owed++
-	}
-	c.written()
-	c.out.addTexts('f', ErrCopy.Error()) // CopyFail
-	c.out.add(syncMessage)
-	return c.out.send()
-}
-
-// takeComplete notes that a statement was executed to its end.
-func (c *Conn) takeComplete(tag []byte) {
+// Recall makes Next return the results that a call with Whole has kept, and reports whether there
+// are any. Call it if this connection was lost, and another one has shown that the call was
+// committed.
+func (c *Conn) Recall() bool {
 	r := &c.call
-	switch s := c.current(); s.kind {
-	case stepMain:
-		r.Completed, r.Affected, r.Tag = true, affected(tag), c.keepTag(tag)
-		r.at++
-	case stepSimple:
-		r.Completed, r.Affected, r.Tag = true, affected(tag), c.keepTag(tag)
-		r.TextCommitted = r.TextCommitted || endsTransaction(tag)
-	case stepBatch:
-		r.Affected, r.Tag = affected(tag), c.keepTag(tag)
-		r.TextCommitted = r.TextCommitted || endsTransaction(tag)
-		if r.left--; r.left == 0 {
-			r.Completed = true
-			r.at++
+	if !r.gathered || r.recalled {
+		return false
+	}
+	r.recalled, r.unread = true, c.in.kept
+	if r.Batch != nil {
+		r.Fields = nil
+	}
+	return len(r.unread) > 0
+}
+
+// recall returns the next event of the kept results. found is false if there is none.
+func (c *Conn) recall() (event Event, found bool, err error) {
+	for r := &c.call; len(r.unread) > 0 || r.last != nil; {
+		kind, body := r.lastKind, r.last
+		if len(r.unread) > 0 {
+			size := messageSize(r.unread)
+			kind, body, r.unread = r.unread[0], r.unread[headerSize:size:size], r.unread[size:]
+		} else {
+			r.last = nil
 		}
-	case stepHelper:
-		if s.helper == r.End {
-			r.EndTag = endTag(tag)
-		}
-		r.confirmed = r.confirmed || s.helper == helperConfirm
-		r.at++
-	case stepBegin:
-		r.at++
-	case stepSync:
-	}
-}
-
-// endsTransaction reports whether tag is that of a statement after which no ROLLBACK is possible.
-func endsTransaction(tag []byte) bool {
-	return bytes.HasPrefix(tag, []byte("COMMIT")) || string(tag) == "PREPARE TRANSACTION"
-}
-
-// keepTag copies a command tag to a buffer of the connection.
-func (c *Conn) keepTag(tag []byte) []byte {
-	c.tag = append(c.tag[:0], tag...)
-	return c.tag
-}
-
-// takeParsed notes that a helper statement is prepared.
-func (c *Conn) takeParsed() {
-	if s := c.current(); s.kind == stepHelper {
-		c.helpers.prepared[s.helper] = true
-	}
-}
-
-// takeError keeps the first error. The server skips all steps up to the next Sync.
-func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
-	r := &c.call
-	if c.namedProof.refused(r, m.Code) {
-		return
-	}
-	answer, at, atBind := pgconn.ErrorResponseToPgError(m), r.stage(), r.binding()
-	r.confirmed, r.due = false, false
-	if c.current() == (step{kind: stepHelper, helper: helperPrimary}) && m.Code == "22012" { // division_by_zero
-		answer, c.inRecovery = errStandby(), true
-	}
-	if r.Err == nil {
-		r.Err, r.ErrAt, r.ErrAtBind = answer, at, atBind
-	}
-	for r.at < r.n && r.steps[r.at].kind < stepSync {
-		r.at++
-	}
-	switch {
-	case m.SeverityUnlocalized == "PANIC", // the server may have been writing a commit
-		m.Severity == "FATAL" && m.Code == front.OwnCode && m.Routine == "": // a pooler does not know what its server has done
-		r.Fatal, r.endReason = true, answer
-	case m.Severity == "FATAL" || m.SeverityUnlocalized == "FATAL":
-		r.Fatal, r.endReason, r.lastWords = true, answer, answer
-		r.unexecuted = at == StageBefore || at == StageMain && atBind
-	}
-}
-
-// binding reports whether the answer to the Bind of the current step is still missing. The server
-// has then not begun to execute this step.
-func (r *Call) binding() bool {
-	return r.at < r.n && r.steps[r.at].kind < stepSync && r.bound != r.at+1
-}
-
-// stage returns the part of the call to which the current step belongs.
-func (r *Call) stage() Stage {
-	for i := range r.n {
-		switch kind := r.steps[i].kind; {
-		case kind != stepMain && kind != stepSimple && kind != stepBatch:
-		case r.at < i:
-			return StageBefore
-		case r.at == i, r.at == i+1 && r.at < r.n && r.steps[r.at].kind == stepSync:
-			return StageMain // the Sync after the statement commits it, so an error of this Sync belongs to the statement
+		switch kind {
+		case kindDataRow:
+			c.row, err = readRow(c.row, body)
+			return EventRow, true, err
+		case kindDescription:
+			if err = c.takeFields(body); err != nil || r.Batch == nil {
+				return EventResult, true, err
+			}
 		default:
-			return StageAfter
+			tag := body[:max(len(body)-1, 0)]
+			r.Affected, r.Tag = affected(tag), c.keepTag(tag)
+			return EventComplete, true, nil
 		}
 	}
-	return StageAfter
+	return EventEnd, false, nil
 }
 
-// affected returns the row count at the end of a command tag, such as UPDATE 3 or INSERT 0 1; 0
-// if there is none.
-func affected(tag []byte) int64 {
-	n, scale := int64(0), int64(1)
-	for _, d := range slices.Backward(tag) {
-		if d == ' ' && scale > 1 {
-			return n
-		}
-		if d < '0' || d > '9' {
-			return 0
-		}
-		n += int64(d-'0') * scale
-		scale *= 10
-	}
-	return 0
-}
+// Limit sets a time limit for all following calls together. After the time d, they return an
+// *[InterruptedError] with the given cause. A context with a timeout would do the same, but
+// allocates nine objects. Unlimit removes the limit.
+func (c *Conn) Limit(d time.Duration, cause error) { c.limit.set(c.socket, c.born, d, cause) }
 
-// endTag returns the tag of a COMMIT or ROLLBACK without allocating.
-func endTag(tag []byte) string {
-	if string(tag) == "COMMIT" {
-		return "COMMIT"
-	}
-	return "ROLLBACK"
-}
-
-// fieldDescriptions copies the columns, because the message is reused.
-func fieldDescriptions(m *pgproto3.RowDescription) []pgconn.FieldDescription {
-	fields := make([]pgconn.FieldDescription, len(m.Fields))
-	for i, f := range m.Fields {
-		fields[i] = pgconn.FieldDescription{
-			Name:                 string(f.Name),
-			TableOID:             f.TableOID,
-			TableAttributeNumber: f.TableAttributeNumber,
-			DataTypeOID:          f.DataTypeOID,
-			DataTypeSize:         f.DataTypeSize,
-			TypeModifier:         f.TypeModifier,
-			Format:               f.Format,
-		}
-	}
-	return fields
-}
+// Unlimit removes the limit that Limit has set.
+func (c *Conn) Unlimit() { c.limit.remove() }

@@ -1,11 +1,8 @@
 package pool
 
 import (
-	"bytes"
 	"encoding/binary"
-	"strconv"
 
-	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -127,121 +124,6 @@ type helpers struct {
 	sendsWarnings bool                // the server sends warnings, unless a session has changed client_min_messages
 }
 
-// Warns reports whether the answer to an earlier Confirm has shown that the server sends warnings
-// on this connection. If Warns returns false, or if the session may have changed
-// client_min_messages, set Confirm in every call that commits.
-func (c *Conn) Warns() bool { return c.helpers.sendsWarnings }
-
-// sendHelper sends h, and prepares it first if necessary.
-func (c *Conn) sendHelper(h Helper) {
-	if c.unnamed {
-		if h == HelperPosition && c.call.n == 1 && c.txStatus == 'I' && c.namedProof.worthwhile() {
-			c.namedProof.bind(&c.out, func() string { return c.helperText(h) })
-			return
-		}
-		c.out.parse("", c.helperText(h))
-		c.out.executeBinary("")
-		return
-	}
-	if !c.helpers.prepared[h] {
-		c.parseHelper(h)
-	}
-	c.out.add(c.helpers.execute[h])
-}
-
-// helperText returns the text of h for this connection.
-func (c *Conn) helperText(h Helper) string {
-	sql := c.proof.Rewrite(helperSQL[h], h == HelperSight)
-	if c.pooled && h == HelperPosition {
-		sql += `, pg_catalog.pg_postmaster_start_time()`
-	}
-	return sql
-}
-
-// avoidSerializable sends helperReadCommitted if AvoidSerializable asks for it. The transaction must have no snapshot yet.
-func (c *Conn) avoidSerializable(r *Call) {
-	if c.AvoidSerializable && c.txStatus == 'I' {
-		c.sendStep(r, helperReadCommitted)
-	}
-}
-
-// parseHelper prepares h. It counts as prepared only when the server has accepted it.
-func (c *Conn) parseHelper(h Helper) {
-	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
-	if h == helperReadCommitted || c.pooled {
-		c.out.forget(name) // it may be sent twice in one flush
-	}
-	c.out.parse(name, c.helperText(h))
-	var execute outbox
-	execute.executeBinary(name)
-	c.helpers.execute[h] = string(execute.buf)
-}
-
-// takeHelperRow stores the answer to h in the call.
-func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
-	switch h {
-	case HelperPosition:
-		if len(row) == 5 {
-			c.call.Started = int64(binaryUint64(row[4])) + postgresEpoch
-		}
-		if len(row) >= 4 && len(row[0]) == 1 {
-			c.call.Recovering = row[0][0] != 0
-			c.oneSnapshot = !bytes.HasPrefix(row[3], []byte("read ")) // read committed, read uncommitted
-			if c.call.HasPosition = true; !c.call.Recovering || row[2] != nil {
-				c.call.Position = binaryLSN(row[1])
-			}
-		}
-	case HelperCommitted:
-		if len(row) == 4 {
-			c.readCommitPosition(row)
-		}
-	case HelperShown:
-		if len(row) == 5 {
-			c.readCommitPosition(row)
-			c.snapshot = append(c.snapshot[:0], row[4]...)
-			c.call.Snapshot = c.snapshot
-		}
-	case HelperDurability:
-		if len(row) == 2 {
-			c.call.Commit = commitModeOf(row[0])
-		}
-	case helperWarns, helperConfirm:
-		if len(row) >= 2 {
-			c.takeWarns(h, len(row[0]) == 1 && row[0][0] == 0, len(row[1]) > 0)
-		}
-		if len(row) == 3 {
-			c.takeCommitMode(row[2])
-		}
-	case HelperAssign, HelperIdentity:
-		if len(row) == 5 {
-			if c.call.Identity = readIdentity(row); c.proof != front.ByWAL {
-				c.call.Identity.At.Timeline = 0 // a crash cannot be noticed, after which IDs are reused
-			}
-		}
-	case HelperSight:
-		if len(row) == 6 && len(row[0]) == 1 {
-			c.call.Sight = readSight(row, c.call.SegmentSize)
-			c.call.Sight.XMin, c.call.Sight.XMax = binaryUint64(row[4]), binaryUint64(row[5])
-			if c.proof != front.ByWAL {
-				c.call.Sight.Replayed = 0
-			}
-		}
-	case HelperLocks:
-		c.call.Unlocked = len(row) == 1 && len(row[0]) == 1 && row[0][0] != 0
-	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperPrimary, helperEnd, helperCount:
-	}
-}
-
-// takeWarns handles the answer to helperWarns or helperConfirm. standbys is valid only if warns is false.
-func (c *Conn) takeWarns(h Helper, warns, standbys bool) {
-	c.helpers.silent = !warns && standbys
-	c.call.Unconfirmed = c.helpers.silent
-	c.call.due = c.helpers.silent && h == helperWarns
-	// If the session has changed its state, it may have switched warnings on. The answer then does
-	// not prove that warnings stay on after a reset.
-	c.helpers.sendsWarnings = warns && (c.helpers.sendsWarnings || !c.dirty)
-}
-
 // A CommitMode says what a commit waits for. It follows from synchronous_commit.
 type CommitMode uint8
 
@@ -262,34 +144,6 @@ func commitModeOf(setting []byte) CommitMode {
 	default:
 		return CommitReplicated
 	}
-}
-
-// takeCommitMode handles the value of synchronous_commit outside a transaction.
-func (c *Conn) takeCommitMode(setting []byte) CommitMode {
-	mode := commitModeOf(setting)
-	if !c.dirty {
-		c.helpers.commit = mode
-	}
-	if c.call.Commit == CommitUnknown {
-		c.call.Commit = mode
-	}
-	return mode
-}
-
-// CommitMode returns the mode that the last answer to Confirm or Committed has shown. It does not hold for
-// a session that has changed its settings.
-func (c *Conn) CommitMode() CommitMode { return c.helpers.commit }
-
-// readCommitPosition reads CommitLSN from the answer to HelperCommitted or HelperShown. If the
-// commit has waited for its flush, the flush position is exact. Otherwise only the insert position
-// is certainly after the commit record.
-func (c *Conn) readCommitPosition(row [][]byte) {
-	r, mode := &c.call, c.takeCommitMode(row[2])
-	r.CommitLSN = binaryLSN(row[0])
-	if r.Inserted = r.Relaxed || r.Commit == CommitUnflushed || mode == CommitUnflushed; r.Inserted {
-		r.CommitLSN = binaryLSN(row[1]).EndOfRecord(r.SegmentSize)
-	}
-	r.CommitTimeline = fileTimeline(row[3])
 }
 
 // fileTimeline returns the timeline in the name of a WAL file, or 0 if there is none.

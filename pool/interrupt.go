@@ -2,6 +2,7 @@ package pool
 
 import (
 	"context"
+	"net"
 	"sync"
 	"time"
 )
@@ -9,6 +10,7 @@ import (
 // A watch interrupts reads and writes when the context of a call ends. It belongs to the holder of the
 // connection.
 type watch struct {
+	socket      net.Conn      // nil before the first arm
 	stop        func() bool   // from context.AfterFunc; nil unless the watch is armed
 	interrupt   func()        // made once, so that arm need not allocate it; nil before the first arm
 	interrupted chan struct{} // gets an element when interrupt has set the socket's deadline
@@ -17,17 +19,16 @@ type watch struct {
 // longAgo is a deadline in the past.
 var longAgo = time.Unix(1, 0)
 
-// arm lets the end of ctx interrupt reads and writes, until disarm or arm is called.
-func (c *Conn) arm(ctx context.Context) {
-	c.disarm()
+// arm lets the end of ctx interrupt reads and writes of socket, until disarm or arm is called.
+func (w *watch) arm(ctx context.Context, socket net.Conn) {
+	w.disarm()
 	if ctx.Done() == nil {
 		return
 	}
-	w := &c.watch
 	if w.interrupt == nil {
-		w.interrupted = make(chan struct{}, 1)
+		w.socket, w.interrupted = socket, make(chan struct{}, 1)
 		w.interrupt = func() {
-			c.socket.SetDeadline(longAgo) //nolint:errcheck // a closed socket has no reader or writer
+			w.socket.SetDeadline(longAgo) //nolint:errcheck // a closed socket has no reader or writer
 			w.interrupted <- struct{}{}
 		}
 	}
@@ -35,88 +36,87 @@ func (c *Conn) arm(ctx context.Context) {
 }
 
 // disarm undoes arm.
-func (c *Conn) disarm() {
-	if c.watch.stop != nil {
-		c.stopWatch()
+func (w *watch) disarm() {
+	if w.stop != nil {
+		w.end()
 	}
 }
 
-// stopWatch ends an armed watch. If the context has ended, stopWatch waits for the interrupt. Without
+// end ends an armed watch. If the context has ended, it waits for the interrupt. Without
 // the wait, a late interrupt could end the next call.
-func (c *Conn) stopWatch() {
-	if !c.watch.stop() {
-		<-c.watch.interrupted
-		c.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
+func (w *watch) end() {
+	if !w.stop() {
+		<-w.interrupted
+		w.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
 	}
-	c.watch.stop = nil
+	w.stop = nil
 }
 
 // A limit interrupts reads and writes when the time of [Conn.Limit] has passed.
 //
 // Every COMMIT has a limit, and hardly any reaches it. A deadline on the socket would start and stop a
 // timer each time. The timer of a limit keeps running instead. When it fires, it checks the limit that
-// is in force then. Times are durations since Conn.born.
+// is in force then. Times are durations since born.
 type limit struct {
 	cause error // the error of interrupted calls; nil without a limit; belongs to the holder
 
 	mu     sync.Mutex
+	socket net.Conn      // guarded by mu; nil before the first limit
+	born   time.Time     // guarded by mu; when the connection was made
+	closed bool          // guarded by mu; whether stopTimer was called
 	end    time.Duration // guarded by mu; when the limit passes; 0 without a limit
 	passed bool          // guarded by mu; whether the limit has set the socket's deadline
 	timer  *time.Timer   // guarded by mu; nil before the first limit
 	due    time.Duration // guarded by mu; when the timer fires; 0 if it does not run
 }
 
-// Limit sets a time limit for all following calls together. After the time d, they return an
-// *[InterruptedError] with the given cause. A context with a timeout would do the same, but
-// allocates nine objects. Unlimit removes the limit.
-func (c *Conn) Limit(d time.Duration, cause error) {
-	l := &c.limit
+// set lets the limit pass after the time d.
+func (l *limit) set(socket net.Conn, born time.Time, d time.Duration, cause error) {
 	l.cause = cause
-	now := max(time.Since(c.born), 1) // the time 0 would mean no limit
+	now := max(time.Since(born), 1) // the time 0 would mean no limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.unlimitLocked()
-	l.end = now + max(d, 0)
+	l.removeLocked()
+	l.socket, l.born, l.end = socket, born, now+max(d, 0)
 	if firesInTime := now < l.due && l.due <= l.end; !firesInTime {
-		c.checkLimitLocked(now)
+		l.checkLocked(now)
 	}
 }
 
-// Unlimit removes the limit that Limit has set.
-func (c *Conn) Unlimit() {
-	c.limit.cause = nil
-	c.limit.mu.Lock()
-	defer c.limit.mu.Unlock()
-	c.unlimitLocked()
+// remove undoes set.
+func (l *limit) remove() {
+	l.cause = nil
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.removeLocked()
 }
 
-// unlimitLocked removes the limit, and the socket's deadline if the limit has passed.
-func (c *Conn) unlimitLocked() {
-	l := &c.limit
+// removeLocked removes the limit, and the socket's deadline if the limit has passed.
+func (l *limit) removeLocked() {
 	if l.passed {
-		c.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
+		l.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
 	}
 	l.end, l.passed = 0, false
 }
 
-// checkLimit is called by the timer.
-func (c *Conn) checkLimit() {
-	c.limit.mu.Lock()
-	defer c.limit.mu.Unlock()
-	c.limit.due = 0
-	c.checkLimitLocked(time.Since(c.born))
+// check is called by the timer.
+func (l *limit) check() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.due = 0
+	l.checkLocked(time.Since(l.born))
 }
 
-// checkLimitLocked interrupts reads and writes if the limit has passed. Otherwise it sets the timer to
+// checkLocked interrupts reads and writes if the limit has passed. Otherwise it sets the timer to
 // the end of the limit.
-func (c *Conn) checkLimitLocked(now time.Duration) {
-	switch l := &c.limit; {
-	case l.end == 0 || c.broken.Load():
+func (l *limit) checkLocked(now time.Duration) {
+	switch {
+	case l.end == 0 || l.closed:
 	case now >= l.end:
 		l.passed = true
-		c.socket.SetDeadline(longAgo) //nolint:errcheck // a closed socket has no reader or writer
+		l.socket.SetDeadline(longAgo) //nolint:errcheck // a closed socket has no reader or writer
 	case l.timer == nil:
-		l.timer, l.due = time.AfterFunc(l.end-now, c.checkLimit), l.end
+		l.timer, l.due = time.AfterFunc(l.end-now, l.check), l.end
 	default:
 		l.timer.Reset(l.end - now)
 		l.due = l.end
@@ -127,7 +127,7 @@ func (c *Conn) checkLimitLocked(now time.Duration) {
 func (l *limit) stopTimer() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.timer != nil {
+	if l.closed = true; l.timer != nil {
 		l.timer.Stop()
 	}
 }

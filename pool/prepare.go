@@ -119,7 +119,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	c.sendSync(r)
 	c.describing = all
 	defer func() { c.describing = nil }()
-	c.arm(ctx)
+	c.watch.arm(ctx, c.socket)
 	if err := c.write(r.size); err != nil {
 		c.giveUp(ctx)
 		return c.failure(ctx, err)
@@ -319,4 +319,67 @@ func (c *Conn) appendEncoded(b []byte, p *Prepared, args []any) ([]byte, error) 
 		c.builder = pgx.ExtendedQueryBuilder{} // it would keep the large arguments until its next use
 	}
 	return b, nil
+}
+
+// Encode encodes args for p. The parameter formats has the formats of the result columns. If it is
+// nil, the driver chooses them. An error means that the arguments are invalid.
+func (c *Conn) Encode(p *Prepared, args []any, formats []int16) (*Bound, error) {
+	b := new(Bound)
+	return b, b.Encode(c, p, args, formats)
+}
+
+// PrepareAll prepares the statements of a batch. It needs one round trip for all statements that
+// are not prepared yet. The parameter wanted and the errors are those of PrepareIf.
+func (c *Conn) PrepareAll(ctx context.Context, texts []string, wanted func(*Call) bool) ([]*Prepared, error) {
+	all := make([]*Prepared, len(texts))
+	known := map[string]*Prepared{}
+	var missing []*Prepared
+	for i, sql := range texts {
+		p := known[sql]
+		if p == nil {
+			p = c.prepared.find(sql)
+		}
+		if p == nil {
+			p = &Prepared{}
+			p.desc.Name, p.desc.SQL = c.newName(), sql
+			missing = append(missing, p)
+		}
+		all[i], known[sql] = p, p
+	}
+	if missing == nil {
+		return all, nil
+	}
+	if err := c.describeAll(ctx, missing, wanted); err != nil {
+		for _, p := range missing {
+			c.discarded = append(c.discarded, p.desc.Name) // closing a name that does not exist is no error
+		}
+		return nil, err
+	}
+	c.fresh = append(c.fresh, missing...)
+	return all, nil
+}
+
+// AllKnown reports whether all statements of a batch are already prepared on this connection.
+func (c *Conn) AllKnown(texts []string) bool {
+	for _, sql := range texts {
+		if !c.Known(sql) {
+			return false
+		}
+	}
+	return true
+}
+
+// keepFresh moves the statements of PrepareAll to the cache. This may remove other statements from
+// the cache, and the next call then makes the server close them. Buffer the current call before
+// keepFresh, because this call may still use the removed statements.
+func (c *Conn) keepFresh() {
+	for _, p := range c.fresh {
+		if c.Known(p.desc.SQL) || !c.prepared.admit(p.desc.SQL) {
+			c.discarded = append(c.discarded, p.desc.Name)
+			continue
+		}
+		c.makeRoom(p.desc.SQL)
+		c.prepared.add(p)
+	}
+	c.fresh = nil
 }

@@ -214,7 +214,7 @@ func (c *Conn) awaitCommit(ctx context.Context) error {
 func (c *Conn) drainFor(ctx context.Context, wait time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	c.arm(ctx)
+	c.watch.arm(ctx, c.socket)
 	return c.Drain(ctx)
 }
 
@@ -260,4 +260,23 @@ func (c *Conn) run(ctx context.Context) error {
 		return err
 	}
 	return nil
+}
+
+// RoleEnded asks whether the role of the session was dropped. If orExpired is set, it also reports a role
+// that has lost the right to log in since the connection was made. It rolls back a failed transaction. It returns
+// false if it cannot ask.
+func (c *Conn) RoleEnded(ctx context.Context, orExpired bool) bool {
+	if !c.Idle() || c.Broken() || c.TakeBack(ctx) != nil {
+		return false
+	}
+	text := fmt.Sprintf("SELECT session_user, (SELECT NOT rolcanlogin OR rolvaliduntil BETWEEN pg_catalog.now() - '%d ms'::pg_catalog.interval AND pg_catalog.now()"+
+		" FROM pg_catalog.pg_roles WHERE rolname = session_user)", time.Since(c.born).Milliseconds())
+	if c.txStatus == 'E' {
+		text = "ROLLBACK; " + text
+	}
+	row, err := c.ask(ctx, text)
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return refused.Routine == "GetUserNameFromId" // session_user fails with "invalid role OID" (miscinit.c)
+	}
+	return orExpired && len(row) == 2 && row[1] == "t"
 }

@@ -44,7 +44,7 @@ func (r *run) finish(ctx context.Context, err error) error {
 		r.release()
 	}
 	for _, s := range r.openIn {
-		s.TakeBack()
+		s.EndWrite()
 	}
 	r.trace.end(ctx, err)
 	return err

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
@@ -264,4 +265,13 @@ func (r *run) restartTxOnPrimary(ctx context.Context, err error) (bool, error) {
 	err = t.restartOnPrimary(ctx)
 	t.reads = 1
 	return true, err
+}
+
+// heldCause returns why a read on the connection that dc keeps is not on a replica. The statements of a
+// read-only transaction share the cause of the first one.
+func (dc *Conn) heldCause() offload.Reason {
+	if dc.heldFor == offload.None || dc.tx != nil && dc.tx.mayUseReplica && !dc.pinned {
+		return dc.heldFor
+	}
+	return offload.Transaction
 }

@@ -245,3 +245,21 @@ func (r *run) release() {
 	}
 	r.place.node.GiveBack(r.conn, &dc.hints)
 }
+
+// executeOffloaded executes a strong read on a replica if possible, and otherwise on the primary.
+func (r *run) executeOffloaded(ctx context.Context) (event pool.Event, err error) {
+	r.dc.cluster.strong.Offload(ctx, func(state *strong.State) bool {
+		event, err = r.tryNodes(ctx, &tries{strong: state})
+		return err == nil && !r.place.replica
+	})
+	return event, err
+}
+
+// attemptStrong is like attempt, for a strong read on a replica.
+func (r *run) attemptStrong(ctx context.Context, t *tries) (event pool.Event, err error) {
+	err = r.dc.cluster.strong.Confirm(ctx, r.place.node, t.strong, func() (err error) {
+		event, err = r.attempt(ctx, t)
+		return err
+	})
+	return event, err
+}

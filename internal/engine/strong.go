@@ -7,8 +7,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/fault"
-	"github.com/heliosdb/helios/internal/strong"
-	"github.com/heliosdb/helios/pool"
 )
 
 // offloads reports whether q is a strong read that should try a replica.
@@ -26,24 +24,6 @@ func (c *Cluster) offloads(q *query) bool {
 func (c *Cluster) checkable(q *query) bool {
 	return q.stmt.Count == 1 && q.batch == nil && !q.readOnlyTx &&
 		!q.stmt.ByCatalog && !q.stmt.HasUnknown() && len(c.config.ReadFunctions) == 0
-}
-
-// executeOffloaded executes a strong read on a replica if possible, and otherwise on the primary.
-func (r *run) executeOffloaded(ctx context.Context) (event pool.Event, err error) {
-	r.dc.cluster.strong.Offload(ctx, func(state *strong.State) bool {
-		event, err = r.tryNodes(ctx, &tries{strong: state})
-		return err == nil && !r.place.replica
-	})
-	return event, err
-}
-
-// attemptStrong is like attempt, for a strong read on a replica.
-func (r *run) attemptStrong(ctx context.Context, t *tries) (event pool.Event, err error) {
-	err = r.dc.cluster.strong.Confirm(ctx, r.place.node, t.strong, func() (err error) {
-		event, err = r.attempt(ctx, t)
-		return err
-	})
-	return event, err
 }
 
 // primaryMayHelp reports whether the primary should execute a strong read that has failed on a replica. The

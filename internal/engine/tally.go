@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"github.com/heliosdb/helios/internal/offload"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -16,12 +15,3 @@ func (c *Cluster) countRead(shard uint64, q *query, p *place) {
 
 // PrimaryReads returns the numbers of reads on the primary, by reason.
 func (c *Cluster) PrimaryReads() map[string]uint64 { return c.tally.OnPrimary() }
-
-// heldCause returns why a read on the connection that dc keeps is not on a replica. The statements of a
-// read-only transaction share the cause of the first one.
-func (dc *Conn) heldCause() offload.Reason {
-	if dc.heldFor == offload.None || dc.tx != nil && dc.tx.mayUseReplica && !dc.pinned {
-		return dc.heldFor
-	}
-	return offload.Transaction
-}

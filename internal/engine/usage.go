@@ -32,30 +32,3 @@ func (c *Cluster) closeIfUnused() {
 	}
 	c.Close()
 }
-
-// enter counts dc as taken. It returns false if the cluster is being closed.
-func (dc *Conn) enter() bool {
-	u := &dc.cluster.usage
-	if !dc.counted {
-		dc.counted = true
-		u.shards[dc.number%uint64(len(u.shards))].count.Add(1)
-	}
-	if u.closing.Load() { // after the count, so that either CloseWhenUnused sees dc, or dc sees the flag
-		dc.leave()
-		return false
-	}
-	return true
-}
-
-// leave is the counterpart of enter.
-func (dc *Conn) leave() {
-	if !dc.counted {
-		return
-	}
-	u := &dc.cluster.usage
-	dc.counted = false
-	u.shards[dc.number%uint64(len(u.shards))].count.Add(-1)
-	if u.closing.Load() {
-		dc.cluster.closeIfUnused()
-	}
-}

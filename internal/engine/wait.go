@@ -68,7 +68,7 @@ func withNodes(err error, r *nodes.Routes) error {
 // of a write.
 func (c *chooser) worthWaiting(q *query, err error) bool {
 	if errors.Is(err, fault.ErrNoReplica) && c.config.NoFallback {
-		return errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition) && !q.session.IsLent()
+		return errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition) && !q.session.HasOpenWrite()
 	}
 	return errors.Is(err, fault.ErrNoPrimary) || errors.Is(err, fault.ErrNoReplica) || errors.Is(err, fault.ErrSplitBrain)
 }

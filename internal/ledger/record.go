@@ -83,7 +83,7 @@ func (l *Ledger) BeginWrite(n *nodes.Node, s *session.State) []*session.State {
 	all := slices.Compact([]*session.State{&l.shared, s})
 	l.relatives(n, func(o *Ledger) { all = append(all, &o.shared) })
 	for _, s := range all {
-		s.Lend()
+		s.BeginWrite()
 	}
 	return all
 }

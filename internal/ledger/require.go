@@ -134,7 +134,7 @@ func (l *Ledger) LocateOnPrimary(s *session.State) uint64 {
 // Locate finds out the positions of all writes of the session so far, and reports whether it has
 // succeeded. It fails while the application reads the results of a write that has not ended.
 func (l *Ledger) Locate(ctx context.Context, s *session.State, turn time.Duration) bool {
-	return !s.IsLent() && l.learnPosition(ctx, s, turn) == nil
+	return !s.HasOpenWrite() && l.learnPosition(ctx, s, turn) == nil
 }
 
 // learnPosition is for a session with writes whose positions are unknown. It asks the primary for a

@@ -13,6 +13,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/internal/safecancel"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
 )
 
@@ -254,3 +255,12 @@ func (n *Node) Detach(conn *pool.Conn) { n.pool.Detach(conn) }
 
 // Conns returns the state of the pool.
 func (n *Node) Conns() pool.Stats { return n.pool.Stats() }
+
+// drain waits until no statement is running on n.
+func (n *Node) drain(ctx context.Context) error {
+	err := wait.Until(ctx, drainPoll, func() (bool, error) { return n.pool.Stats().Busy == 0, nil })
+	if err != nil {
+		return fmt.Errorf("helios: node %s was removed before its statements ended: %w", n.name, err)
+	}
+	return nil
+}

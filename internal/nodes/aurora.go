@@ -24,7 +24,7 @@ type auroraLink struct {
 }
 
 // auroraDirectory returns the directory for the first address of the DSN that is an endpoint of a cluster.
-func (s *Set) auroraDirectory() (d directory, ok bool) {
+func auroraDirectory(s *Set) (d directory, ok bool) {
 	for _, a := range s.cfg.Addresses {
 		if cluster, ok := aurora.ClusterAt(a.Config.Host, a.Config.Port); ok {
 			l := &auroraLink{set: s, cluster: cluster}

@@ -40,14 +40,6 @@ func newCompanions(s *Set) *companions {
 	return c
 }
 
-// Companions returns the state of the connection to companions. ok is false if the DSN names none.
-func (s *Set) Companions() (status watch.ListenerStatus, ok bool) {
-	if s.companions == nil {
-		return status, false
-	}
-	return s.companions.listener.Status(), true
-}
-
 // token returns the token from its file. It reads the file each time.
 func (c *companions) token(string) (string, error) {
 	file := c.cfg.TokenFile

@@ -44,9 +44,6 @@ type Counts struct {
 	BytesSent, BytesReceived int64
 }
 
-// Counts returns the totals since the node was added.
-func (n *Node) Counts() Counts { return n.counts.sum() }
-
 func (c *nodeCounts) sum() Counts {
 	sum := Counts{Failures: c.failures.Load()}
 	for i := range shards {

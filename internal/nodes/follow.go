@@ -156,3 +156,11 @@ func (s *Set) fenceFormerPrimaryLocked(after *Routes) {
 	}
 	s.lastPrimary, s.lastEpoch = after.Primary, epoch
 }
+
+// resumesLocked reports whether primary is the one from before the last sleep, and was not found again so far.
+func (s *Set) resumesLocked(primary *Node) bool {
+	sleeps := s.Sleeps()
+	first := sleeps != s.resumed
+	s.resumed = sleeps
+	return first && primary == s.lastPrimary
+}

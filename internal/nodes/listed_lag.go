@@ -21,14 +21,6 @@ func (l *listedLag) or(estimate time.Duration) time.Duration {
 	return l.lag
 }
 
-// Lag returns the lag that counts for max_lag; -1 if it is not known. v is the node in a view.
-func (n *Node) Lag(v *topology.Node) time.Duration {
-	if !IsUpReplica(v) {
-		return v.Lag
-	}
-	return n.fitness.listed.Load().or(v.Lag)
-}
-
 // noteLags gives the nodes the lags of the listing. They stay valid if one question fails.
 func (r *roster) noteLags(view *topology.View) {
 	s := r.set

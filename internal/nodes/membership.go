@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/fault"
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 )
@@ -121,15 +120,6 @@ func (s *Set) takeOut(n *Node) error {
 	s.mu.Unlock()
 	if n.down.Load() {
 		n.pool.Fence(fault.Unsent(n.name, errors.New("node is down and was removed from the cluster")))
-	}
-	return nil
-}
-
-// drain waits until no statement is running on n.
-func (n *Node) drain(ctx context.Context) error {
-	err := wait.Until(ctx, drainPoll, func() (bool, error) { return n.pool.Stats().Busy == 0, nil })
-	if err != nil {
-		return fmt.Errorf("helios: node %s was removed before its statements ended: %w", n.name, err)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/internal/front"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -144,4 +145,22 @@ func Exchange(ctx context.Context, conn *pool.Conn) error {
 		return refused
 	}
 	return nil
+}
+
+// Counts returns the totals since the node was added.
+func (n *Node) Counts() Counts { return n.counts.sum() }
+
+// Lag returns the lag that counts for max_lag; -1 if it is not known. v is the node in a view.
+func (n *Node) Lag(v *topology.Node) time.Duration {
+	if !IsUpReplica(v) {
+		return v.Lag
+	}
+	return n.fitness.listed.Load().or(v.Lag)
+}
+
+// mayAnswer reports whether reads may use the replica n once it has replayed the position that
+// they need.
+func (n *Node) mayAnswer() bool {
+	lag, known := n.load.Lag()
+	return !n.load.Blocked() && !n.fitness.pooled.Load() && !n.fitness.refusing(n.set.clock.now()) && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
 }

@@ -70,13 +70,6 @@ func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until
 	return false
 }
 
-// mayAnswer reports whether reads may use the replica n once it has replayed the position that
-// they need.
-func (n *Node) mayAnswer() bool {
-	lag, known := n.load.Lag()
-	return !n.load.Blocked() && !n.fitness.pooled.Load() && !n.fitness.refusing(n.set.clock.now()) && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
-}
-
 // pollReplay asks n for its replay position again and again, as long as reads wait.
 func (p *ReplayWaiters) pollReplay(n *Node) {
 	for pause := time.Duration(0); wait.For(p.set.ended, pause) == nil; {

@@ -49,11 +49,3 @@ func (n *Node) GiveBackDenied(conn *pool.Conn, hints *Hints) {
 		n.Discard(conn)
 	}
 }
-
-// Retire closes the connections of a user to all nodes, as soon as they are not in use. The user "" means all
-// connections.
-func (s *Set) Retire(user string) {
-	for _, n := range s.All() {
-		n.pool.Retire(user)
-	}
-}

@@ -76,17 +76,6 @@ func newRoster(s *Set, d directory) *roster {
 	return r
 }
 
-// Roster returns the state of the directory; nil if there is none.
-func (s *Set) Roster() *RosterStatus {
-	if s.roster == nil {
-		return nil
-	}
-	return s.roster.status.Load()
-}
-
-// Excludes reports whether the directory has excluded a replica from reads.
-func (s *Set) Excludes(name string) bool { return s.roster != nil && (*s.roster.noReads.Load())[name] }
-
 // run follows the directory until ctx ends. It calls ready when the first probes should begin.
 func (r *roster) run(ctx context.Context, ready func()) {
 	if r.close != nil {

@@ -74,7 +74,7 @@ func New(cfg Config) *Set {
 	}
 	if cfg.Patroni != nil {
 		s.roster = newRoster(s, directory{name: "patroni", every: patroniEvery, early: true, list: cfg.Patroni})
-	} else if d, ok := s.auroraDirectory(); ok && s.companions == nil {
+	} else if d, ok := auroraDirectory(s); ok && s.companions == nil {
 		s.roster = newRoster(s, d)
 	}
 	if cfg.SleepAfter > 0 {
@@ -206,3 +206,46 @@ func (s *Set) PrimarySnapshot() *snapshot.Primary { return &s.snapshot }
 
 // Counts returns how many statements have waited for a node, and how often a new primary was found.
 func (s *Set) Counts() (waits, primaryChanges uint64) { return s.waits.Load(), s.primaryChanges.Load() }
+
+// watch runs the prober and the roster until ctx ends, and waits for them.
+func (s *Set) watch(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	if s.Roster() != nil {
+		// The first reads should avoid excluded replicas too, so the probes wait a little for the first listing.
+		listed, ready := context.WithTimeoutCause(ctx, s.cfg.ProbeTimeout/4, context.DeadlineExceeded)
+		defer ready()
+		running.Go(func() { s.roster.run(ctx, ready) })
+		<-listed.Done()
+	}
+	if err := s.prober.Run(ctx); ctx.Err() == nil {
+		s.cfg.Log.ErrorContext(ctx, "probes have stopped: the driver no longer notices changes of the cluster", "error", err)
+	}
+}
+
+// Companions returns the state of the connection to companions. ok is false if the DSN names none.
+func (s *Set) Companions() (status watch.ListenerStatus, ok bool) {
+	if s.companions == nil {
+		return status, false
+	}
+	return s.companions.listener.Status(), true
+}
+
+// Roster returns the state of the directory; nil if there is none.
+func (s *Set) Roster() *RosterStatus {
+	if s.roster == nil {
+		return nil
+	}
+	return s.roster.status.Load()
+}
+
+// Excludes reports whether the directory has excluded a replica from reads.
+func (s *Set) Excludes(name string) bool { return s.roster != nil && (*s.roster.noReads.Load())[name] }
+
+// Retire closes the connections of a user to all nodes, as soon as they are not in use. The user "" means all
+// connections.
+func (s *Set) Retire(user string) {
+	for _, n := range s.All() {
+		n.pool.Retire(user)
+	}
+}

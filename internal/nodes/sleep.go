@@ -129,38 +129,3 @@ func (z *sleeper) hold() (release func()) {
 	z.wake()
 	return func() { z.holders.Add(-1) }
 }
-
-// Asleep reports whether the probes have stopped because the program is idle.
-func (s *Set) Asleep() bool {
-	if s.sleeper == nil {
-		return false
-	}
-	s.sleeper.mu.Lock()
-	defer s.sleeper.mu.Unlock()
-	return s.sleeper.asleep
-}
-
-// Sleeps returns how often the probes have stopped. It changes before the routes do.
-func (s *Set) Sleeps() uint64 {
-	if s.sleeper == nil {
-		return 0
-	}
-	return s.sleeper.sleeps.Load()
-}
-
-// Awake is like Routes. After a sleep, it first starts the probes, and waits for them until ctx ends.
-func (s *Set) Awake(ctx context.Context) *Routes {
-	r := s.Routes()
-	for s.Sleeps() > 0 && !s.IsKnown(r) && s.AwaitKnown(ctx, r) == nil {
-		r = s.Routes()
-	}
-	return r
-}
-
-// resumesLocked reports whether primary is the one from before the last sleep, and was not found again so far.
-func (s *Set) resumesLocked(primary *Node) bool {
-	sleeps := s.Sleeps()
-	first := sleeps != s.resumed
-	s.resumed = sleeps
-	return first && primary == s.lastPrimary
-}

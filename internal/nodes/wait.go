@@ -106,3 +106,30 @@ func (s *Set) AwaitKnown(ctx context.Context, r *Routes) error {
 	}
 	return s.Pause(ctx, pause, r.Replaced, fault.Unsent("", fmt.Errorf("%w: %s", fault.ErrNoPrimary, why)))
 }
+
+// Asleep reports whether the probes have stopped because the program is idle.
+func (s *Set) Asleep() bool {
+	if s.sleeper == nil {
+		return false
+	}
+	s.sleeper.mu.Lock()
+	defer s.sleeper.mu.Unlock()
+	return s.sleeper.asleep
+}
+
+// Sleeps returns how often the probes have stopped. It changes before the routes do.
+func (s *Set) Sleeps() uint64 {
+	if s.sleeper == nil {
+		return 0
+	}
+	return s.sleeper.sleeps.Load()
+}
+
+// Awake is like Routes. After a sleep, it first starts the probes, and waits for them until ctx ends.
+func (s *Set) Awake(ctx context.Context) *Routes {
+	r := s.Routes()
+	for s.Sleeps() > 0 && !s.IsKnown(r) && s.AwaitKnown(ctx, r) == nil {
+		r = s.Routes()
+	}
+	return r
+}

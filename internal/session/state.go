@@ -28,7 +28,7 @@ type State struct {
 	lastAcked     atomic.Uint64 // the last of them that was reported to the application as successful
 	lastUnflushed atomic.Uint64 // the last of them that may have been committed without waiting for its flush
 	lastOwn       atomic.Uint64 // the last of them that the session has made itself
-	lent          atomic.Int64  // writes whose results the application reads before the write has ended
+	openWrites    atomic.Int64  // writes whose results the application reads before the write has ended
 
 	// onReplica contains the newest data that the session has read on replicas. The primary may not show
 	// this data yet, because its commit still waits for standbys.
@@ -169,14 +169,14 @@ func (s *State) MayBeUnflushed() bool { return s.lastUnflushed.Load() > s.locate
 // some of these positions are still unknown.
 func (s *State) UnlocatedWrites() (uint64, bool) {
 	n := s.unlocated.Load()
-	return n, n != s.locatedUpTo.Load() || s.lent.Load() > 0
+	return n, n != s.locatedUpTo.Load() || s.openWrites.Load() > 0
 }
 
 // MustLocate reports whether the application knows that a write with an unknown position has
 // succeeded. A read must then wait until a primary has reported the position. Otherwise a read need
 // not wait: if there is no primary, it ignores the writes with unknown positions.
 func (s *State) MustLocate() bool {
-	return s.lastAcked.Load() > s.locatedUpTo.Load() || s.lent.Load() > 0
+	return s.lastAcked.Load() > s.locatedUpTo.Load() || s.openWrites.Load() > 0
 }
 
 // Clone returns a copy of s, for calls that must not change s.
@@ -188,7 +188,7 @@ func (s *State) Clone() *State {
 	c.unlocated.Store(s.unlocated.Load())
 	c.lastAcked.Store(s.lastAcked.Load())
 	c.locatedUpTo.Store(s.locatedUpTo.Load())
-	c.lent.Store(s.lent.Load())
+	c.openWrites.Store(s.openWrites.Load())
 	c.byTable = s.byTable.clone()
 	s.lead.mu.Lock()
 	defer s.lead.mu.Unlock()
@@ -196,16 +196,16 @@ func (s *State) Clone() *State {
 	return c
 }
 
-// Lend records that the application has results of a write that has not ended, until TakeBack.
-func (s *State) Lend() { s.lent.Add(1) }
+// BeginWrite records that the application has results of a write that has not ended, until EndWrite.
+func (s *State) BeginWrite() { s.openWrites.Add(1) }
 
-// IsLent reports whether there is such a write.
-func (s *State) IsLent() bool { return s.lent.Load() > 0 }
+// HasOpenWrite reports whether there is such a write.
+func (s *State) HasOpenWrite() bool { return s.openWrites.Load() > 0 }
 
-// TakeBack records that such a write has ended.
-func (s *State) TakeBack() {
+// EndWrite records that such a write has ended.
+func (s *State) EndWrite() {
 	s.WroteAtUnknownLSN(true, router.Tables{})
-	s.lent.Add(-1)
+	s.openWrites.Add(-1)
 }
 
 // Located records that the session's position covers the first n writes with an unknown position.

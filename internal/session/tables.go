@@ -120,7 +120,7 @@ func (s *State) Affecting(tables router.Tables) (lsn wal.LSN, unlocated bool) {
 		t := &b.tables[oid%slots]
 		most, last = max(most, t.lsn.Load()), max(last, t.unlocated.Load())
 	}
-	return wal.LSN(most), last > located || s.IsLent()
+	return wal.LSN(most), last > located || s.HasOpenWrite()
 }
 
 // ForgetTables makes all writes so far count for every table.
