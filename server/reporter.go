@@ -124,6 +124,7 @@ func (s *Server) report() failover.Report {
 	if r.Node = s.cfg.Self.Name; r.Run == 0 { // a witness does not number its reports
 		r.Run, r.Seq = s.run, s.seq.Add(1)
 	}
+	r.Problems = append(r.Problems, s.cfg.hook.Problems()...)
 	if left := s.leaving.Load(); left > 0 {
 		r.Restarting = time.Duration(left)
 	}

@@ -41,6 +41,7 @@ func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+	defer c.server.startHook(ctx)() // after c.close: no failover waits for a companion whose port is closed
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(nil)
 	done := make(chan struct{})
@@ -111,6 +112,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		}
 	}
 	c.server = New(Config{
+		hook:      w.hook(),
 		passwords: w.passwords, password: w.newPassword, peerToken: w.peerToken, stateDir: cfg.State, dataDir: cfg.PGData, election: timings.Election,
 		Self: cfg.Member(), Join: cfg.Join, Peers: cfg.Peers, Settings: cfg.Settings, Interval: cfg.LagMonitorInterval, CheckLease: cfg.CheckLease,
 		TLS: w.serve, PeerTLS: w.dial, DialTLS: w.dialTLS, Insecure: cfg.Insecure, Token: w.token, ReadToken: w.readToken, LagThreshold: cfg.LagThreshold, Metrics: w.metrics, Log: w.log,

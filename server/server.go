@@ -19,6 +19,7 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/hook"
 )
 
 // A Config describes a companion. The [Server] owns everything in it after the call of
@@ -45,6 +46,8 @@ type Config struct {
 	passwords passFile   // password of the superuser; nodes use it for replication if there is no TLS
 	password  string     // of the superuser of a server that this node creates
 	peerToken *peerToken // follows the file of Token; nil: Token does not change, and Raft does not need it
+
+	hook *hook.Runner // nil for none
 
 	stateDir, dataDir string        // "" if the node has no such directory
 	election          time.Duration // time without a leader after which companions call each other

@@ -36,7 +36,7 @@ func (c *Config) derive() {
 	if c.State == "" && c.PGData != "" {
 		c.State = filepath.Clean(c.PGData) + ".helios"
 	}
-	for _, path := range []*string{&c.PGData, &c.State, &c.TLS, &c.TokenFile, &c.ReadTokenFile, &c.PGBin} {
+	for _, path := range []*string{&c.PGData, &c.State, &c.TLS, &c.TokenFile, &c.ReadTokenFile, &c.PGBin, &c.OnRoleChange} {
 		if absolute, err := filepath.Abs(*path); err == nil && *path != "" {
 			*path = absolute
 		}
@@ -185,6 +185,8 @@ func (c *Config) checkTuning() error {
 	switch {
 	case c.HardStopGrace < 100*time.Millisecond:
 		return fmt.Errorf("hard_stop_grace: is %s; must be 100ms or more; to keep a primary running that is cut off, use fencing = relaxed", formatDuration(c.HardStopGrace))
+	case c.OnRoleChange != "" && c.HookTimeout < 100*time.Millisecond:
+		return fmt.Errorf("hook_timeout: is %s; must be 100ms or more", formatDuration(c.HookTimeout))
 	case c.LagThreshold < 0:
 		return errors.New("lag_threshold: must not be negative")
 	case c.WALBufferSize < smallestBuffer:

@@ -38,6 +38,9 @@ type Config struct {
 	Fencing       Fencing       // behavior of commits while the companion is not running
 	HardStopGrace time.Duration // how long a primary without a lease keeps running if it cannot reach most other companions
 
+	OnRoleChange string        // program that is called when the role of the node or the primary changes; "": none
+	HookTimeout  time.Duration // time limit of one call of OnRoleChange
+
 	HealthCheckInterval time.Duration // between two health checks of PostgreSQL
 	HealthCheckTimeout  time.Duration // time limit of a health check
 	LagMonitorInterval  time.Duration // between two reports of a replica
@@ -90,6 +93,7 @@ func Default() Config {
 	return Config{
 		Listen: "127.0.0.1:7101", Network: NetworkLAN,
 		Superuser: "postgres", Fencing: FencingStrict, HardStopGrace: 3 * time.Second,
+		HookTimeout:         10 * time.Second,
 		HealthCheckInterval: 200 * time.Millisecond, HealthCheckTimeout: time.Second,
 		LagMonitorInterval: 500 * time.Millisecond, LagThreshold: 5 * time.Second,
 		WALBufferSize: wal.BufferSize, WALBatchSize: wal.BatchSize, EnableCompression: wal.Compression,
@@ -147,6 +151,8 @@ func (c *Config) nodeKeys() []key {
 		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
 		{"superuser", (*text)(&c.Superuser), "PostgreSQL role with which the companion connects to its own server", "", ScopeNode},
 		{"fencing", choice(&c.Fencing, FencingStrict, FencingRelaxed), "whether commits wait while the companion restarts, and whether a primary that is cut off is stopped", "strict | relaxed", ScopeNode},
+		{"on_role_change", (*text)(&c.OnRoleChange), "path of a program that is called when the role of this node or the primary changes", "/etc/helios/hook", ScopeNode},
+		{"hook_timeout", (*duration)(&c.HookTimeout), "time limit of one call of on_role_change", "", ScopeNode},
 	}
 }
 

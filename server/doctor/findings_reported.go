@@ -15,6 +15,7 @@ var consequences = map[string]string{
 	"disk_missing":     "PostgreSQL cannot read the data there, and may not start again",
 	"disk_space":       whyDiskSpace,
 	"hba_differs":      "the nodes admit different clients, so a failover changes who can log in",
+	"hook_failed":      "what the hook controls, such as a virtual IP, may not match the role of the node",
 	"limits_differ":    "a failover changes the limits for applications, and replicas with lower limits than their primary must restart",
 	"login_refused":    whyLogin,
 	"no_session":       "applications may be refused too, and the companion may be unable to promote or configure the server",

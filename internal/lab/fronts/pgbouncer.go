@@ -17,12 +17,14 @@ type PgBouncer struct {
 	Old        bool // version 1.18, which does not report its mode and does not track prepared statements
 	Session    bool // session mode
 	Unprepared bool // max_prepared_statements=0; not with Old
+
+	Include string // file with the section [databases], which then replaces the target; "" for none
+	PIDFile string // "" for none
 }
 
 // With min_pool_size and server_round_robin, backends change under light load too. With the default
 // of server_login_retry, a server that has returned stays unused for 15 seconds.
-const pgbouncerConfig = `[databases]
-* = host=%s port=%s
+const pgbouncerConfig = `%s
 
 [pgbouncer]
 listen_addr = 127.0.0.1
@@ -31,6 +33,7 @@ unix_socket_dir =
 auth_type = trust
 auth_file = %s
 pool_mode = %s
+pidfile = %s
 default_pool_size = 40
 min_pool_size = 4
 server_round_robin = 1
@@ -54,7 +57,11 @@ func (b PgBouncer) Start(t pgtest.TB, target string) string {
 	pgtest.OK(t, err)
 	port := Port(t)
 	users := p.write(t, "users", fmt.Sprintf("%q \"\"\n%q \"\"\n", pgctl.Superuser, User))
-	config := fmt.Sprintf(pgbouncerConfig, targetHost, targetPort, port, users, mode)
+	databases := fmt.Sprintf("[databases]\n* = host=%s port=%s", targetHost, targetPort)
+	if b.Include != "" {
+		databases = "%include " + b.Include
+	}
+	config := fmt.Sprintf(pgbouncerConfig, databases, port, users, mode, b.PIDFile)
 	if b.Unprepared {
 		config += "max_prepared_statements = 0\n"
 	}

@@ -1,0 +1,62 @@
+package hook
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os/exec"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/heliosdb/helios/internal/pgctl/postmaster"
+)
+
+// execute runs the program until it ends or ctx ends, and then kills its process group. An error has the
+// end of its output.
+func execute(ctx context.Context, program string, f Facts) error {
+	input, err := json.Marshal(f)
+	if err != nil {
+		return err
+	}
+	host, port, _ := net.SplitHostPort(f.PrimaryPostgres) // both are empty without a primary
+	var output tail
+	cmd := exec.CommandContext(ctx, program, string(f.Role), host, port)
+	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = "/", bytes.NewReader(append(input, '\n')), &output, &output
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = 100 * time.Millisecond // a child may keep the pipes open
+	// If the companion is killed, its program must not continue beside that of the next companion.
+	p, err := postmaster.Start(cmd, syscall.SIGKILL)
+	if err == nil {
+		<-p.Done()
+		cmd.Cancel() //nolint:errcheck // usually no process is left
+		if cmd.ProcessState != nil && cmd.ProcessState.Success() {
+			return nil
+		}
+		err = errors.New(cmd.ProcessState.String())
+	}
+	if ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	if said := strings.Fields(strings.ToValidUTF8(string(output), "")); len(said) > 0 {
+		return fmt.Errorf("%w: %s", err, strings.Join(said, " "))
+	}
+	return err
+}
+
+// tailSize is the number of bytes of a program's output that are kept.
+const tailSize = 300
+
+// A tail keeps the end of what is written to it.
+type tail []byte
+
+// Write implements [io.Writer].
+func (t *tail) Write(b []byte) (int, error) {
+	*t = append(*t, b[max(0, len(b)-tailSize):]...)
+	*t = (*t)[max(0, len(*t)-tailSize):]
+	return len(b), nil
+}
