@@ -12,10 +12,8 @@ import (
 	"log/slog"
 	"os"
 	osexec "os/exec"
-	"os/signal"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -60,7 +58,7 @@ func companionUntilSignal(flags string) error {
 		return err
 	}
 	log := slog.New(withKillPoint(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: effective.Config.LogLevel})))
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	ctx, stop := server.NotifyContext(context.Background())
 	defer stop()
 	return server.Run(ctx, effective.Config, log)
 }

@@ -120,6 +120,8 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 	}
 	state := s.log.State()
 	switch {
+	case o.Halting != "" && !handsOver(state, o.Halting):
+		return refused("", "%s is not the primary, or automatic changes are switched off", o.Halting)
 	case o.Switchover != nil:
 		return s.switchOver(ctx, o.Switchover.To)
 	case o.Failover != nil:

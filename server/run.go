@@ -35,7 +35,7 @@ const restartGrace = 5 * time.Second
 const leaveBudget = 2 * time.Second
 
 // Run runs the companion that cfg describes until ctx ends. It then announces a restart
-// to the leader, and leaves PostgreSQL running.
+// to the leader, and leaves PostgreSQL running, unless the cause is [ErrHalt].
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	c, err := assemble(ctx, cfg, log)
 	if err != nil {
@@ -47,9 +47,14 @@ func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	done := make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		defer close(done)
+		away := restartGrace
+		if errors.Is(context.Cause(ctx), ErrHalt) {
+			c.server.handOver(running)
+			away = 0 // the leader must not wait for this node
+		}
 		leaving, cancel := context.WithTimeout(running, leaveBudget)
 		defer cancel()
-		c.server.Leave(leaving, restartGrace)
+		c.server.Leave(leaving, away)
 		stop(context.Cause(ctx))
 	})()
 	err = c.server.Run(running)

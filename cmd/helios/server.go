@@ -44,7 +44,8 @@ Before an existing server is adopted, --check shows what would change. The exit 
 companion would refuse the server. helios leave returns it to its previous configuration.
 
 SIGTERM and Ctrl-C stop the companion and leave PostgreSQL running. SIGHUP reloads log_level from
-the file and the environment. Certificates are reloaded automatically.
+the file and the environment. Certificates are reloaded automatically. SIGUSR2 stops the whole node:
+a primary hands over its role, and PostgreSQL is shut down.
 See docs/companion.md for the operation of a cluster.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			r := &serverRun{loader: config.Register(fs)}
@@ -79,7 +80,7 @@ func (r *serverRun) run(ctx context.Context, s cli.Streams, args []string) error
 	if r.check {
 		return writePreview(ctx, s, cfg, log)
 	}
-	running, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	running, stop := server.NotifyContext(ctx)
 	defer stop()
 	defer r.attend(running, stop, log, cfg)()
 	err = server.Run(running, cfg, log)

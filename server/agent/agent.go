@@ -184,7 +184,10 @@ func (a *Agent) Run(ctx context.Context) error {
 		parts.Go(func() { a.keepSlots(ctx) })
 	}
 	<-ctx.Done()
-	a.removeGate(context.WithoutCancel(ctx))
+	halts := errors.Is(context.Cause(ctx), ErrHalt)
+	if !halts {
+		a.removeGate(context.WithoutCancel(ctx))
+	}
 	stopRelay()
 	parts.Wait()
 	a.leaveToGuard()
@@ -192,6 +195,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.background.Wait()
 	a.probeConn.close()
 	a.actionConn.close()
+	if halts {
+		a.halt(context.WithoutCancel(ctx))
+	}
 	a.pg.Release()
 	return context.Cause(ctx)
 }

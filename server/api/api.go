@@ -62,6 +62,7 @@ type Order struct {
 
 	ForceReinit  bool   `json:"force_reinit,omitempty"`  // with Reinit: even if the node may have acknowledged commits that the primary lacks
 	CancelReinit string `json:"cancel_reinit,omitempty"` // a node whose clone is ended
+	Halting      string `json:"halting,omitempty"`       // with Switchover: the node that asks for it because it is shut down
 }
 
 // Name returns the name of the order, such as "switchover".

@@ -171,6 +171,11 @@ func (n *Node) StopCompanion() error {
 	return errors.Join(n.signal(syscall.SIGTERM), n.awaitCompanion())
 }
 
+// Halt ends the companion and its server with SIGUSR2, as the shutdown of a machine does.
+func (n *Node) Halt() error {
+	return errors.Join(n.signal(syscall.SIGUSR2), n.awaitCompanion())
+}
+
 // FreezeCompanion stops the companion's process with SIGSTOP.
 func (n *Node) FreezeCompanion() error { return n.signal(syscall.SIGSTOP) }
 

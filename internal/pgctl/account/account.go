@@ -199,6 +199,7 @@ func (a User) Prepare(cmd *exec.Cmd) {
 		case strings.HasPrefix(kv, "PGPASSFILE="):
 			cmd.Env = append(cmd.Env, kv)
 		case strings.HasPrefix(kv, "PG"), strings.HasPrefix(kv, "LC_"), strings.HasPrefix(kv, "LANG"):
+		case strings.HasPrefix(kv, "NOTIFY_SOCKET="): // PostgreSQL would report its own state to systemd as that of the companion
 		case a.change && strings.HasPrefix(kv, "HOME="): // libpq fails if it may not look for certificates in $HOME
 		default:
 			cmd.Env = append(cmd.Env, kv)
