@@ -61,6 +61,18 @@ test-versions: ## run the tests that depend on the server with PostgreSQL 13, 17
 test-containers: ## run tests with servers in containers (RUN=); as root on Debian, start a Docker engine if there is none
 	@scripts/test-containers
 
+.PHONY: packages
+packages: ## build deb, rpm and archives for amd64 and arm64, with checksums, into dist/ (ARCHS=, FORMATS=, VERSION=)
+	@scripts/packages
+
+.PHONY: test-package
+test-package: ## build the deb, and check it with lintian and systemd-analyze
+	@scripts/test-package
+
+.PHONY: test-systemd
+test-systemd: ## install the deb under a real systemd, and run a node with it; needs root
+	@scripts/test-systemd
+
 .PHONY: soak
 soak: ## run a cluster with failovers and faults for SOAK (10m), and report
 	@scripts/setup
@@ -78,7 +90,7 @@ campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with P
 check: fmt-check tidy lint house released pins ## check format, go.mod files, lint, the project's own rules and released interfaces; change no file
 
 .PHONY: ci
-ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test-containers; continue after a failure
+ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test-containers and test-package; continue after a failure
 	@scripts/ci
 
 .PHONY: bench

@@ -24,10 +24,17 @@ Settings of the cluster apply only to a new cluster; helios settings show prints
 running one.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			asJSON := fs.Bool("json", false, "print a JSON array")
+			sample := fs.Bool("sample", false, "print a helios.conf that explains all settings, and read no configuration")
 			loader := config.Register(fs)
 			return func(_ context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
 					return cli.UsageError(fmt.Sprintf("config: unexpected argument %q", args[0]), "helios help config")
+				}
+				if *sample && *asJSON {
+					return cli.UsageError("config: --sample contradicts --json", "remove one of them")
+				}
+				if *sample {
+					return writeSample(s.Out)
 				}
 				return printConfig(s, loader, *asJSON)
 			}

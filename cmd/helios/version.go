@@ -34,6 +34,9 @@ func versionCommand() cli.Command {
 	}
 }
 
+// packaged is the version of the package that has this binary. scripts/packages sets it with the linker.
+var packaged string
+
 // build describes the source of a binary.
 type build struct {
 	Version  string `json:"version"`            // of the module; (devel) if not built from a release
@@ -53,9 +56,7 @@ func buildOf(info *debug.BuildInfo, ok bool) build {
 	if !ok {
 		return b
 	}
-	if info.Main.Version != "" {
-		b.Version = info.Main.Version
-	}
+	b.Version = cmp.Or(packaged, info.Main.Version, b.Version)
 	b.Modules = map[string]string{}
 	for _, m := range info.Deps {
 		if strings.HasPrefix(m.Path+"/", "github.com/heliosdb/helios/") {
