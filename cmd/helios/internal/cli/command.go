@@ -98,14 +98,15 @@ func NewFlagSet(name string) *flag.FlagSet {
 
 // parseFlags parses flags at any position among the arguments, and returns the other
 // arguments. After "--" there are no flags. Text with white space is no flag either, such
-// as an SQL statement that begins with a comment.
+// as an SQL statement that begins with a comment, unless it begins with a declared flag and =.
 func parseFlags(fs *flag.FlagSet, args []string) (rest []string, err error) {
 	args = underscored(fs, args)
 	for len(args) > 0 {
+		name, _, _ := strings.Cut(args[0], "=")
 		switch first := args[0]; {
 		case first == "--":
 			return append(rest, args[1:]...), nil
-		case !strings.HasPrefix(first, "-"), first == "-", strings.ContainsAny(first, " \t\r\n"):
+		case !strings.HasPrefix(first, "-"), first == "-", strings.ContainsAny(first, " \t\r\n") && typedFlag(fs, name) == nil:
 			rest, args = append(rest, first), args[1:]
 			continue
 		}
