@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/pglog"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -63,5 +64,5 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 	for _, ms := range []float64{tr.Timing.DetectMS, tr.Timing.FenceMS, tr.Timing.SealMS, tr.Timing.ElectMS, tr.Timing.PromoteMS} {
 		row = append(row, cli.Cell{Text: fmt.Sprintf("%.0f", ms)})
 	}
-	return append(row, cli.Cell{Text: fmt.Sprintf("%.0f", tr.Timing.TotalMS), Shade: cli.Bold}, cli.Cell{Text: why})
+	return append(row, cli.Cell{Text: fmt.Sprintf("%.0f", tr.Timing.TotalMS), Shade: cli.Bold}, cli.Cell{Text: pglog.OneLine(why)})
 }
