@@ -146,6 +146,7 @@ func followThreeMachines(o *operatorOfDocs) {
 
 	o.find("## 4. Connect programs")
 	o.onPrimary(hosts[0], o.example("sql"))
+	o.connectAsTold(hosts[0], "--companion db2:7101 --tls ca/ops")
 	o.write(strings.TrimSpace(o.example("")))
 	o.stop()
 }

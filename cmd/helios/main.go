@@ -50,6 +50,6 @@ func commands() []cli.Command {
 		switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand(), maintenanceCommand(),
 		settingsCommand(), replicasCommand(), reinitCommand(), leaveCommand(), doctorCommand(), configCommand(), certCommand(),
 		demo.Command(), advise.Command(), pingCommand(), bench.Command(), waltools.Command(), versionCommand(), cli.Help(commands),
-		cli.Completion(commands), cli.Man(commands),
+		dsnCommand(), cli.Completion(commands), cli.Man(commands),
 	}
 }
