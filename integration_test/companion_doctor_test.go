@@ -41,7 +41,8 @@ const doctorRole = "watchman"
 // newDoctorCluster starts a cluster on which the doctor's role may log in.
 func newDoctorCluster(t *testing.T) *doctorCluster {
 	t.Helper()
-	p := &doctorCluster{Cluster: startCompanions(t, companions.Options{Nodes: 3}), t: t, password: "open-sesame"}
+	o := companions.Options{Nodes: 3, Flags: []string{"--initdb_options=--no-data-checksums"}} // with checksums, pg_rewind needs no wal_log_hints
+	p := &doctorCluster{Cluster: startCompanions(t, o), t: t, password: "open-sesame"}
 	p.secrets = []string{p.password}
 	primary := primaryOf(t, p.Cluster)
 	p.exec(
@@ -269,9 +270,6 @@ func (p *doctorCluster) noHints(n *companions.Node) {
 	pgtest.OK(p.t, i.Start(pgtest.Context(p.t)))
 	i.Release()
 	pgtest.OK(p.t, n.Start())
-	if major >= 18 { // initdb enables checksums, which are enough for pg_rewind
-		return
-	}
 	p.finds("wal_log_hints off", "no_rewind "+n.Name)
 	p.exec(n, "ALTER SYSTEM SET wal_log_hints = on")
 	pgtest.OK(p.t, n.StopPostgres(pgtest.Context(p.t), pgctl.Fast)) // the companion starts it

@@ -51,10 +51,7 @@ func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
 	}
 
 	upgraded, kept := primary.Dir+".new", primary.Dir+".old"
-	initdb := []string{newer.Program("initdb"), "-D", upgraded, "-U", pgctl.Superuser, "--locale=C", "-E", "UTF8", "--no-sync"}
-	if newer.Major() >= 18 { // its default differs from that of the old data
-		initdb = append(initdb, "--no-data-checksums")
-	}
+	initdb := []string{newer.Program("initdb"), "-D", upgraded, "-U", pgctl.Superuser, "--locale=C", "-E", "UTF8", "--no-sync", "--data-checksums"}
 	upgrade := []string{newer.Program("pg_upgrade"), "-b", older.Dir, "-B", newer.Dir, "-d", primary.Dir, "-D", upgraded, "-U", pgctl.Superuser}
 	for _, args := range [][]string{initdb, upgrade} {
 		cmd := osexec.CommandContext(pgtest.Context(t), args[0], args[1:]...)

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -231,13 +232,9 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 	if err != nil {
 		return agent.Config{}, err
 	}
-	host, port, err := splitPort(w.cfg.Postgres)
+	_, port, err := splitPort(w.cfg.Postgres)
 	if err != nil {
 		return agent.Config{}, fmt.Errorf("postgres: %w", err)
-	}
-	listen := host
-	if w.cfg.TLS != "" || w.cfg.Insecure {
-		listen = "*"
 	}
 	wal := relay.DefaultConfig()
 	wal.Zstd = zstd.Codec{}
@@ -278,7 +275,8 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		Around:       func(ctx context.Context) agent.Around { return askAround(ctx, state(), w.cfg.Name, others) },
 		HBA:          accessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,
 		Name: w.cfg.Name, DataDir: w.cfg.PGData, StateDir: w.cfg.State, State: state, Binaries: binaries,
-		Host: listen, Port: port, Superuser: w.cfg.Superuser,
+		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,
+		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,
 		Self: w.cfg.Member(), Listener: l, RelayAddr: w.cfg.Advertise, Relay: wal,
 		PeerConn: w.peer, Conninfo: w.conninfo(),
 		HealthInterval: w.cfg.HealthCheckInterval, HealthTimeout: w.cfg.HealthCheckTimeout, HardStopGrace: w.cfg.HardStopGrace,

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
 // A Seed is what [Instance.Create] adds to the result of initdb.
 type Seed struct {
+	Options    []string          // of initdb; --no-data-checksums is accepted for every version
 	Files      map[string]string // content of files in the data directory, by name
 	Statements []string          // run in the database postgres; none may contain a line break
 }
@@ -30,12 +32,27 @@ func (i *Instance) Create(ctx context.Context, seed Seed) error {
 	return i.failed(errors.Join(i.create(ctx, seed), i.dropPartialCopy()))
 }
 
+// initdbArgs returns the options after the defaults, which they override. The server's messages are in
+// English, because package pglog reads them. initdb enables checksums by itself, and knows
+// --no-data-checksums, from PostgreSQL 18 on.
+func initdbArgs(options []string, major int) []string {
+	const without = "--no-data-checksums"
+	args := append([]string{"--lc-messages=C"}, options...)
+	switch {
+	case !slices.Contains(args, without):
+		return append(args, "--data-checksums")
+	case major < 18:
+		return slices.DeleteFunc(args, func(arg string) bool { return arg == without })
+	}
+	return args
+}
+
 func (i *Instance) create(ctx context.Context, seed Seed) error {
 	r := &replacement{Swaps: []swap{i.dataSwap(false)}}
-	var args []string
+	args := initdbArgs(seed.Options, i.Binaries().Major())
 	if dir := i.walDir(); dir != "" && hasEntry(i.cfg.Dir, walLink) { // a former place may contain WAL
 		r.Swaps = append(r.Swaps, i.placeSwap(dir, walLink, false))
-		args = []string{"--waldir", r.Swaps[1].New}
+		args = append(args, "--waldir", r.Swaps[1].New)
 	}
 	if err := errors.Join(r.listOld(), i.prepareCopy(r, nil)); err != nil {
 		return err

@@ -39,6 +39,7 @@ type Config struct {
 
 	Binaries  pgctl.Binaries
 	Host      string // listen_addresses of a server that Found or CloneFrom makes; "" for 127.0.0.1
+	ExactHost bool   // true: an existing server gets Host too; false: only if it does not listen on the host of Self
 	Port      int    // port of PostgreSQL; 0 keeps the configured one
 	SocketDir string // socket directory of PostgreSQL; "" keeps the configured one; if the server is new, "" means a directory beside DataDir
 	// Settings are PostgreSQL settings for all servers of the cluster, for example ssl = on. The
@@ -49,6 +50,8 @@ type Config struct {
 	// of the superuser.
 	HBA, Ident []string
 	Password   string
+	// InitdbOptions are passed to initdb for a server that Found makes.
+	InitdbOptions []string
 	// SyncStandbys is the number of standbys that commits of a new cluster wait for.
 	SyncStandbys int
 	// Certificates is a directory with ca.crt, node.crt and node.key. If it is set, a server that

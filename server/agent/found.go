@@ -61,7 +61,7 @@ func (a *Agent) startFirst(ctx context.Context) error {
 // seed returns the access rules of a new cluster, and the role that other nodes use for replication and
 // pg_rewind.
 func (a *Agent) seed() pgctl.Seed {
-	var s pgctl.Seed
+	s := pgctl.Seed{Options: a.cfg.InitdbOptions}
 	if len(a.cfg.HBA) > 0 {
 		text := func(lines []string) string {
 			return "# Written by the companion that created the cluster. Change it as you like.\n" + strings.Join(lines, "\n") + "\n"

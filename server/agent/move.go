@@ -18,21 +18,28 @@ import (
 const listenSetting = "listen_addresses"
 
 // RenewListenAddresses changes listen_addresses to Config.Host if a companion has written this
-// setting, and it lacks the host of Config.Self. The setting of an adopted server belongs to its
-// operator. Call it before Run.
+// setting, and it does not fit the configuration. The setting of an adopted server belongs to its
+// operator, so Config.ExactHost is an error then. Call it before Run.
 func (a *Agent) RenewListenAddresses() error {
 	if !a.HasData() {
 		return nil
 	}
 	settings, err := a.pg.Settings()
+	if err == nil && settings[listenSetting] == "" && a.cfg.ExactHost {
+		return errors.New("postgres_listen: does not apply to an adopted server; remove it, and set listen_addresses in postgresql.conf")
+	}
 	if err != nil || settings[listenSetting] == "" || a.isListed(settings[listenSetting]) {
 		return err
 	}
 	return a.pg.Configure(map[string]string{listenSetting: a.cfg.Host})
 }
 
-// isListed reports whether a value of listen_addresses contains the host that clients are told.
+// isListed reports whether a value of listen_addresses contains the host that clients are told. With
+// Config.ExactHost, the value must be Config.Host.
 func (a *Agent) isListed(addresses string) bool {
+	if a.cfg.ExactHost {
+		return addresses == a.cfg.Host
+	}
 	host, _, _ := net.SplitHostPort(a.cfg.Self.Postgres) // the configuration was checked
 	return slices.ContainsFunc(strings.Split(addresses, ","), func(listed string) bool {
 		return slices.Contains([]string{"*", host}, strings.TrimSpace(listed))

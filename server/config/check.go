@@ -66,7 +66,7 @@ func isLoopback(host string) bool {
 // Check returns all errors in the settings, each with the name of the setting and a
 // remedy.
 func (c *Config) Check() error {
-	return errors.Join(c.checkNode(), c.checkAddresses(), c.checkTransport(), c.checkTuning(), c.Settings.Check(), c.checkOwnLease())
+	return errors.Join(c.checkNode(), c.checkInitdb(), c.checkPostgresListen(), c.checkAddresses(), c.checkTransport(), c.checkTuning(), c.Settings.Check(), c.checkOwnLease())
 }
 
 // checkNode checks the identity and the directories of the node.

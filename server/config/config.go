@@ -38,6 +38,9 @@ type Config struct {
 	Fencing       Fencing       // behavior of commits while the companion is not running
 	HardStopGrace time.Duration // how long a primary without a lease keeps running if it cannot reach most other companions
 
+	InitdbOptions  string   // for the server of a new cluster, separated by white space
+	PostgresListen []string // hosts on which PostgreSQL listens; empty for a default, see [Config.ListenAddresses]
+
 	OnRoleChange string        // program that is called when the role of the node or the primary changes; "": none
 	HookTimeout  time.Duration // time limit of one call of OnRoleChange
 
@@ -136,6 +139,7 @@ func (c *Config) nodeKeys() []key {
 		{"listen", (*text)(&c.Listen), "address of the API, Raft and the WAL relay", "host:port", ScopeNode},
 		{"advertise", (*text)(&c.Advertise), "address at which other machines reach listen; by default the same", "host:port", ScopeNode},
 		{"postgres", (*text)(&c.Postgres), "address at which clients reach PostgreSQL, which is started on this port; by default the host of advertise and port 5432", "host:port", ScopeNode},
+		{"postgres_listen", (*list)(&c.PostgresListen), "listen_addresses of a server that was not adopted; by default * with tls or insecure, unless the host of postgres is on loopback, and otherwise that host", "10.0.0.1,localhost", ScopeNode},
 		{"peers", (*list)(&c.Peers), "all companions of the cluster, with or without this one; the node joins their cluster, or creates one together with them", "host:port,host:port", ScopeNode},
 		{"join", (*list)(&c.Join), "instead of peers: companions of a cluster that exists; with neither, the node creates a cluster by itself", "host:port,host:port", ScopeNode},
 		{"witness", (*boolean)(&c.Witness), "only vote, without PostgreSQL", "", ScopeNode},
@@ -150,6 +154,7 @@ func (c *Config) nodeKeys() []key {
 		{"network", choice(&c.Network, NetworkLAN, NetworkLANFast, NetworkWAN), "latency between companions; it determines how soon they replace a leader that does not respond", "lan | lan-fast | wan", ScopeNode},
 		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
 		{"superuser", (*text)(&c.Superuser), "PostgreSQL role with which the companion connects to its own server", "", ScopeNode},
+		{"initdb_options", (*text)(&c.InitdbOptions), "options of initdb, if this node creates the server of a new cluster", "--locale=en_US.UTF-8 --wal-segsize=64", ScopeNode},
 		{"fencing", choice(&c.Fencing, FencingStrict, FencingRelaxed), "whether commits wait while the companion restarts, and whether a primary that is cut off is stopped", "strict | relaxed", ScopeNode},
 		{"on_role_change", (*text)(&c.OnRoleChange), "path of a program that is called when the role of this node or the primary changes", "/etc/helios/hook", ScopeNode},
 		{"hook_timeout", (*duration)(&c.HookTimeout), "time limit of one call of on_role_change", "", ScopeNode},
