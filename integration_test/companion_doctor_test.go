@@ -182,7 +182,7 @@ func (p *doctorCluster) fullSlot(primary *companions.Node) {
 	p.exec(primary, "ALTER SYSTEM SET wal_keep_size = 0", "ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'", "SELECT pg_reload_conf()", fill, fill, fill)
 	p.finds("an inactive slot that is nearly full", "slot_inactive "+primary.Name)
 	p.exec(primary, fill, fill)
-	p.awaitReplay(primary) // otherwise replicas would lack the WAL that the checkpoint removes
+	p.awaitReplay(primary) // otherwise the checkpoint removes WAL that is being sent, which ends the walreceivers
 	p.exec(primary, "CHECKPOINT")
 	p.finds("a full slot", "slot_full "+primary.Name)
 	p.exec(primary, "SELECT pg_drop_replication_slot('forgotten')", "ALTER SYSTEM RESET wal_keep_size", "ALTER SYSTEM RESET max_slot_wal_keep_size", "SELECT pg_reload_conf()")
@@ -203,7 +203,8 @@ func (p *doctorCluster) pendingRestart(n *companions.Node) {
 	p.finds("the setting reset")
 }
 
-// awaitReplay returns when the replicas have replayed the primary's current WAL.
+// awaitReplay returns when the replicas have received and replayed the primary's current WAL. After a
+// switch of WAL, the replay is at the next segment while the padding of the last one is still on its way.
 func (p *doctorCluster) awaitReplay(primary *companions.Node) {
 	p.t.Helper()
 	read := func(n *companions.Node, query string) (lsn string) {
@@ -216,7 +217,7 @@ func (p *doctorCluster) awaitReplay(primary *companions.Node) {
 	for _, n := range p.Nodes {
 		if n != primary {
 			await(p.t, n.Name+" to have replayed "+end, func() bool {
-				return read(n, "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text") == "true"
+				return read(n, "SELECT (least(pg_last_wal_replay_lsn(), coalesce(pg_last_wal_receive_lsn(), '0/0')) >= '"+end+"')::text") == "true"
 			})
 		}
 	}

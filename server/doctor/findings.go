@@ -334,10 +334,14 @@ func replication(p *picture) []Finding {
 		if n.Reason != "" && !isConfigError(n.Reason) {
 			what += ": " + n.Reason
 		}
+		fix := "see PostgreSQL's log there for wrong credentials, a missing line in pg_hba.conf of the primary, or removed WAL; in the last case run helios reinit " + n.Name
+		if n.Reason == replayPaused { // only the startup process starts a walreceiver (WaitForWALToBecomeAvailable in xlogrecovery.c)
+			fix = "resume its replay: PostgreSQL does not connect again while the replay is paused"
+		}
 		found = append(found, Finding{
 			Code: "not_streaming", Severity: Problem, Node: n.Name, What: what,
 			Why: "its data becomes outdated, and it lacks commits if it is promoted",
-			Fix: "see PostgreSQL's log there for wrong credentials, a missing line in pg_hba.conf of the primary, or removed WAL; in the last case run helios reinit " + n.Name,
+			Fix: fix,
 		})
 	}
 	return found

@@ -284,6 +284,12 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 			},
 			"not_streaming", "n2", "it does not receive WAL: no pg_hba.conf entry", "pg_hba.conf of the primary",
 		},
+		"a paused replica that has lost its connection": {
+			func(p *picture) {
+				p.Overview.Bulletin.Nodes[1].Streaming, p.Overview.Bulletin.Nodes[1].Reason = false, replayPaused
+			},
+			"not_streaming", "n2", "it does not receive WAL: replay is paused", "resume its replay",
+		},
 		"a wrong line in a configuration file": {
 			func(p *picture) {
 				p.Overview.Bulletin.Nodes[1].Reason = failover.ReasonConfig + "postgresql.conf line 7: work_memory: unrecognized configuration parameter"
