@@ -30,6 +30,7 @@ type Announcement struct {
 
 	KeptSince    wal.Timeline // as in the Bulletin
 	Acknowledged wal.LSN      // likewise; it is not kept without bulletins
+	Replaces     uint64       // likewise
 
 	Heard    bool   // bulletins are arriving; if not, the fields above keep their values, and those below are not set
 	Ready    bool   // there is a primary that accepts writes
@@ -58,7 +59,7 @@ func foreign(a, b uint64) bool { return a != 0 && b != 0 && a != b }
 // announce returns the view that follows prev after bulletin b. The parameter at is when b arrived.
 // It returns prev itself if b is about another cluster or an earlier epoch.
 func announce(prev *View, b *Bulletin, at time.Time) *View {
-	if b.Epoch < prev.Told.Epoch || foreign(b.SystemID, prev.SystemID) {
+	if b.Epoch < prev.Told.Epoch || foreign(b.SystemID, prev.SystemID) && b.Replaces != prev.SystemID {
 		return prev
 	}
 	nodeOf := Match(prev, b)
@@ -66,6 +67,12 @@ func announce(prev *View, b *Bulletin, at time.Time) *View {
 	from.Told = Announcement{
 		SystemID: b.SystemID, Epoch: b.Epoch, Timeline: max(b.Timeline, prev.Told.Timeline), Heard: true,
 		Hold: b.Hold || b.Phase == phaseFenced || b.Phase == phaseElected, Ready: b.Phase == phaseReady,
+	}
+	if foreign(b.SystemID, prev.Told.SystemID) {
+		from.Told.Timeline = b.Timeline // the timelines of two systems cannot be compared
+	}
+	if from.Told.Replaces = b.Replaces; foreign(b.SystemID, prev.SystemID) {
+		return announce(nextView(&from, slices.Clone(prev.Nodes)), b, at) // first change to the new system
 	}
 	if b.Timeline == from.Told.Timeline {
 		from.Told.KeptSince, from.Told.Acknowledged = b.KeptSince, b.Acknowledged

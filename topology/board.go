@@ -123,7 +123,7 @@ func (b *Board) Announce(bulletin *Bulletin, at time.Time) *View {
 		if next != prev {
 			b.bulletin, b.bulletinAt = bulletin, at
 		}
-		if next.Timeline < prev.Timeline {
+		if next.Timeline < prev.Timeline || next.SystemID != prev.SystemID {
 			b.primary.forget() // positions on a timeline that the cluster has given up
 		}
 		return next

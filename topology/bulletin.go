@@ -25,6 +25,9 @@ type Bulletin struct {
 	// Acknowledged is set while a node is promoted that has all such commits. They end at or before this
 	// position on Timeline.
 	Acknowledged wal.LSN `json:"acknowledged_lsn,omitempty"`
+	// Replaces is the system identifier that the cluster had before its last major upgrade, or before the
+	// rollback of one; 0 if there is none. Servers with this identifier have outdated data.
+	Replaces uint64 `json:"replaces,omitempty,string"`
 
 	Companion string `json:"companion"` // which companion sent the bulletin
 	Term      uint64 `json:"term"`      // of the consensus protocol; Term and Seq together order the bulletins of different companions

@@ -167,7 +167,7 @@ func nextView(prev *View, nodes []Node) *View {
 	v := &View{Version: prev.Version + 1, Nodes: nodes, Primary: -1, LastPrimary: -1}
 	v.Settled = everyNode(nodes, func(n *Node) bool { return n.State != StateUnknown })
 	var tie bool
-	v.SystemID, tie = electSystemID(prev.SystemID, nodes)
+	v.SystemID, tie = electSystemID(prev.SystemID, prev.Told, nodes)
 	v.decided = prev.decided || v.Settled && v.SystemID != 0 && !tie
 	v.contested = v.Settled && tie && !v.decided
 	if v.SystemID == prev.SystemID {
@@ -213,13 +213,19 @@ func everyNode(nodes []Node, is func(*Node) bool) bool {
 // wrong host that answers first does not exclude the right ones. In a tie, the identifier does not
 // change. If no identifier ever had a majority, the result is the identifier of the first node that
 // answered, which may be the wrong host.
-func electSystemID(now uint64, nodes []Node) (id uint64, tie bool) {
+//
+// An identifier that companions report as replaced gets no votes. After a major upgrade, most nodes have
+// last answered with it until they are cloned.
+func electSystemID(now uint64, told Announcement, nodes []Node) (id uint64, tie bool) {
+	if now != 0 && now == told.Replaces {
+		now = told.SystemID
+	}
 	if everyNode(nodes, func(n *Node) bool { return n.SystemID == 0 || n.SystemID == now }) {
 		return now, false
 	}
 	votes := map[uint64]int{}
 	for i := range nodes {
-		if id := nodes[i].SystemID; id != 0 {
+		if id := nodes[i].SystemID; id != 0 && id != told.Replaces {
 			votes[id]++
 		}
 	}

@@ -33,7 +33,7 @@ import (
 //
 // The keys of a node are id, tli, lsn (written or replayed), proven, received, switch,
 // started, rtt, age (how long ago the answer arrived), and ro without a value. The keys of a
-// bulletin are epoch, phase, primary, id, tli, switch, and hold without a value. The keys
+// bulletin are epoch, phase, primary, id, replaces, tli, switch, and hold without a value. The keys
 // of a node in a bulletin are lsn, received, tli, started, state, addr and lag.
 func TestStories(t *testing.T) {
 	story.Tell(t, func(t *testing.T, file string) {
@@ -211,6 +211,9 @@ func (b *Bulletin) set(word string) error {
 		b.Primary = value
 	case "epoch":
 		b.Epoch = number
+		return notNumber
+	case "replaces":
+		b.Replaces = number
 		return notNumber
 	case "id":
 		b.SystemID = number
