@@ -88,6 +88,16 @@ func (g *Guard) Tell(o Orders) error {
 	return err
 }
 
+// End ends the process of the guard. The server is then without protection, so it must not be running.
+func (g *Guard) End() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.cmd == nil {
+		return nil
+	}
+	return g.endLocked()
+}
+
 func (g *Guard) sendLocked(what any) error {
 	line, err := json.Marshal(what)
 	if err != nil {

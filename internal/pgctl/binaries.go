@@ -25,6 +25,8 @@ type Binaries struct {
 	// Searched is true if Dir was found by a search. An [Instance] then uses another installation for data
 	// of another major version.
 	Searched bool
+	// Others are the directories of installations for other major versions, in the form of $PATH.
+	Others string
 }
 
 // Major returns the major release, such as 15.
@@ -132,8 +134,17 @@ func complete(dir string) bool {
 	return true
 }
 
-// BinariesIn returns the installation in dir.
+// BinariesIn returns the installation in dir. If dir is a list in the form of $PATH, it returns the first
+// usable one, with the list as its Others.
 func BinariesIn(dir string) (Binaries, error) {
+	if dirs := filepath.SplitList(dir); len(dirs) > 1 && !complete(dir) {
+		for _, one := range dirs {
+			if b, err := inspect(one); err == nil {
+				b.Others = dir
+				return b, nil
+			}
+		}
+	}
 	b, err := inspect(dir)
 	if err != nil {
 		return b, fmt.Errorf("pgctl: %s: %w", dir, err)

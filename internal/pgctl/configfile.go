@@ -19,7 +19,7 @@ func (i *Instance) argsLocked() ([]string, error) {
 		return []string{"-D", i.cfg.Dir}, nil
 	}
 	if i.args == nil {
-		saved, err := savedCommandLine(i.cfg.Dir)
+		saved, err := savedCommandLine(i.configuredDir())
 		if err != nil {
 			return nil, err
 		}

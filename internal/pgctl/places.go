@@ -78,7 +78,7 @@ func (i *Instance) walDir() string {
 
 // keptInside returns the directories with kept old files that are inside a directory of the server.
 func (i *Instance) keptInside() []string {
-	var kept []string
+	kept := i.formerTablespaces()
 	for _, dir := range append(linkedPlaces(i.cfg.Dir), i.cfg.Dir, filepath.Join(i.cfg.Dir, walLink)) {
 		all, _ := os.ReadDir(dir) // the tools report a directory that cannot be read
 		for _, e := range all {

@@ -22,20 +22,24 @@ func (p *programs) of(major int) (Binaries, error) {
 	if major == 0 || major == p.given.Major() {
 		return p.given, nil
 	}
-	if !p.given.Searched {
-		return p.given, fmt.Errorf("it needs PostgreSQL %d, but the programs in %s are those of PostgreSQL %d; "+
-			"set pg_bin to the programs of PostgreSQL %[1]d, or remove pg_bin and HELIOS_PG_BIN", major, p.given.Dir, p.given.Major())
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.found.Major() != major {
-		b, ok := search(major)
-		if !ok {
-			return p.given, fmt.Errorf("it needs PostgreSQL %d, which was not found on this machine; install it, or set pg_bin to its programs", major)
-		}
-		p.found = b
+	if p.found.Major() == major {
+		return p.found, nil
 	}
-	return p.found, nil
+	b, ok := newest(filepath.SplitList(p.given.Others), major)
+	if p.given.Searched {
+		b, ok = search(major)
+	}
+	switch {
+	case ok:
+		p.found = b
+		return b, nil
+	case p.given.Searched:
+		return p.given, fmt.Errorf("it needs PostgreSQL %d, which was not found on this machine; install it, or set pg_bin to its programs", major)
+	}
+	return p.given, fmt.Errorf("it needs PostgreSQL %d, but the programs in %s are those of PostgreSQL %d; "+
+		"set pg_bin to the programs of PostgreSQL %[1]d, or remove pg_bin and HELIOS_PG_BIN", major, p.given.Dir, p.given.Major())
 }
 
 // dataMajor returns the major version in a data directory's PG_VERSION, or 0 if it is unknown.

@@ -132,12 +132,8 @@ func resolved(path string) string {
 // copyConfiguration gives a copy the configuration of this server: the files from its data
 // directory. A new server gets the configuration of the source.
 func (i *Instance) copyConfiguration(copied string, s source, was LocalData) error {
-	if !was.Empty {
-		if err := i.copyConfigFiles(i.cfg.Dir, copied); err != nil {
-			return err
-		}
-		opts := "postmaster.opts" // contains the location of the configuration
-		if err := ignoreGone(i.installFile(filepath.Join(i.cfg.Dir, opts), filepath.Join(copied, opts))); err != nil {
+	if !was.Empty || i.Former() != "" {
+		if err := i.copyOwnConfiguration(copied); err != nil {
 			return err
 		}
 	} else if err := i.dropSettings(copied); err != nil {

@@ -46,7 +46,7 @@ func runStarted(ctx context.Context, cmd *exec.Cmd, started func(pid int)) (prin
 		return "", said, context.Cause(ctx)
 	}
 	if err != nil {
-		return "", said, fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, said)
+		return stdout.String(), said, fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, said)
 	}
 	return stdout.String(), said, nil
 }
