@@ -35,8 +35,12 @@ func (s *State) Apply(c Command) (*State, error) {
 	add(c.Ready != nil, func(n *State) error { return n.ready(*c.Ready) })
 	add(c.SyncSet != nil, func(n *State) error { return n.changeSyncSet(*c.SyncSet) })
 	add(c.Formats != nil, func(n *State) error { return n.recordFormats(*c.Formats) })
+	add(c.Upgrade != nil, func(n *State) error { return n.stepUpgrade(c.At, *c.Upgrade) })
 	if len(applied) != 1 {
 		return nil, fmt.Errorf("failover: a command must make exactly one change, not %d", len(applied))
+	}
+	if err := s.checkUpgrade(c); err != nil {
+		return nil, fmt.Errorf("failover: %w", err)
 	}
 	next := s.clone()
 	if err := applied[0](next); err != nil {

@@ -26,6 +26,8 @@ type Command struct {
 	// The following commands need [FormatOperations]. They are pointers, so that a Command stays comparable.
 
 	Formats *map[string]Format `json:"formats,omitempty"` // replaces State.Formats
+
+	Upgrade *UpgradeStep `json:"upgrade,omitempty"`
 }
 
 // Found begins epoch 1 in PhaseElected and names the first primary. This can be a new server, or

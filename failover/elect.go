@@ -100,6 +100,9 @@ func (e *Engine) recordSealed(a SealAnswer) {
 	if m, ok := e.state.Member(a.Node); !ok || m.Witness {
 		return
 	}
+	if a.SystemID != 0 && a.SystemID == e.state.Upgrade.Retired() {
+		a.Err = "its data is of a major version that the cluster has given up"
+	}
 	if e.election.refusals[a.Node] = a.Err; a.Err != "" {
 		return
 	}

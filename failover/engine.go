@@ -66,6 +66,9 @@ type Report struct {
 	// Ahead means that the node has WAL or data that the primary lacks, and that may contain
 	// acknowledged commits. The node is rewound or cloned only by force. Reason has the remedy.
 	Ahead bool `json:"ahead,omitempty"`
+
+	// Upgrade is the last stage of a major upgrade in which the node has done its part.
+	Upgrade UpgradeReport `json:"upgrade,omitzero"`
 }
 
 // A ServerState is the state of a PostgreSQL server as its companion sees it.
@@ -123,6 +126,8 @@ type Assignment struct {
 	// companion started must wait.
 	Listening bool `json:"listening,omitempty"`
 	Major     int  `json:"major,omitempty"` // major version of the cluster's PostgreSQL; 0 if it is not known
+
+	Upgrade Upgrade `json:"upgrade,omitzero"` // as in the State
 }
 
 // Inputs of an Engine.
@@ -154,6 +159,8 @@ type (
 		Node   string
 		Sealed Sealed
 		Err    string
+
+		SystemID uint64 `json:",omitempty"` // of the data that Sealed describes; 0 if it is not known
 	}
 	// Stopped is the answer to Stop. The old primary has shut down, and its WAL ends at Position.
 	// If it has not shut down, Err is the reason.

@@ -212,5 +212,5 @@ const conflictPause = time.Minute
 func Upgraded(from, to int) string {
 	return fmt.Sprintf("its data was upgraded from PostgreSQL %d to %d, and the other nodes cannot follow it; "+
 		"to keep the upgrade, stop all companions, remove their state directories, move the data of the other nodes away, and adopt this server as a new cluster; "+
-		"to go back, put the old data directory in its place", from, to)
+		"to go back, put the old data directory in its place, and then use helios upgrade", from, to)
 }

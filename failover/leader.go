@@ -172,7 +172,9 @@ func (e *Engine) decide() {
 	e.clearSecondPrimaries()
 	switch e.state.Phase {
 	case PhaseFenced:
-		e.replacePrimary()
+		if !e.conductUpgrade() {
+			e.replacePrimary()
+		}
 	case PhaseElected:
 		e.promoteElected()
 	case PhaseReady:
@@ -191,7 +193,7 @@ func (e *Engine) setState(s *State) {
 	if e.pending != nil && e.pending.resolvedBy(s) {
 		e.pending = nil
 	}
-	if s.Timeline != before.Timeline || s.SwitchLSN != before.SwitchLSN {
+	if s.SystemID != before.SystemID || s.Timeline != before.Timeline || s.SwitchLSN != before.SwitchLSN {
 		for _, p := range e.peers {
 			p.shown = evidence{}
 		}
@@ -227,7 +229,7 @@ func (e *Engine) enterPhase() {
 	if e.state.Phase == PhaseElected {
 		e.election.electedAt = e.now
 	}
-	for _, about := range []string{"suspect", "no candidate", "stale"} {
+	for _, about := range []string{"suspect", "no candidate", "stale", "upgrade"} {
 		e.clearWarning(about)
 	}
 	for _, p := range e.peers {
@@ -264,6 +266,9 @@ func (e *Engine) proposeFence(f Fence) {
 
 // fenceForced carries out an operator's order to fail over.
 func (e *Engine) fenceForced() {
+	if e.state.Upgrade.Offline() {
+		e.forceOrder = nil // the log refuses it now, and it must not take effect after the upgrade
+	}
 	if e.forceOrder == nil || e.pending != nil || e.state.Epoch == 0 {
 		return
 	}
@@ -291,6 +296,8 @@ func commandKind(c Command) string {
 		return "sync set"
 	case c.Cancel != "":
 		return "cancel"
+	case c.Upgrade != nil:
+		return "upgrade"
 	}
 	return ""
 }
@@ -306,6 +313,8 @@ func (a *proposal) resolvedBy(s *State) bool {
 		return s.Epoch != a.Ready.Epoch || s.Phase != PhaseElected
 	case a.SyncSet != nil:
 		return s.Epoch != a.Epoch || s.SyncSet.Equal(*a.SyncSet)
+	case a.Upgrade != nil:
+		return s.Epoch != a.Epoch || s.Upgrade.Stage == a.Upgrade.Stage
 	default:
 		return s.Switchover == nil
 	}
@@ -385,7 +394,7 @@ func (e *Engine) assignment(node string) Assignment {
 	s := e.state
 	a := Assignment{
 		Leader: e.self, Term: e.term, Node: node,
-		Epoch: s.Epoch, Phase: s.Phase, Timeline: s.Timeline, SwitchLSN: s.SwitchLSN,
+		Epoch: s.Epoch, Phase: s.Phase, Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Upgrade: s.Upgrade,
 	}
 	if s.Phase == PhaseElected || s.Phase == PhaseReady {
 		a.Primary, _ = s.Member(s.Primary)

@@ -118,6 +118,12 @@ type State struct {
 	Cancelled  string       `json:"cancelled,omitempty"`  // why the last switchover ended before its fence
 	History    []Transition `json:"history"`              // newest last; at most HistoryLimit
 
+	// Upgrade is the last major upgrade. Former describes the old version's WAL during its trial. Earlier
+	// has the transitions of versions that the cluster has given up, for operators only.
+	Upgrade Upgrade      `json:"upgrade,omitzero"`
+	Former  *Lineage     `json:"former,omitempty"`
+	Earlier []Transition `json:"earlier,omitempty"`
+
 	// Formats has the format that each member reported last. A member may be missing.
 	Formats map[string]Format `json:"formats,omitempty"`
 }

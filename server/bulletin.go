@@ -119,7 +119,7 @@ func (e *bulletinWriter) compose(s *failover.State, warnings []string, now time.
 		SystemID: s.SystemID, Epoch: uint64(s.Epoch), Phase: string(s.Phase),
 		Hold:     s.Phase == failover.PhaseFenced || s.Phase == failover.PhaseElected,
 		Timeline: s.Timeline, History: historyOf(s), Warnings: warnings,
-		KeptSince: s.KeptSince(), Acknowledged: s.Acknowledged(),
+		KeptSince: s.KeptSince(), Acknowledged: s.Acknowledged(), Replaces: s.Upgrade.Retired(),
 		Companion: e.s.cfg.Self.Name, Term: e.term, Seq: e.seq,
 	}
 	if s.Phase == failover.PhaseReady {

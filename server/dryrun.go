@@ -31,10 +31,13 @@ func (s *Server) Plan(ctx context.Context, o api.Order) ([]string, error) {
 }
 
 // plan returns the steps of an order without taking them; only the leader can.
-func (s *Server) plan(_ context.Context, o api.Order) ([]string, error) {
+func (s *Server) plan(ctx context.Context, o api.Order) ([]string, error) {
 	switch {
 	case !s.conductor.isLeading():
 		return nil, s.conductor.notLeader()
+	case o.IsUpgrade():
+		_, steps, err := s.planUpgrade(ctx, o)
+		return steps, err
 	}
 	return nil, refused("", "the order %s has no dry run", o.Name())
 }

@@ -35,6 +35,8 @@ func hasEffect(before, now *failover.State, o api.Order) bool {
 	case o.Settings != nil:
 		next, err := o.Settings.Apply(now.Settings)
 		return err != nil || next == now.Settings
+	case o.IsUpgrade():
+		return upgradeHasEffect(before.Upgrade, now.Upgrade, o)
 	case o.Remove != "":
 		_, ok := now.Member(o.Remove)
 		return !ok

@@ -45,6 +45,8 @@ func commandAttrs(cmd failover.Command) (string, []slog.Attr) {
 		return "elect", append(attrs(cmd.Elect.Epoch, cmd.Elect.Node), slog.String("because", cmd.Elect.Reason))
 	case cmd.Ready != nil:
 		return "ready", []slog.Attr{slog.Uint64("epoch", uint64(cmd.Ready.Epoch)), slog.String("timeline", cmd.Ready.Timeline.String())}
+	case cmd.Upgrade != nil:
+		return "upgrade", []slog.Attr{slog.String("stage", string(cmd.Upgrade.Stage)), slog.String("because", cmd.Upgrade.Reason)}
 	case cmd.Cancel != "":
 		return "cancel", []slog.Attr{slog.String("because", cmd.Cancel)}
 	}

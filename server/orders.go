@@ -141,6 +141,8 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 	case o.CancelReinit != "":
 		m, _ := state.Member(o.CancelReinit)
 		return s.peers.callMember(ctx, m, pathCancelReinit, empty{}, &empty{})
+	case o.IsUpgrade():
+		return s.upgrade(ctx, o)
 	case o.Remove != "":
 		return s.remove(ctx, o.Remove)
 	}
@@ -260,6 +262,9 @@ func (s *Server) awaitState(ctx context.Context, done func(*failover.State) (boo
 // failOver replaces the primary without its cooperation.
 func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error {
 	before := s.log.State()
+	if before.Upgrade.Offline() {
+		return refused("helios upgrade rollback ends it", "the upgrade to PostgreSQL %d is under way", before.Upgrade.To)
+	}
 	if before.Phase == failover.PhaseReady && s.primaryIsUp() && !f.Force {
 		return refused("helios switchover loses no commits; helios failover --force replaces the primary without its cooperation", "the primary %s is up", before.Primary)
 	}

@@ -38,6 +38,17 @@ const leaveBudget = 2 * time.Second
 // Run runs the companion that cfg describes until ctx ends. It then announces a restart
 // to the leader, and leaves PostgreSQL running, unless the cause is [ErrHalt].
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
+	for {
+		err := runOnce(ctx, cfg, log)
+		if !errors.Is(err, agent.ErrDataExchanged) {
+			return err
+		}
+		log.InfoContext(ctx, "the companion starts again", "node", cfg.Name, "because", err)
+	}
+}
+
+// runOnce makes a companion and runs it.
+func runOnce(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	c, err := assemble(ctx, cfg, log)
 	if err != nil {
 		return err
@@ -63,6 +74,9 @@ func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 		<-done
 		err = nil // the caller has ended the companion, which is no error
 	}
+	if errors.Is(err, agent.ErrDataExchanged) && c.guard != nil { // the server is stopped, and the next agent has its own guard
+		err = errors.Join(err, c.guard.End())
+	}
 	return errors.Join(err, c.close())
 }
 
@@ -71,6 +85,7 @@ type companion struct {
 	server *Server
 	log    *consensus.Node
 	port   net.Listener
+	guard  *guard.Guard // nil if there is none
 }
 
 func (c *companion) close() error {
@@ -117,6 +132,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 			return nil, errors.Join(err, c.close())
 		}
 	}
+	c.guard = w.guarding
 	c.server = New(Config{
 		hook:      w.hook(),
 		passwords: w.passwords, password: w.newPassword, peerToken: w.peerToken, stateDir: cfg.State, dataDir: cfg.PGData, election: timings.Election,
@@ -160,6 +176,7 @@ type wiring struct {
 	token, readToken string
 	peerToken        *peerToken // nil without a token
 	metrics          *api.Metrics
+	guarding         *guard.Guard // nil until guard has made one
 }
 
 // secrets loads the certificates and the tokens.
@@ -298,6 +315,7 @@ func (w *wiring) guard(cfg guard.Config) func(guard.Orders) {
 		w.log.Warn("no guard: without this companion, PostgreSQL may report lost commits as successful", "error", err)
 		return nil
 	}
+	w.guarding = g
 	failing := false
 	return func(o guard.Orders) {
 		err := g.Tell(o)

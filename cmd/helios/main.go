@@ -49,6 +49,7 @@ func commands() []cli.Command {
 		serverCommand(), statusCommand(), watchCommand(), topologyCommand(), lagCommand(), historyCommand(),
 		switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand(), maintenanceCommand(),
 		settingsCommand(), replicasCommand(), reinitCommand(), leaveCommand(), doctorCommand(), configCommand(), certCommand(),
+		upgradeCommand(),
 		demo.Command(), advise.Command(), pingCommand(), bench.Command(), waltools.Command(), versionCommand(), cli.Help(commands),
 		dsnCommand(), cli.Completion(commands), cli.Man(commands),
 	}

@@ -169,6 +169,9 @@ func headline(o *api.Overview) string {
 	if !o.Settings.AutoFailover {
 		parts = append(parts, "no automatic failover")
 	}
+	if u := o.Upgrade; u.Open() {
+		parts = append(parts, fmt.Sprintf("upgrade from %d to %d: %s", u.From, u.To, u.Stage))
+	}
 	if o.Paused {
 		parts = append(parts, "PAUSED")
 	}

@@ -49,8 +49,9 @@ type Agent struct {
 	recovered        wal.LSN             // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
 	certificateLoads int                 // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
 
-	source relaySource
-	clones cloneStatus
+	source  relaySource
+	clones  cloneStatus
+	upgrade upgradeWork
 
 	mu             sync.Mutex
 	assignment     failover.Assignment
@@ -98,6 +99,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.probeConn, a.actionConn = newSharedConn(a.openSession), newSharedConn(a.openSession)
 	a.archive = a.newArchiveKeeper()
+	a.upgrade.wake = make(chan struct{}, 1)
 	if err := a.makeRelay(); err != nil {
 		return nil, err
 	}
@@ -180,6 +182,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.reconcile(ctx) })
 	parts.Go(func() { a.instructGuard(ctx) })
 	parts.Go(func() { a.keepArchive(ctx) })
+	parts.Go(func() { cancel(a.followUpgrade(ctx)) })
 	if a.cfg.State != nil {
 		parts.Go(func() { a.keepSlots(ctx) })
 	}

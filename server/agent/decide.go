@@ -27,6 +27,7 @@ type view struct {
 	logBehind       bool          // the local copy of the log is behind the assignment
 	replaying       bool          // the server is a standby that has not replayed all of its WAL, so only its files show where its WAL ends
 	cloneWanted     bool          // an operator wants the data directory cloned again
+	upgrading       bool          // a major upgrade is exchanging the data, or has yet to look at it
 	walRemoved      bool          // no source has the WAL that the standby needs next
 	stoppedInEpoch  bool          // the server was stopped for a switchover in this epoch
 	isolated        bool          // the server is a primary without a lease and must be stopped
@@ -68,7 +69,7 @@ func decide(v view) step {
 		return stepStopLacking
 	case !v.assigned, v.assignment.Epoch < v.promise.newest():
 		return stepNone // no assignment yet, or one that is older than a promise
-	case !v.data:
+	case !v.data, v.upgrading:
 		return stepNone
 	case v.assignment.Phase == failover.PhaseFenced:
 		return decideFenced(v)

@@ -154,7 +154,11 @@ func (a *Agent) CloneFrom(ctx context.Context, m failover.Member) error {
 func (a *Agent) cloneFirst(ctx context.Context, m failover.Member) error {
 	a.mu.Lock()
 	as, other := failover.Assignment{Epoch: max(a.assignment.Epoch, a.promises.get().newest()), Primary: m}, a.assignment.Primary.Name
+	upgrading := a.upgrade.holds(a.assignment.Upgrade)
 	a.mu.Unlock()
+	if upgrading {
+		return errors.New("agent: a major upgrade is changing the primary's data")
+	}
 	if other != "" && other != m.Name {
 		return fmt.Errorf("agent: the leader reports %s as the primary, not %s", other, m.Name)
 	}
@@ -171,7 +175,11 @@ func (a *Agent) cloneFirst(ctx context.Context, m failover.Member) error {
 			return err
 		}
 	}
-	if err := errors.Join(a.pg.AwaitTools(ctx), a.pg.Configure(a.ownSettings())); err != nil {
+	own := a.ownSettings()
+	if a.pg.Former() != "" {
+		own = nil // the clone gets the configuration that the node had before a major upgrade
+	}
+	if err := errors.Join(a.pg.AwaitTools(ctx), a.pg.Configure(own)); err != nil {
 		return err
 	}
 	return a.becomeStandby(ctx, as, pgctl.Reclone)

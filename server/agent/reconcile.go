@@ -157,6 +157,7 @@ func (a *Agent) view() view {
 		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, leaderKnowsDown: as.Run == a.run && as.Seq > a.downSeq,
 		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", unchecked: !a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
 	}
+	v.upgrading = a.upgrade.holds(as.Upgrade)
 	now := a.clock()
 	receives := false
 	v.foreign = (a.process.known || !running) && a.otherCluster(a.facts.SystemID) != ""

@@ -60,6 +60,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	}
 	a.addStandingLocked(&r)
 	r.Reason = a.clones.addTo(r.Reason, r.Postgres, a.clock())
+	a.upgrade.addTo(&r, a.assignment.Upgrade)
 	a.addConditionLocked(&r)
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)
@@ -156,6 +157,9 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 		return
 	}
 	a.checkMarks(as.Marks)
+	if a.upgrade.due(as.Upgrade) {
+		notify(a.upgrade.wake)
+	}
 	mine := as.Primary.Name == a.cfg.Name && (as.Phase == failover.PhaseElected || as.Phase == failover.PhaseReady)
 	switch {
 	case mine:

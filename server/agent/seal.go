@@ -34,6 +34,7 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 		return answer
 	}
 	answer.Sealed.Reign = a.promises.get().WALEpoch
+	answer.SystemID = a.Picture().SystemID // before the position, because an upgrade may exchange the data
 	ctx, cancel := context.WithTimeoutCause(ctx, sealBudget, fmt.Errorf("no answer within %v", sealBudget))
 	defer cancel()
 	if err := a.readPosition(ctx, &answer.Sealed); err != nil {

@@ -25,6 +25,8 @@ type Overview struct {
 	Members    []failover.Member    `json:"members"`              // sorted by name
 	Switchover *failover.Switchover `json:"switchover,omitempty"` // the one in progress
 	Bulletin   *topology.Bulletin   `json:"bulletin,omitempty"`   // nil if there is none yet
+
+	Upgrade failover.Upgrade `json:"upgrade,omitzero"` // the last major upgrade
 }
 
 // IsStranger reports whether the answering companion is missing from the members that it

@@ -63,6 +63,10 @@ type Order struct {
 	ForceReinit  bool   `json:"force_reinit,omitempty"`  // with Reinit: even if the node may have acknowledged commits that the primary lacks
 	CancelReinit string `json:"cancel_reinit,omitempty"` // a node whose clone is ended
 	Halting      string `json:"halting,omitempty"`       // with Switchover: the node that asks for it because it is shut down
+
+	Upgrade         *Upgrade  `json:"upgrade,omitempty"`
+	RollBackUpgrade *Rollback `json:"rollback_upgrade,omitempty"`
+	FinishUpgrade   bool      `json:"finish_upgrade,omitempty"` // the nodes delete their data from before the upgrade
 }
 
 // Name returns the name of the order, such as "switchover".
@@ -86,6 +90,12 @@ func (o Order) Name() string {
 		return "reinit"
 	case o.CancelReinit != "":
 		return "cancel_reinit"
+	case o.Upgrade != nil:
+		return "upgrade"
+	case o.RollBackUpgrade != nil:
+		return "rollback_upgrade"
+	case o.FinishUpgrade:
+		return "finish_upgrade"
 	case o.Remove != "":
 		return "remove"
 	default:

@@ -127,6 +127,7 @@ func routes() []route {
 		get("/metrics", (*Handler).metrics),
 		{method: http.MethodGet, path: "/openapi.json", access: accessPublic, serve: (*Handler).openapi},
 	}
+	all = append(all, upgradeRoutes()...)
 	return append(append(all, orders()...), probes()...)
 }
 

@@ -50,9 +50,10 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"Done": reflect.TypeFor[api.Done](), "Error": reflect.TypeFor[api.Error](), "Health": reflect.TypeFor[api.Health](),
 		"History": reflect.TypeFor[api.History](), "Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),
 		"Member": reflect.TypeFor[failover.Member](), "Overview": reflect.TypeFor[api.Overview](), "Position": reflect.TypeFor[wal.Position](),
-		"Plan":      reflect.TypeFor[api.Plan](),
-		"Problem":   reflect.TypeFor[topology.Problem](),
-		"Quantiles": reflect.TypeFor[stats.Quantiles](), "ReplicaLag": reflect.TypeFor[stats.ReplicaReport](),
+		"Plan":        reflect.TypeFor[api.Plan](),
+		"Problem":     reflect.TypeFor[topology.Problem](),
+		"LastUpgrade": reflect.TypeFor[failover.Upgrade](),
+		"Quantiles":   reflect.TypeFor[stats.Quantiles](), "ReplicaLag": reflect.TypeFor[stats.ReplicaReport](),
 		"Reported": reflect.TypeFor[topology.Reported](), "Sealed": reflect.TypeFor[failover.Sealed](), "Settings": reflect.TypeFor[api.Settings](),
 		"Spool": reflect.TypeFor[relay.SpoolStatus](), "Subscriber": reflect.TypeFor[relay.SubscriberMetrics](),
 		"SubscriberLag": reflect.TypeFor[relay.Lag](), "Switch": reflect.TypeFor[wal.Switch](),
@@ -62,6 +63,7 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 	orders := map[string]reflect.Type{
 		"Failover": reflect.TypeFor[api.Failover](), "Maintenance": reflect.TypeFor[api.Maintenance](), "Nothing": reflect.TypeFor[struct{}](),
 		"SettingsPatch": reflect.TypeFor[api.SettingsPatch](), "Switchover": reflect.TypeFor[api.Switchover](), "Target": reflect.TypeFor[api.Target](),
+		"Upgrade": reflect.TypeFor[api.Upgrade](), "Rollback": reflect.TypeFor[api.Rollback](),
 	}
 	d := openAPI(t)
 	for name := range d.Components.Schemas {
@@ -109,6 +111,9 @@ var bodies = map[string]string{
 	"/v1/reinit/cancel": `{"node": "n3"}`,
 	"/v1/settings": `{"replication_mode": "semisync", "k": 2, "min_replicas": 1, "auto_failover": false, "lease": "1s500ms", "seal_budget": "100ms",
 		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216}`,
+
+	"/v1/upgrade": `{"to": 17, "separate_archive": true}`, "/v1/upgrade/rollback": `{"accept_loss": true}`, "/v1/upgrade/finish": `{}`,
+	"/v1/dry-run/upgrade": `{"to": 17, "separate_archive": true}`, "/v1/dry-run/upgrade/rollback": `{"accept_loss": true}`, "/v1/dry-run/upgrade/finish": `{}`,
 }
 
 // check checks an answer against the OpenAPI document.

@@ -34,6 +34,7 @@ func (h *Handler) cluster(w http.ResponseWriter, r *http.Request) error {
 		SystemID: s.SystemID, Epoch: s.Epoch, Phase: phaseOf(s), Primary: s.Primary,
 		Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Paused: s.Paused, Settings: SettingsOf(settingsOf(s)),
 		SyncSet: syncSetOf(s), Members: append([]failover.Member{}, s.Members...), Switchover: s.Switchover, Bulletin: b,
+		Upgrade: s.Upgrade,
 	})
 	return nil
 }
@@ -74,7 +75,7 @@ func (h *Handler) lag(w http.ResponseWriter, r *http.Request) error {
 
 // history answers GET /v1/history.
 func (h *Handler) history(w http.ResponseWriter, r *http.Request) error {
-	list := realOrigins(h.cfg.Cluster.State().History)
+	list := realOrigins(h.cfg.Cluster.State().Transitions())
 	if text := r.URL.Query().Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil || limit < 1 {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -30,17 +31,29 @@ const (
 // names.
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
 
+func makeAbsolute(path *string) {
+	if absolute, err := filepath.Abs(*path); err == nil && *path != "" {
+		*path = absolute
+	}
+}
+
 // derive sets the settings that have a default derived from others, and makes paths
 // absolute.
 func (c *Config) derive() {
 	if c.State == "" && c.PGData != "" {
 		c.State = filepath.Clean(c.PGData) + ".helios"
 	}
-	for _, path := range []*string{&c.PGData, &c.State, &c.TLS, &c.TokenFile, &c.ReadTokenFile, &c.PGBin, &c.OnRoleChange} {
-		if absolute, err := filepath.Abs(*path); err == nil && *path != "" {
-			*path = absolute
-		}
+	for _, path := range []*string{&c.PGData, &c.State, &c.TLS, &c.TokenFile, &c.ReadTokenFile, &c.OnRoleChange} {
+		makeAbsolute(path)
 	}
+	dirs := filepath.SplitList(c.PGBin)
+	if _, err := os.Stat(c.PGBin); err == nil { // one directory may have a colon in its name
+		dirs = []string{c.PGBin}
+	}
+	for i := range dirs {
+		makeAbsolute(&dirs[i])
+	}
+	c.PGBin = strings.Join(dirs, string(filepath.ListSeparator))
 	host, _, err := net.SplitHostPort(c.Listen)
 	if c.Advertise == "" && err == nil && !isAnyAddress(host) {
 		c.Advertise = c.Listen

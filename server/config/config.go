@@ -152,7 +152,7 @@ func (c *Config) nodeKeys() []key {
 		{"read_token_file", (*text)(&c.ReadTokenFile), "file with the token for queries; without it, queries need no token", "/etc/helios/read_token", ScopeNode},
 		{"insecure", (*boolean)(&c.Insecure), "accept connections from other machines without TLS and authentication; only for a trusted network", "", ScopeNode},
 		{"network", choice(&c.Network, NetworkLAN, NetworkLANFast, NetworkWAN), "latency between companions; it determines how soon they replace a leader that does not respond", "lan | lan-fast | wan", ScopeNode},
-		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
+		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs, or one for each major version, with colons between them; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
 		{"superuser", (*text)(&c.Superuser), "PostgreSQL role with which the companion connects to its own server", "", ScopeNode},
 		{"initdb_options", (*text)(&c.InitdbOptions), "options of initdb, if this node creates the server of a new cluster", "--locale=en_US.UTF-8 --wal-segsize=64", ScopeNode},
 		{"fencing", choice(&c.Fencing, FencingStrict, FencingRelaxed), "whether commits wait while the companion restarts, and whether a primary that is cut off is stopped", "strict | relaxed", ScopeNode},

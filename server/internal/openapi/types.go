@@ -102,7 +102,7 @@ func fieldsOf(typ reflect.Type) map[string]field {
 		case f.Anonymous && tag == "":
 			maps.Copy(inner, fieldsOf(f.Type))
 		case name != "-" && f.IsExported():
-			fields[name] = field{f.Type, strings.Contains(options, "omitempty"), strings.Contains(options, "string")}
+			fields[name] = field{f.Type, strings.Contains(options, "omit"), strings.Contains(options, "string")}
 		}
 	}
 	for name, f := range inner {
