@@ -95,6 +95,19 @@ func TestCandidatesDependOnThePlace(t *testing.T) {
 	}
 }
 
+func FuzzCandidatesBeginWithTheWord(f *testing.F) {
+	f.Add("server --log-format=j")
+	f.Add("help wal -h - -- ")
+	f.Fuzz(func(t *testing.T, line string) {
+		words := strings.Split(line, " ")
+		for _, got := range candidates(t, words...)[1:] {
+			if last := words[len(words)-1]; !strings.HasPrefix(got, last) {
+				t.Errorf("candidate %q for %q does not begin with %q", got, line, last)
+			}
+		}
+	})
+}
+
 // These scripts load the completion into a shell. For each argument they type it and a tab, and print
 // the resulting line between << and >>. Ctrl-A moves to the start of the line.
 const (
