@@ -186,7 +186,7 @@ func (a User) Rewrite(path, content string) error {
 
 // Prepare makes cmd run as the server's user. It removes the PG* environment variables, because
 // they are meant for clients. It keeps PGPASSFILE, because a replica needs it to connect to its
-// primary. It sets the locale C, because the package parses error messages.
+// primary, and the options of pgBackRest. It sets the locale C, because the package parses error messages.
 func (a User) Prepare(cmd *exec.Cmd) {
 	// An interrupt from the terminal must reach only this process, which then stops the
 	// server.
@@ -196,7 +196,7 @@ func (a User) Prepare(cmd *exec.Cmd) {
 	}
 	for _, kv := range os.Environ() {
 		switch {
-		case strings.HasPrefix(kv, "PGPASSFILE="):
+		case strings.HasPrefix(kv, "PGPASSFILE="), strings.HasPrefix(kv, "PGBACKREST_"): // for archive_command and its kin
 			cmd.Env = append(cmd.Env, kv)
 		case strings.HasPrefix(kv, "PG"), strings.HasPrefix(kv, "LC_"), strings.HasPrefix(kv, "LANG"):
 		case strings.HasPrefix(kv, "NOTIFY_SOCKET="): // PostgreSQL would report its own state to systemd as that of the companion
