@@ -87,7 +87,7 @@ func (s *Server) awaitCall(ctx context.Context, d time.Duration) error {
 func (s *Server) foundCluster(ctx context.Context) error {
 	// The log itself cannot tell whether the creation continues: a cluster may fill it during Found.
 	continues, creates := s.conductor.isLeading(), !s.node.HasData()
-	if creates && s.cfg.password != "" {
+	if (creates || needsNewPassword(s.cfg.dataDir)) && s.cfg.password != "" {
 		if err := s.cfg.passwords.write(s.cfg.password); err != nil {
 			return err
 		}

@@ -176,6 +176,9 @@ func chooseFounder(self answer, others []answer, waited bool) (answer, error) {
 // onlyPrimary returns the peer whose existing server becomes the first primary.
 func onlyPrimary(withData []answer) (answer, error) {
 	primaries := slices.DeleteFunc(slices.Clone(withData), func(a answer) bool { return a.Replica })
+	if len(withData) == 1 && withData[0].Backup { // beside other data, the backup of a replica is a replica
+		primaries = withData
+	}
 	switch {
 	case len(primaries) == 0:
 		return answer{}, fmt.Errorf("only replicas have data (%s); start the companion of their primary, or promote the replica with the most WAL", namesOf(withData))

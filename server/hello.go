@@ -23,6 +23,7 @@ type hello struct {
 
 	HasData bool `json:"has_data"`
 	Replica bool `json:"replica"` // the data is that of a replica
+	Backup  bool `json:"backup"`  // the data is a restored backup
 
 	Alone  bool   `json:"alone"`  // it has neither peers nor join, so it creates a cluster by itself
 	Peers  bool   `json:"peers"`  // it has peers, so it takes part in the choice of a founder
@@ -84,7 +85,7 @@ func (s *Server) isAlone() bool {
 func (s *Server) describe() hello {
 	h := hello{
 		Self: s.cfg.Self, Run: s.run, Cluster: s.clusterID(), HasData: !s.cfg.Self.Witness && s.node.HasData(), Replica: isReplica(s.cfg.dataDir),
-		Alone: len(s.cfg.Join)+len(s.cfg.Peers) == 0, Peers: len(s.cfg.Peers) > 0,
+		Alone: len(s.cfg.Join)+len(s.cfg.Peers) == 0, Peers: len(s.cfg.Peers) > 0, Backup: isBackup(s.cfg.dataDir),
 	}
 	h.Format = failover.CurrentFormat
 	h.Ballot, h.Backs = s.founding.ballots()

@@ -54,6 +54,9 @@ func (s *Server) enter(ctx context.Context) error {
 				return err
 			}
 		case err == nil && !s.isMember():
+			if err = checkJoinable(s.cfg.dataDir, s.cfg.stateDir); err != nil {
+				return err
+			}
 			if err = s.join(ctx, answers); errors.Is(err, &api.Error{Code: codeTaken}) {
 				return err
 			}

@@ -126,6 +126,11 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 	if c.log, err = w.consensus(listeners.Raft(), timings); err != nil {
 		return nil, errors.Join(err, c.close())
 	}
+	if !c.log.Fresh() {
+		if err := checkJoinable(cfg.PGData, cfg.State); err != nil {
+			return nil, errors.Join(err, c.close())
+		}
+	}
 	var node Node
 	if !cfg.Witness {
 		if node, err = w.agent(listeners.Relay(), knownState(c.log)); err != nil {
@@ -230,7 +235,7 @@ func (w *wiring) agent(l net.Listener, state func() *failover.State) (*agent.Age
 	if err != nil {
 		return nil, err
 	}
-	if len(w.cfg.Join) == 0 && cfg.Password == "" && !w.hasData() {
+	if len(w.cfg.Join) == 0 && cfg.Password == "" && (!w.hasData() || cfg.RenewPassword) {
 		w.newPassword = randomPassword() // stored only if the node creates a cluster
 		cfg.Password = w.newPassword
 	}
@@ -288,6 +293,9 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		waits = w.cfg.Settings.K
 	}
 	return agent.Config{
+		RenewPassword: needsNewPassword(w.cfg.PGData),
+		CloneCommand:  w.cfg.CloneCommand, CloneCommandOnly: w.cfg.CloneCommandOnly,
+
 		SyncStandbys: waits,
 		Around:       func(ctx context.Context) agent.Around { return askAround(ctx, state(), w.cfg.Name, others) },
 		HBA:          accessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,

@@ -40,6 +40,14 @@ func (i *Instance) replaceByClone(ctx context.Context, opt RejoinOptions, s sour
 		if p, err = i.planClone(ctx, opt, keepOld); err != nil {
 			return err
 		}
+		if opt.Command != nil {
+			if done.PrimaryLSN, err = i.copyByCommand(ctx, opt, p, done.Was); err == nil {
+				return nil
+			}
+			if err = fmt.Errorf("clone_command: %w", err); ctx.Err() != nil || !opt.Command.Fallback(err) {
+				return err
+			}
+		}
 		return i.copySource(ctx, opt, p)
 	})
 	if err == nil {

@@ -173,6 +173,8 @@ type RejoinOptions struct {
 	StartLimit time.Duration
 	// MaxRate limits the speed of pg_basebackup in kB/s; 0: no limit.
 	MaxRate int
+	// Command makes a copy in place of pg_basebackup; nil for none.
+	Command *CloneCommand
 }
 
 // Rejoined describes how a server became a replica.
@@ -188,6 +190,9 @@ type Rejoined struct {
 	// Occupied are directories for tablespaces or WAL that a clone has left alone, because their files
 	// may be another server's. The copy is in a new directory on the same volume.
 	Occupied []string
+	// PrimaryLSN is the end of the primary's WAL when RejoinOptions.Command had made the clone; 0 if it has
+	// made none.
+	PrimaryLSN wal.LSN
 
 	undoable *replacement // the clone, while the old files wait for the start of the server; otherwise nil
 }

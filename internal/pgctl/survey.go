@@ -22,6 +22,8 @@ type clonePlan struct {
 	replacement
 	programs Binaries // of the source's version
 	args     []string // options of pg_basebackup
+	wal      string   // receives the WAL of the copy; "" if that is in the data directory
+	spaces   int      // number of tablespaces
 	// apart are the new directories of tablespaces and WAL whose usual directory contains files that
 	// may be another server's. occupied are these usual directories.
 	apart, occupied []string
@@ -71,7 +73,8 @@ func (i *Instance) planClone(ctx context.Context, opt RejoinOptions, keepOld boo
 			return nil, err
 		}
 		own := resolved(filepath.Join(dir, walLink)) == log
-		p.args = append(p.args, "--waldir", p.add(i.placeSwap(log, walLink, keepOld), own || !slices.ContainsFunc(names, walName.MatchString)))
+		p.wal = p.add(i.placeSwap(log, walLink, keepOld), own || !slices.ContainsFunc(names, walName.MatchString))
+		p.args = append(p.args, "--waldir", p.wal)
 	}
 	if err := i.planTablespaces(ctx, conn, p); err != nil {
 		return nil, err
@@ -104,6 +107,7 @@ func (i *Instance) planTablespaces(ctx context.Context, conn *pgx.Conn, p *clone
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
+	p.spaces = len(tablespaces)
 	links, known := linksOf(i.cfg.Dir), i.knownLinks()
 	for _, t := range tablespaces {
 		dir := cmp.Or(links[t.Link], known[t.Link], resolved(t.Location))

@@ -52,6 +52,8 @@ type Config struct {
 	Password   string
 	// InitdbOptions are passed to initdb for a server that Found makes.
 	InitdbOptions []string
+	// RenewPassword gives Password to the superuser of a restored backup too.
+	RenewPassword bool
 	// SyncStandbys is the number of standbys that commits of a new cluster wait for.
 	SyncStandbys int
 	// Certificates is a directory with ca.crt, node.crt and node.key. If it is set, a server that
@@ -63,6 +65,11 @@ type Config struct {
 	CertificateLoads func() int
 	Role             string
 	Superuser        string // role that connects through the Unix socket without a password; "" means postgres
+
+	// CloneCommand is a program with its arguments that makes clones in place of pg_basebackup; see
+	// [pgctl.CloneCommand]. If it fails, the primary is copied, unless CloneCommandOnly is true.
+	CloneCommand     []string
+	CloneCommandOnly bool
 
 	Self      failover.Member
 	Listener  net.Listener // for subscribers of the relay; nil for none

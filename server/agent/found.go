@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,7 @@ import (
 )
 
 // Found makes the server the first primary of a cluster. It adopts a running server, starts a
-// stopped one, and creates one if there is none.
+// stopped one, and creates one if there is none. A restored backup gets a new identity first.
 func (a *Agent) Found(ctx context.Context) (failover.Found, error) {
 	if err := a.lockServer(ctx); err != nil {
 		return failover.Found{}, err
@@ -41,6 +42,11 @@ func (a *Agent) Found(ctx context.Context) (failover.Found, error) {
 func (a *Agent) startFirst(ctx context.Context) error {
 	if err := a.pg.Settle(ctx); err != nil {
 		return err
+	}
+	if pgctl.IsBackup(a.cfg.DataDir) {
+		if err := a.renewBackup(ctx); err != nil {
+			return err
+		}
 	}
 	if a.HasData() {
 		return a.takeOver(ctx)
@@ -100,11 +106,11 @@ func (a *Agent) replaceMissing() error {
 const longestSocketDir = 80
 
 // ownSettings returns the settings of a new server that differ between nodes.
-func (a *Agent) ownSettings() map[string]string {
-	set := map[string]string{"listen_addresses": a.cfg.Host}
-	if a.cfg.SocketDir == "" {
-		set["unix_socket_directories"] = a.socketDir()
-	}
+func (a *Agent) ownSettings() map[string]string { return a.ownSettingsIn(a.socketDir()) }
+
+// ownSettingsIn is like ownSettings, and does not create the directory for sockets.
+func (a *Agent) ownSettingsIn(sockets string) map[string]string {
+	set := map[string]string{"listen_addresses": a.cfg.Host, "unix_socket_directories": sockets}
 	if dir := a.cfg.Certificates; dir != "" {
 		set["ssl"] = "on"
 		set["ssl_ca_file"] = filepath.Join(dir, "ca.crt")
@@ -118,15 +124,24 @@ func (a *Agent) ownSettings() map[string]string {
 // write to the system's directory. The data directory is not suitable: pg_rewind would copy the
 // socket's lock files as data.
 func (a *Agent) socketDir() string {
-	dir := filepath.Clean(a.cfg.DataDir) + ".run"
-	if len(dir) > longestSocketDir {
-		return "/tmp"
+	dir := a.socketPath()
+	if dir == "/tmp" || dir == a.cfg.SocketDir {
+		return dir
 	}
 	if err := pgctl.MakeDir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.log.Warn("could not create a directory for sockets: using /tmp", "error", err)
 		return "/tmp"
 	}
 	return dir
+}
+
+// socketPath returns the directory that socketDir tries to create.
+func (a *Agent) socketPath() string {
+	dir := filepath.Clean(a.cfg.DataDir) + ".run"
+	if len(dir) > longestSocketDir {
+		dir = "/tmp"
+	}
+	return cmp.Or(a.cfg.SocketDir, dir)
 }
 
 // CloneFrom makes the data directory a copy of a member's, and starts the server as its standby.

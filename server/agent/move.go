@@ -19,10 +19,14 @@ const listenSetting = "listen_addresses"
 
 // RenewListenAddresses changes listen_addresses to Config.Host if a companion has written this
 // setting, and it does not fit the configuration. The setting of an adopted server belongs to its
-// operator, so Config.ExactHost is an error then. Call it before Run.
+// operator, so Config.ExactHost is an error then. A restored backup also gets this node's socket directory
+// and certificates. Call it before Run.
 func (a *Agent) RenewListenAddresses() error {
 	if !a.HasData() {
 		return nil
+	}
+	if pgctl.IsBackup(a.cfg.DataDir) { // its files must stay as they are until it is known to be a member
+		return a.pg.ReplaceOwnSettings(a.ownSettings)
 	}
 	settings, err := a.pg.Settings()
 	if err == nil && settings[listenSetting] == "" && a.cfg.ExactHost {

@@ -32,6 +32,18 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 		return p, err
 	}
 	defer pg.Release()
+	if pgctl.IsBackup(cfg.DataDir) {
+		first = first && !wasMember(cfg.StateDir)
+		if first {
+			a.previewBackup(&p)
+			return p, nil
+		}
+		p.Problems = []pgctl.Problem{{What: "this is a restored backup: the node would be a replica of its cluster, and may be cloned again"}}
+		if err := pgctl.CheckJoinable(cfg.DataDir, cfg.StateDir); err != nil {
+			p.Problems = []pgctl.Problem{{What: err.Error(), Fatal: true}}
+			return p, nil
+		}
+	}
 	if first {
 		if err := a.checkSyncStandbys(); err != nil {
 			p.Problems = append(p.Problems, pgctl.Problem{What: err.Error(), Fatal: true})

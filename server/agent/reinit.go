@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
 )
 
 // Reinit requests a new clone of the data directory from the primary. It returns an error if the clone
@@ -140,6 +141,10 @@ func (a *Agent) rejoinFiles(ctx context.Context, opt pgctl.RejoinOptions) (pgctl
 		}
 	}
 	done, err := a.pg.Rejoin(ctx, opt)
+	if done.PrimaryLSN != 0 {
+		a.clones.noteCommand(done.PrimaryLSN)
+		a.log.InfoContext(ctx, "clone_command has made the copy")
+	}
 	if err == nil || errors.Is(err, pgctl.ErrStarting) {
 		a.clones.isNewCause("")
 	}
@@ -160,6 +165,7 @@ type cloneStatus struct {
 	failure  string        // why the last clone has failed; "" if it has not
 	failedAt time.Duration // when it has failed
 	cause    string        // why the last rewind gave way to a clone; "" after a success
+	catchUp  wal.LSN       // a copy by clone_command has yet to replay the WAL up to here; 0 if there is no such copy
 	tidiedAt time.Duration // when checkData has last tidied the directories; 0 for never
 }
 

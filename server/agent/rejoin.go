@@ -47,6 +47,7 @@ func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from 
 		return a.noteStartResult(err)
 	}
 	guarded, finish := a.guardFiles(ctx)
+	opt.Command = a.cloneCommand(ctx, as.Primary)
 	done, err := a.copyFrom(guarded, as.Primary, opt)
 	finish()
 	if err != nil && !errors.Is(err, pgctl.ErrStarting) {

@@ -23,6 +23,7 @@ func (a *Agent) Report() failover.Report {
 	a.addEvidence(&r, f)
 	if r.Streaming {
 		a.countRejoin()
+		a.clones.noteReplay(f.Replay)
 	}
 	return r
 }

@@ -44,6 +44,9 @@ type Config struct {
 	OnRoleChange string        // program that is called when the role of the node or the primary changes; "": none
 	HookTimeout  time.Duration // time limit of one call of OnRoleChange
 
+	CloneCommand     []string // program and arguments that make a clone in place of pg_basebackup; empty for none
+	CloneCommandOnly bool     // true: the primary is not copied if CloneCommand fails
+
 	HealthCheckInterval time.Duration // between two health checks of PostgreSQL
 	HealthCheckTimeout  time.Duration // time limit of a health check
 	LagMonitorInterval  time.Duration // between two reports of a replica
@@ -155,6 +158,8 @@ func (c *Config) nodeKeys() []key {
 		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs, or one for each major version, with colons between them; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
 		{"superuser", (*text)(&c.Superuser), "PostgreSQL role with which the companion connects to its own server", "", ScopeNode},
 		{"initdb_options", (*text)(&c.InitdbOptions), "options of initdb, if this node creates the server of a new cluster", "--locale=en_US.UTF-8 --wal-segsize=64", ScopeNode},
+		{"clone_command", (*cloneCommand)(&c.CloneCommand), "program and arguments that copy a backup or a replica into the directory %p, in place of a copy of the primary; %s is the connection string of a replica", "pg_basebackup -D %p -d %s -c fast", ScopeNode},
+		{"clone_command_only", (*boolean)(&c.CloneCommandOnly), "do not copy the primary if clone_command fails", "", ScopeNode},
 		{"fencing", choice(&c.Fencing, FencingStrict, FencingRelaxed), "whether commits wait while the companion restarts, and whether a primary that is cut off is stopped", "strict | relaxed", ScopeNode},
 		{"on_role_change", (*text)(&c.OnRoleChange), "path of a program that is called when the role of this node or the primary changes", "/etc/helios/hook", ScopeNode},
 		{"hook_timeout", (*duration)(&c.HookTimeout), "time limit of one call of on_role_change", "", ScopeNode},

@@ -1,0 +1,263 @@
+package integration_test
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	osexec "os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A backupSite is a repository of pgBackRest with the machines that use it. Each machine has its own
+// configuration of pgBackRest, made from the manual, and names only its own server there.
+type backupSite struct {
+	t    *testing.T
+	dir  string
+	path string // $PATH of all programs
+	conf string // pgbackrest.conf of the manual
+}
+
+// examplesOf returns a reader for the examples of a page of the manual.
+func examplesOf(t *testing.T, file string) *operatorOfDocs {
+	t.Helper()
+	page, err := os.ReadFile("../docs/" + file)
+	pgtest.OK(t, err)
+	return &operatorOfDocs{t: t, page: string(page)}
+}
+
+func newBackupSite(t *testing.T, conf string) *backupSite {
+	t.Helper()
+	var said strings.Builder
+	script := osexec.CommandContext(t.Context(), "../scripts/get-pgbackrest")
+	script.Stderr = &said
+	programs, err := script.Output()
+	if err != nil && os.Getenv("CI") != "true" {
+		t.Skip("no pgBackRest:", err, &said)
+	}
+	pgtest.OK(t, err)
+	binaries, err := pgctl.FindBinaries()
+	pgtest.OK(t, err)
+	s := &backupSite{t: t, dir: tempDirOfServers(t), conf: conf}
+	s.path = strings.Join([]string{strings.TrimSpace(string(programs)), s.dir, binaries.Dir, os.Getenv("PATH")}, ":")
+	return s
+}
+
+// tempDirOfServers returns a directory that servers may use until the end of the test.
+func tempDirOfServers(t *testing.T) string {
+	t.Helper()
+	dir, err := pgctl.MakeTempDir("helios-backup-")
+	pgtest.OK(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
+}
+
+// on returns a text of the manual for the machine of a node.
+func (s *backupSite) on(n *companions.Node, text string) string {
+	_, port, _ := net.SplitHostPort(n.Postgres)
+	return strings.NewReplacer("/var/lib/postgresql/n1", n.Dir, "5432", port, "/mnt/backup", filepath.Join(s.dir, "repo"),
+		"/var/log/pgbackrest", filepath.Dir(n.Dir), "/tmp/pgbackrest", n.Dir+".locks").Replace(text)
+}
+
+func (s *backupSite) environment(n *companions.Node) []string {
+	return []string{"PATH=" + s.path, "PGBACKREST_CONFIG=" + n.Dir + ".pgbackrest", s.on(n, "PGPORT=5432"), "PGUSER=" + pgctl.Superuser}
+}
+
+// install configures pgBackRest on the machine of a node.
+func (s *backupSite) install(n *companions.Node) error {
+	n.Wrap(func(cmd *osexec.Cmd) { cmd.Env = append(cmd.Environ(), s.environment(n)...) })
+	return pgctl.WriteFile(n.Dir+".pgbackrest", s.on(n, s.conf))
+}
+
+// run runs commands of the manual on the machine of a node, and returns their output.
+func (s *backupSite) run(n *companions.Node, commands string) string {
+	s.t.Helper()
+	cmd, err := pgctl.Command(pgtest.Context(s.t), s.dir, "sh", "-ec", s.on(n, commands))
+	pgtest.OK(s.t, err)
+	cmd.Env = append(cmd.Environ(), s.environment(n)...)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		s.t.Fatalf("on %s: %s: %v\n%s", n.Name, commands, err, out)
+	}
+	return string(out)
+}
+
+// restore starts a new cluster whose first node has run a command.
+func (s *backupSite) restore(nodes int, command string) *companions.Cluster {
+	s.t.Helper()
+	return startCompanions(s.t, companions.Options{Nodes: nodes, Peers: true, Flags: []string{"--lease=4s"}, Place: func(n *companions.Node) error {
+		err := s.install(n)
+		if n.Name == fmt.Sprint("n", nodes) { // without data, n1 would create the cluster
+			s.run(n, command)
+		}
+		return err
+	}})
+}
+
+// A companionLog collects the output of a node's companion.
+type companionLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *companionLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *companionLog) has(text string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Contains(l.text.String(), text)
+}
+
+// restartWith starts the companion of a node again with other flags, and returns its output.
+func restartWith(t *testing.T, n *companions.Node, env []string, flags ...string) *companionLog {
+	t.Helper()
+	log := &companionLog{}
+	if n.Running() {
+		pgtest.OK(t, n.StopCompanion())
+	}
+	n.Flags = flags
+	n.Wrap(func(cmd *osexec.Cmd) {
+		cmd.Env, cmd.Stderr = append(cmd.Environ(), env...), io.MultiWriter(cmd.Stderr, log)
+	})
+	pgtest.OK(t, n.Start())
+	return log
+}
+
+// cloneCommandOf returns the next clone_command of a page as a flag.
+func cloneCommandOf(page *operatorOfDocs) string {
+	return "--clone_command=" + strings.Split(page.example("ini"), "'")[1]
+}
+
+const systemIDSQL = "SELECT system_identifier::text FROM pg_control_system()"
+
+// The manual's pages about backups work with the real pgBackRest, also across a failover at which the old
+// primary has WAL that is not archived.
+func TestDocsBackup(t *testing.T) {
+	page := examplesOf(t, "backup.md")
+	s := newBackupSite(t, page.example("ini"))
+	c := &archivingCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--lease=4s"}, Place: s.install})}
+	n1 := c.Nodes[0]
+	s.run(n1, page.example("sh"))
+	archiving := page.example("ini")
+	for _, n := range []*companions.Node{c.Nodes[2], c.Nodes[1], n1} {
+		_, err := operator(t, c.Nodes...).Pause(pgtest.Context(t))
+		pgtest.OK(t, err)
+		path := filepath.Join(n.Dir, "postgresql.conf")
+		text, err := os.ReadFile(path)
+		pgtest.OK(t, err)
+		pgtest.OK(t, pgctl.WriteFile(path, string(text)+archiving))
+		pgtest.OK(t, n.StopPostgres(pgtest.Context(t), pgctl.Fast))
+		c.awaitHealthy()
+	}
+	_, err := operator(t, c.Nodes...).Resume(pgtest.Context(t))
+	pgtest.OK(t, err)
+	first := primaryOf(t, c.Cluster)
+	s.run(first, page.example("sh"))
+	execOn(t, first, "CREATE TABLE t (i int)")
+	job := page.example("sh")
+	for _, n := range c.Nodes {
+		s.run(n, job)
+	}
+	full := strings.TrimSpace(s.run(first, "readlink /mnt/backup/backup/main/latest"))
+
+	second := crashWithBacklog(c, s, first)
+	backlogRows, backlogEnd := c.rows, valueOn(t, second, "SELECT clock_timestamp()::text")
+	c.fillSegment(second)
+	s.run(second, job)
+	if info := s.run(second, "pgbackrest info"); strings.Count(info, "full backup") != 1 || strings.Count(info, "incr backup") != 1 {
+		t.Errorf("want a full and an incremental backup:\n%s", info)
+	}
+	last := c.fillSegment(second)
+	if a := c.awaitArchive("the archive is complete", func(a *wal.Archive) bool { return isPast(a, last) && a.Problem == "" }); a.Dir != "" {
+		t.Errorf("the archive is reported as %+v, want nothing missing or unverified", a)
+	}
+
+	// The old primary has lost its disk, and returns from the backup.
+	pgtest.OK(t, first.EmptyDisk())
+	log := restartWith(t, first, s.environment(first), cloneCommandOf(examplesOf(t, "clones.md")), "--clone_command_only", "--join="+second.Companion)
+	c.awaitHealthy()
+	c.awaitReplay(second, first)
+	if rows := valueOn(t, first, "SELECT count(*)::text FROM t"); rows != fmt.Sprint(c.rows) || !log.has("clone_command has made the copy") {
+		t.Errorf("%s has %s rows, want %d from the backup", first.Name, rows, c.rows)
+	}
+
+	page = examplesOf(t, "restore.md")
+	toEnd, toTime := strings.TrimSpace(page.example("sh")), page.example("sh")
+	source := valueOn(t, second, systemIDSQL)
+	for _, n := range c.Nodes { // this saves processor time
+		pgtest.OK(t, n.Kill())
+	}
+	const listArchive = "find /mnt/backup/archive -type f | sort"
+	archive := s.run(first, listArchive)
+	for name, tt := range map[string]struct {
+		command     string
+		nodes, rows int
+	}{
+		"to the end":         {toEnd + " --set=" + full, 1, c.rows},
+		"to a point in time": {strings.Replace(toTime, "2026-03-01 14:29:00+00", backlogEnd, 1), 2, backlogRows},
+	} {
+		t.Run(name, func(t *testing.T) {
+			site := *s
+			site.t = t
+			restored := &archivingCluster{t: t, Cluster: site.restore(tt.nodes, tt.command)}
+			for _, n := range restored.Nodes {
+				if rows := valueOn(t, n, "SELECT count(*)::text FROM t"); rows != fmt.Sprint(tt.rows) {
+					t.Errorf("%s has %s rows, want %d", n.Name, rows, tt.rows)
+				}
+				wantOwnIdentity(t, n, source)
+			}
+			restored.fillSegment(primaryOf(t, restored.Cluster))
+		})
+	}
+	if now := s.run(first, listArchive); now != archive {
+		t.Errorf("the restored clusters have changed the archive from\n%s\nto\n%s", archive, now)
+	}
+}
+
+// crashWithBacklog kills the primary while it has finished segments that it could not archive. It returns
+// the new primary.
+func crashWithBacklog(c *archivingCluster, s *backupSite, primary *companions.Node) *companions.Node {
+	c.t.Helper()
+	archived := c.fillSegment(primary)
+	c.awaitArchive(archived+" is archived", func(a *wal.Archive) bool { return isPast(a, archived) })
+	s.run(primary, "chmod -R a-w /mnt/backup/archive")
+	for range 3 {
+		c.fillSegment(primary)
+	}
+	c.awaitArchive("the failure is reported", func(a *wal.Archive) bool { return a.Waiting >= 3 })
+	for _, n := range c.Nodes {
+		if n != primary {
+			c.awaitReplay(primary, n)
+		}
+	}
+	pgtest.OK(c.t, primary.Kill())
+	s.run(primary, "chmod -R u+w /mnt/backup/archive")
+	return c.Node(awaitBulletin(c.t, c.Cluster, "the primary is replaced", companions.NewPrimary(primary.Name)).Primary)
+}
+
+// wantOwnIdentity fails the test if a node of a restored cluster has anything of its source.
+func wantOwnIdentity(t *testing.T, n *companions.Node, source string) {
+	t.Helper()
+	if valueOn(t, n, systemIDSQL) == source {
+		t.Errorf("%s has the system identifier of the source", n.Name)
+	}
+	for name, want := range map[string]string{
+		"unix_socket_directories": n.Dir + ".run", "archive_mode": "off", "restore_command": "", "recovery_target_time": "",
+	} {
+		if got := valueOn(t, n, "SHOW "+name); got != want {
+			t.Errorf("%s has %s = %q, want %q", n.Name, name, got, want)
+		}
+	}
+}

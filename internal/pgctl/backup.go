@@ -1,0 +1,305 @@
+package pgctl
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Files by which PostgreSQL knows that it starts from a backup, and how (continuous-archiving.html).
+const (
+	backupLabel    = "backup_label"
+	usedLabel      = "backup_label.old" // the label after the recovery has begun
+	recoverySignal = "recovery.signal"
+	standbySignal  = "standby.signal"
+)
+
+// renewalFile is a file in the data directory while [Instance.Renew] is incomplete. Like gateFile, it is
+// not part of backups.
+const renewalFile = "pgsql_tmp.pgctl.renewal"
+
+// IsBackup reports whether a data directory is a restored backup that no companion has run yet. Its
+// recovery may have begun or ended. A backup that was started as a standby is a replica like any other.
+func IsBackup(dir string) bool {
+	has := func(name string) bool { return hasEntry(dir, name) }
+	return has(versionFile) && (has(renewalFile) || has(backupLabel) ||
+		!has(standbySignal) && (has(recoverySignal) || has(usedLabel) && lacksGateFile(dir)))
+}
+
+// lacksGateFile reports whether the files of a companion's server have passed through a backup.
+func lacksGateFile(dir string) bool {
+	settings, err := os.ReadFile(filepath.Join(dir, settingsFile))
+	return err == nil && strings.Contains(string(settings), gateFile) && !hasEntry(dir, gateFile)
+}
+
+// CheckJoinable returns an error if a data directory is a backup that is meant for a new cluster. As a
+// member of an existing one, it would get all changes that its recovery is to leave out.
+func CheckJoinable(dir, companionState string) error {
+	what := "has begun to become a new cluster"
+	if target := readBackupConfig(dir).target(); target != "" && hasEntry(dir, recoverySignal) {
+		what = "is to be recovered up to " + target
+	} else if !hasEntry(dir, renewalFile) {
+		return nil
+	}
+	return fmt.Errorf("the restored backup in %s %s, but this companion would be a member of an existing cluster; for a new cluster, "+
+		"move %s away, and name no running member of the existing one in peers or join; for a replica, empty the data directory", dir, what, companionState)
+}
+
+// sourceSettings tie a server to the machine, the cluster or the archive of its source.
+var sourceSettings = slices.Concat(placeSettings, ownSettings, []string{
+	"cluster_name", "stats_temp_directory", "ssl_crl_file", "ssl_crl_dir", "ssl_passphrase_command",
+	"primary_conninfo", "primary_slot_name", "promote_trigger_file", "recovery_min_apply_delay", "sync_replication_slots",
+	"synchronous_standby_names", "synchronized_standby_slots",
+	"archive_mode", "archive_command", "archive_library", "basic_archive.archive_directory",
+	"archive_cleanup_command", "recovery_end_command", // both may remove files from the archive
+})
+
+// targetSettings name the point at which a recovery ends.
+var targetSettings = []string{"recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid"}
+
+// recoverySettings are needed until the end of the recovery of a backup.
+var recoverySettings = slices.Concat(targetSettings, []string{"restore_command", timelineSetting, "recovery_target_action", "recovery_target_inclusive"})
+
+// A backupConfig is the configuration in a restored backup.
+type backupConfig struct {
+	dir   string
+	lines []confSetting // in the order in which PostgreSQL reads them
+}
+
+// A confSetting is a line of a configuration file.
+type confSetting struct {
+	file, name, value string
+	managed           bool // the source's companion has written the file
+}
+
+// readBackupConfig reads the configuration in a data directory. Command lines do not count: they are the
+// source's, or those of a recovery.
+func readBackupConfig(dir string) backupConfig {
+	c := backupConfig{dir: dir}
+	c.read(filepath.Join(dir, "postgresql.conf"), maxIncludes, false)
+	c.read(filepath.Join(dir, autoConf), maxIncludes, false)
+	return c
+}
+
+func (c *backupConfig) read(path string, depth int, managed bool) {
+	content, err := os.ReadFile(path)
+	if err != nil || depth < 0 {
+		return // the server reports it
+	}
+	managed = managed || filepath.Base(path) == settingsFile
+	for line := range strings.Lines(string(content)) {
+		name, value := parseSetting(line)
+		target := value
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(path), target)
+		} else if filepath.Base(target) == settingsFile { // the path is the source's
+			target = filepath.Join(c.dir, settingsFile)
+		}
+		switch name {
+		case "":
+		case "include", "include_if_exists":
+			c.read(target, depth-1, managed)
+		case "include_dir":
+			for _, file := range confFilesIn(target) {
+				c.read(file, depth-1, managed)
+			}
+		default:
+			c.lines = append(c.lines, confSetting{path, name, value, managed})
+		}
+	}
+}
+
+// parseSetting returns the name in lower case and the value of a line of postgresql.conf. The name is ""
+// if the line sets nothing.
+func parseSetting(line string) (name, value string) {
+	m := confLine.FindStringSubmatch(line)
+	if m == nil {
+		return "", ""
+	}
+	return strings.ToLower(m[1]), m[3] + unquoteConf.Replace(m[2])
+}
+
+// values returns the value of each setting.
+func (c backupConfig) values() map[string]string {
+	set := map[string]string{}
+	for _, l := range c.lines {
+		set[l.name] = l.value
+	}
+	return set
+}
+
+// target returns the recovery target as a setting, or "".
+func (c backupConfig) target() string {
+	set := c.values()
+	for _, name := range targetSettings {
+		if set[name] != "" {
+			return fmt.Sprintf("%s = '%s'", name, set[name])
+		}
+	}
+	return ""
+}
+
+// isInside reports whether a file belongs to the backup. Any other file may be in use by its source.
+func (c backupConfig) isInside(file string) bool { return isBelow(resolved(file), resolved(c.dir)) }
+
+// neededSettings are kept from the files of the source's companion, because the recovery or the data
+// may depend on them.
+var neededSettings = []string{
+	"restore_command", "shared_preload_libraries", "wal_level", "track_commit_timestamp",
+	"max_connections", "max_worker_processes", "max_prepared_transactions", "max_locks_per_transaction",
+}
+
+// leaves reports whether a line is gone after [Instance.Renew].
+func (l confSetting) leaves() bool {
+	return slices.Contains(sourceSettings, l.name) || slices.Contains(recoverySettings, l.name) ||
+		l.managed && !slices.Contains(neededSettings, l.name)
+}
+
+// A Backup describes what [Instance.Renew] does with a restored backup.
+type Backup struct {
+	Recovery string            // how far the recovery goes, for operators
+	Dropped  map[string]string // settings that are removed, with their values without passwords
+	Kept     map[string]string // all other settings
+	Problems []Problem         // all are fatal
+}
+
+// Backup describes the restored backup in the data directory. It changes nothing.
+func (i *Instance) Backup() Backup {
+	c := readBackupConfig(i.cfg.Dir)
+	b := Backup{Recovery: c.recovery(), Dropped: map[string]string{}, Kept: map[string]string{}, Problems: c.problems()}
+	for _, l := range c.lines {
+		if l.leaves() {
+			b.Dropped[l.name] = Override{Value: l.value}.Shown()
+		} else {
+			b.Kept[l.name] = l.value
+		}
+	}
+	if i.Running() && !c.recovers() && !hasEntry(c.dir, renewalFile) {
+		b.Problems = append(b.Problems, Problem{
+			What: "the server was restored from a backup of a cluster, and runs with the identity of that cluster",
+			Hint: "stop it, and it gets an identity of its own; to adopt it as it is, move what it needs from " +
+				filepath.Join(c.dir, settingsFile) + " to postgresql.conf, and remove that file",
+			Fatal: true,
+		})
+	}
+	return b
+}
+
+// recovers reports whether the server is in archive recovery, or begins one at its next start.
+func (c backupConfig) recovers() bool {
+	return hasEntry(c.dir, recoverySignal) || hasEntry(c.dir, standbySignal)
+}
+
+func (c backupConfig) recovery() string {
+	switch target := c.target(); {
+	case c.recovers() && target != "":
+		return "up to " + target
+	case c.recovers() && c.values()["restore_command"] != "":
+		return "to the end of the archive"
+	}
+	return "to the end of its own WAL"
+}
+
+// problems returns the reasons why the backup cannot become a new cluster.
+func (c backupConfig) problems() []Problem {
+	var found []Problem
+	add := func(what, hint string) { found = append(found, Problem{What: what, Hint: hint, Fatal: true}) }
+	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {
+		if path := filepath.Join(c.dir, name); !exists(path) || !c.isInside(path) {
+			add("the backup has no "+name+" of its own", "copy the file of the source into "+c.dir)
+		}
+	}
+	for _, l := range c.lines {
+		if l.leaves() && !c.isInside(l.file) {
+			add(fmt.Sprintf("%s sets %s, and is outside the backup", l.file, l.name), "include a copy of the file in "+c.dir+" instead")
+		}
+	}
+	if target := c.target(); target != "" && !c.recovers() && hasEntry(c.dir, backupLabel) {
+		add("PostgreSQL would ignore "+target+", because there is no "+recoverySignal, "create that file in "+c.dir+", or remove the setting")
+	}
+	return found
+}
+
+// dropSource removes the files of the source's companion and all sourceSettings from the configuration.
+// It may be repeated after an interruption.
+func (i *Instance) dropSource() error {
+	c := readBackupConfig(i.cfg.Dir)
+	values, needed := c.values(), map[string]string{}
+	files := map[string]bool{filepath.Join(c.dir, settingsFile): true, filepath.Join(c.dir, gateFile): true}
+	for _, l := range c.lines {
+		if l.managed && slices.Contains(neededSettings, l.name) {
+			needed[l.name] = values[l.name]
+		}
+		if l.managed && c.isInside(l.file) {
+			files[l.file] = true
+		}
+	}
+	err := i.editFile(filepath.Join(c.dir, "postgresql.conf"), func(text string) string {
+		if text = withoutInclude(text); len(needed) > 0 {
+			text += "\n# Settings of the cluster whose backup this was.\n" + confText(needed)
+		}
+		return text
+	})
+	if err != nil {
+		return err
+	}
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		err = errors.Join(err, ignoreGone(os.Remove(file)))
+	}
+	return errors.Join(err, i.dropLines(sourceSettings))
+}
+
+// dropLines removes settings from the configuration files of a backup. It leaves no comment, because a
+// value may contain a password.
+func (i *Instance) dropLines(names []string) error {
+	for _, l := range readBackupConfig(i.cfg.Dir).lines {
+		if !slices.Contains(names, l.name) {
+			continue
+		}
+		err := i.editFile(l.file, func(text string) string {
+			return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(text)), func(line string) bool {
+				name, _ := parseSetting(line)
+				return name == l.name
+			}), "")
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// editFile changes the text of a file durably.
+func (i *Instance) editFile(path string, change func(text string) string) error {
+	path = resolved(path)
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(i.user.Replace(path, strings.NewReader(change(string(text))), info.Mode().Perm(), true), syncDir(filepath.Dir(path)))
+}
+
+// ReplaceOwnSettings replaces the addresses and certificates that the companion of a backup's source has
+// written by those in own. The files change with the next Configure or Start.
+func (i *Instance) ReplaceOwnSettings(own func() map[string]string) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if !lacksGateFile(i.cfg.Dir) {
+		return nil
+	}
+	if err := i.loadSettingsLocked(); err != nil || i.settings["listen_addresses"] == "" { // an adopted server has none
+		return i.failed(err)
+	}
+	maps.DeleteFunc(i.settings, func(name, _ string) bool { return slices.Contains(ownSettings, name) })
+	maps.Copy(i.settings, own())
+	maps.Copy(i.settings, i.cfg.baseSettings())
+	return nil
+}

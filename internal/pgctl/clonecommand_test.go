@@ -1,0 +1,92 @@
+package pgctl
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// A copy that cannot follow the primary never replaces the old data.
+func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
+	ctx := testContext(t)
+	p := failedOver(ctx, t, nil)
+	ok(t, p.now.Configure(map[string]string{"wal_keep_size": "0"}))
+	ok(t, p.now.Reload(ctx))
+	early, diverged, other := newInstance(t, "early"), newInstance(t, "diverged"), newInstance(t, "other")
+	ok(t, early.CloneFrom(ctx, p.old.ConnString()))
+	await(ctx, t, p.now, "SELECT (pg_last_wal_replay_lsn() >= '"+ask(ctx, t, p.old, "SELECT pg_current_wal_lsn()::text")+"')::text", "true")
+	p.promote(ctx, t)
+	run(ctx, t, p.old, "INSERT INTO t VALUES (-1)")
+	ok(t, diverged.CloneFrom(ctx, p.old.ConnString()))
+	ok(t, p.old.Stop(ctx, Fast))
+	ok(t, other.Init(ctx))
+	ok(t, other.writeData(backupLabel, ""))
+	for range 3 {
+		run(ctx, t, p.now, "SELECT pg_logical_emit_message(true, '', ''); SELECT pg_switch_wal(); CHECKPOINT")
+	}
+	copyOf := func(i *Instance) []string { return []string{"cp", "-a", i.Dir() + "/.", "%p"} }
+	opt := p.options()
+	opt.From = Reclone
+	before, err := p.old.LocalData(ctx)
+	ok(t, err)
+	for want, args := range map[string][]string{
+		"executable file not found":     {"no-such-program", "%p"},
+		"exit status 3: password=…":     {"sh", "-c", "touch %p/half; echo password=secret >&2; exit 3"},
+		"has left no data directory":    {"true", "%p"},
+		"not a base backup":             copyOf(p.old),
+		"belongs to another cluster":    copyOf(other),
+		"not in the history":            copyOf(diverged),
+		"which the primary has removed": copyOf(early),
+	} {
+		opt.Command = &CloneCommand{Args: args, Fallback: func(error) bool { return false }}
+		if _, err := p.old.Rejoin(ctx, opt); err == nil || !strings.Contains(err.Error(), want) {
+			t.Fatalf("Rejoin with %q = %v, want an error with %q", args, err, want)
+		}
+		if now, err := p.old.LocalData(ctx); err != nil || now.Position != before.Position || exists(p.old.Dir()+cloneSuffix) {
+			t.Fatalf("after %q the data is %+v, %v; want it unchanged, and no copy", args, now, err)
+		}
+	}
+	opt.Command.Fallback = func(error) bool { return true }
+	if done := p.rejoin(ctx, t, opt, Reclone); done.PrimaryLSN != 0 {
+		t.Errorf("Rejoin = %+v, want a copy of the primary", done)
+	}
+}
+
+// A new server gets the present configuration of the primary, and keeps its place for WAL.
+func TestACloneCommandCopiesAReplica(t *testing.T) {
+	ctx := testContext(t)
+	p := failedOver(ctx, t, nil)
+	addConf(t, p.now, "work_mem = 5MB\n")
+	ok(t, p.old.user.Mkdir(filepath.Join(p.old.Dir(), "conf.d")))
+	ok(t, p.old.writeData("conf.d/memory.conf", "work_mem = 7MB\n"))
+	addConf(t, p.old, "include_dir 'conf.d'\n")
+	c, err := p.old.ControlData(ctx)
+	ok(t, err)
+	i := newDetached(t, "new")
+	log := i.Dir() + ".wal"
+	ok(t, i.user.Mkdir(i.Dir()))
+	ok(t, i.user.Mkdir(log))
+	ok(t, os.Symlink(log, i.WALDir()))
+	done, err := i.Rejoin(ctx, RejoinOptions{
+		Source: p.old.ConnString(), Primary: p.old.ConnString(), SystemID: c.SystemID, Target: 1,
+		Command: &CloneCommand{Args: []string{"pg_basebackup", "-D", "%p", "-d", "%s", "-c", "fast"}, Source: p.now.ConnString(), Fallback: func(error) bool { return false }},
+	})
+	ok(t, err)
+	run(ctx, t, p.old, "INSERT INTO t VALUES (2)")
+	await(ctx, t, i, "SELECT count(*)::text FROM t", "2")
+	label, err := os.ReadFile(filepath.Join(i.Dir(), usedLabel))
+	ok(t, err)
+	if mem := ask(ctx, t, i, "SHOW work_mem"); mem != "7MB" || done.PrimaryLSN == 0 || resolved(i.WALDir()) != resolved(log) || !strings.Contains(string(label), "FROM: standby") {
+		t.Errorf("Rejoin = %+v, work_mem = %s, WAL in %s, and the label\n%s", done, mem, resolved(i.WALDir()), label)
+	}
+}
+
+func FuzzParseLabel(f *testing.F) {
+	f.Add("START WAL LOCATION: 0/2000028 (file 000000030000000000000002)\nCHECKPOINT LOCATION: 0/2000060\n")
+	f.Fuzz(func(t *testing.T, label string) {
+		if start, checkpoint, err := parseLabel(label); err == nil && start.Timeline != checkpoint.Timeline {
+			t.Errorf("parseLabel(%q) = %s, %s", label, start, checkpoint)
+		}
+	})
+}

@@ -1,0 +1,174 @@
+package pgctl
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// An archivedSource is a running server with an archive, and a backup from before its rows 2 and 3. The
+// restore point "two" lies between these rows.
+type archivedSource struct {
+	*Instance
+	backup  *Instance
+	archive string
+}
+
+func newArchivedSource(ctx context.Context, t *testing.T) archivedSource {
+	t.Helper()
+	s := archivedSource{Instance: newDetached(t, "source"), backup: newInstance(t, "backup")}
+	s.archive = filepath.Join(filepath.Dir(s.Dir()), "archive")
+	ok(t, s.user.Mkdir(s.archive))
+	initialise(ctx, t, s.Instance)
+	addConf(t, s.Instance, "archive_mode = on\narchive_command = 'cp %p "+s.archive+"/%f'\nrecovery_end_command = 'rm "+s.archive+"/*'\nwork_mem = 7MB\n")
+	ok(t, s.Configure(map[string]string{"max_prepared_transactions": "2", "cluster_name": "live"}))
+	ok(t, s.Start(ctx))
+	run(ctx, t, s.Instance, "CREATE TABLE t(x int); INSERT INTO t VALUES (1)")
+	run(ctx, t, s.Instance, "CREATE SUBSCRIPTION feed CONNECTION 'host="+s.archive+"' PUBLICATION p WITH (connect = false); ALTER SUBSCRIPTION feed ENABLE")
+	run(ctx, t, s.Instance, "BEGIN; INSERT INTO t VALUES (0); PREPARE TRANSACTION 'open'")
+	ok(t, s.backup.CloneFrom(ctx, s.ConnString()))
+	for _, sql := range []string{"INSERT INTO t VALUES (2)", "SELECT pg_create_restore_point('two')", "INSERT INTO t VALUES (3)"} {
+		run(ctx, t, s.Instance, sql)
+	}
+	last := ask(ctx, t, s.Instance, "SELECT pg_walfile_name(pg_switch_wal() - 1)")
+	await(ctx, t, s.Instance, "SELECT (coalesce(last_archived_wal, '') >= '"+last+"')::text FROM pg_stat_archiver", "true")
+	return s
+}
+
+// restore returns a copy of the backup with a signal file, unless that is "", and with more configuration.
+func (s archivedSource) restore(ctx context.Context, t *testing.T, signal, conf string) *Instance {
+	t.Helper()
+	i := newDetached(t, "restored")
+	_, err := i.user.Output(ctx, "cp", "-a", s.backup.Dir(), i.Dir())
+	ok(t, err)
+	ok(t, i.writeData(autoConf, "restore_command = 'cp "+s.archive+"/%f %p'\nprimary_conninfo = 'host="+s.archive+" password=secret'\n"+conf))
+	if signal != "" {
+		ok(t, i.writeData(signal, ""))
+	}
+	if !IsBackup(i.Dir()) {
+		t.Fatal("IsBackup = false for a restored backup")
+	}
+	return i
+}
+
+// wantRenewed runs Renew, and checks the new cluster.
+func (s archivedSource) wantRenewed(ctx context.Context, t *testing.T, i *Instance, rows string) {
+	t.Helper()
+	_, err := i.Renew(ctx, Renewal{})
+	ok(t, err)
+	if IsBackup(i.Dir()) {
+		t.Error("IsBackup = true after Renew")
+	}
+	ok(t, i.Start(ctx))
+	const id = "SELECT system_identifier::text FROM pg_control_system()"
+	if ask(ctx, t, i, id) == ask(ctx, t, s.Instance, id) {
+		t.Error("the restored server has the system identifier of its source")
+	}
+	for sql, want := range map[string]string{
+		"SELECT string_agg(x::text, ' ' ORDER BY x) FROM t": rows,
+		"SELECT pg_is_in_recovery()::text":                  "false",
+		"SELECT gid FROM pg_prepared_xacts":                 "open",
+		"SELECT subenabled::text FROM pg_subscription":      "false",
+		"SHOW work_mem":     "7MB",
+		"SHOW archive_mode": "off",
+		"SELECT coalesce(string_agg(name, ' '), '') FROM pg_file_settings WHERE name ~ '^(archive|recovery|restore|primary|cluster)_'": "",
+	} {
+		if got := ask(ctx, t, i, sql); got != want {
+			t.Errorf("%s = %q, want %q", sql, got, want)
+		}
+	}
+	if names, err := entries(s.archive); err != nil || len(names) == 0 || strings.Contains(strings.Join(names, " "), "history") {
+		t.Errorf("the archive of the source contains %v, %v; want it unchanged", names, err)
+	}
+	ok(t, i.Stop(ctx, Immediate))
+}
+
+func TestRenewMakesANewClusterOfABackup(t *testing.T) {
+	ctx := testContext(t)
+	s := newArchivedSource(ctx, t)
+	const toTwo = "recovery_target_name = 'two'\n"
+	for name, tt := range map[string]struct{ signal, conf, rows string }{
+		"without a signal":   {"", "", "1"},
+		"as a standby":       {standbySignal, "recovery_min_apply_delay = 1h\n", "1 2 3"},
+		"to a point in time": {recoverySignal, toTwo, "1 2"},
+	} {
+		t.Run(name, func(t *testing.T) { s.wantRenewed(ctx, t, s.restore(ctx, t, tt.signal, tt.conf), tt.rows) })
+	}
+	t.Run("paused at its target", func(t *testing.T) {
+		i := s.restore(ctx, t, recoverySignal, toTwo+"max_prepared_transactions = 2\n")
+		ok(t, i.Start(ctx))
+		await(ctx, t, i, "SELECT pg_is_wal_replay_paused()::text", "true")
+		s.wantRenewed(ctx, t, i, "1 2")
+	})
+	t.Run("a target that is not reached", func(t *testing.T) {
+		i := s.restore(ctx, t, recoverySignal, "recovery_target_name = 'never'\n")
+		for range 2 {
+			if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), "has not reached recovery_target_name = 'never'") {
+				t.Errorf("Renew = %v, want an error about the target", err)
+			}
+		}
+		if CheckJoinable(i.Dir(), "state") == nil {
+			t.Error("CheckJoinable = nil for a backup with a target")
+		}
+	})
+	t.Run("interrupted", func(t *testing.T) {
+		waits := filepath.Join(filepath.Dir(s.archive), "waits")
+		i := s.restore(ctx, t, recoverySignal, toTwo+"restore_command = 'case %f in *.history) ;; *) mkdir "+waits+" && sleep 600;; esac; cp "+s.archive+"/%f %p'\n")
+		first, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go func() {
+			for !exists(waits) && first.Err() == nil {
+				_, _ = i.user.Output(first, "sleep", "0.01")
+			}
+			cancel()
+		}()
+		if _, err := i.Renew(first, Renewal{}); !errors.Is(err, context.Canceled) {
+			t.Fatalf("Renew = %v, want it cancelled", err)
+		}
+		// The last steps fail too, after the new system identifier was written.
+		if _, err := i.Renew(ctx, Renewal{Lines: map[string][]string{"missing": nil}}); !errors.Is(err, os.ErrNotExist) {
+			t.Fatalf("Renew = %v, want a missing file", err)
+		}
+		s.wantRenewed(ctx, t, i, "1 2")
+	})
+	t.Run("refusals change nothing", func(t *testing.T) {
+		outside := filepath.Join(filepath.Dir(s.archive), "outside.conf")
+		ok(t, s.user.WriteFile(outside, "archive_mode = on\n"))
+		for conf, want := range map[string]string{toTwo: "would ignore recovery_target_name", "include '" + outside + "'\n": "outside the backup"} {
+			i := s.restore(ctx, t, "", conf)
+			if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), want) || hasEntry(i.Dir(), renewalFile) {
+				t.Errorf("Renew with %q = %v, want a refusal with %q", conf, err, want)
+			}
+			if shown := i.Backup().Dropped["primary_conninfo"]; shown == "" || strings.Contains(shown, "secret") {
+				t.Errorf("primary_conninfo is shown as %q", shown)
+			}
+		}
+	})
+	t.Run("recovered without a companion", func(t *testing.T) {
+		i := s.restore(ctx, t, "", "max_prepared_transactions = 2\narchive_mode = off\n")
+		ok(t, i.Start(ctx))
+		ok(t, os.Remove(filepath.Join(i.Dir(), gateFile))) // Start has written it, unlike pg_ctl
+		if _, err := i.Renew(ctx, Renewal{}); !IsBackup(i.Dir()) || err == nil || !strings.Contains(err.Error(), "stop it") || !i.Running() {
+			t.Errorf("Renew = %v, want the running server left alone", err)
+		}
+		ok(t, i.Stop(ctx, Fast))
+		s.wantRenewed(ctx, t, i, "1")
+	})
+}
+
+func FuzzSetSystemID(f *testing.F) {
+	f.Add(make([]byte, 300), uint64(0))
+	f.Fuzz(func(t *testing.T, control []byte, old uint64) {
+		changed := bytes.Clone(control)
+		if setSystemID(changed, old, 7) == nil {
+			ok(t, setSystemID(changed, 7, old))
+		}
+		if !bytes.Equal(changed, control) {
+			t.Errorf("setSystemID has changed %x to %x", control, changed)
+		}
+	})
+}

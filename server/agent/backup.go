@@ -1,0 +1,108 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/replication"
+)
+
+// renewBackup recovers a restored backup, and gives it the identity of a new cluster. The server is
+// stopped afterwards.
+func (a *Agent) renewBackup(ctx context.Context) error {
+	r, err := a.renewal()
+	if err != nil {
+		return err
+	}
+	r.Progress = func(line string) { a.log.InfoContext(ctx, "the recovery of the backup continues", "postgres", line) }
+	b := a.pg.Backup()
+	a.log.InfoContext(ctx, "the data directory is a restored backup: making it a new cluster", "recovery", b.Recovery, "log", a.pg.Log(),
+		"removed_settings", strings.Join(slices.Sorted(maps.Keys(b.Dropped)), ","))
+	done, err := a.pg.Renew(ctx, r)
+	if err != nil {
+		return err
+	}
+	a.log.InfoContext(ctx, "the backup is recovered, and has a new system identifier", "last_commit", done.LastCommit)
+	if done.Subscriptions != "" {
+		a.log.WarnContext(ctx, "the subscriptions of the restored backup were disabled", "subscriptions", done.Subscriptions)
+	}
+	a.log.WarnContext(ctx, "the restored cluster archives no WAL until it gets an archive of its own")
+	return nil
+}
+
+// renewal returns what a restored backup needs to run on this node, as far as a new server would get it.
+func (a *Agent) renewal() (pgctl.Renewal, error) {
+	r := pgctl.Renewal{Settings: a.ownSettings(), Lines: map[string][]string{}}
+	if a.cfg.Password != "" && a.cfg.RenewPassword {
+		verifier, err := replication.NewVerifier(a.cfg.Password) // PostgreSQL never sees the password, so it cannot log it
+		if err != nil {
+			return r, err
+		}
+		r.Statements = []string{fmt.Sprintf("ALTER ROLE %s PASSWORD '%s'", pgx.Identifier{a.cfg.Superuser}.Sanitize(), verifier)}
+		r.Lines["pg_ident.conf"] = a.cfg.Ident
+	}
+	if role := a.cfg.Role; role != "" { // the source may have had no certificates
+		seed := a.seed().Statements
+		r.Statements = append(r.Statements, "DO $$ BEGIN "+seed[0]+"; EXCEPTION WHEN duplicate_object THEN NULL; END $$")
+		r.Statements = append(r.Statements, seed[1:]...)
+		rules, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "pg_hba.conf"))
+		if err == nil && !slices.ContainsFunc(strings.Split(string(rules), "\n"), namesRole(role)) {
+			r.Lines["pg_hba.conf"] = slices.DeleteFunc(slices.Clone(a.cfg.HBA), func(rule string) bool { return !namesRole(role)(rule) })
+		}
+	}
+	return r, nil
+}
+
+// namesRole returns a function that reports whether a line of pg_hba.conf is a rule for the role.
+func namesRole(role string) func(rule string) bool {
+	return func(rule string) bool {
+		words := strings.Fields(rule)
+		return len(words) > 3 && strings.HasPrefix(words[0], "host") && words[2] == role
+	}
+}
+
+// previewBackup adds what renewBackup and the first start would do to p.
+func (a *Agent) previewBackup(p *Preview) {
+	b := a.pg.Backup()
+	then, now := a.cfg.settings(), maps.Clone(b.Kept)
+	maps.Copy(then, a.ownSettingsIn(a.socketPath()))
+	maps.Copy(now, b.Dropped)
+	if a.cfg.Port != 0 {
+		then["port"] = fmt.Sprint(a.cfg.Port)
+	}
+	names := slices.Concat(slices.Collect(maps.Keys(then)), slices.Collect(maps.Keys(b.Dropped)))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if _, ours := then[name]; !ours {
+			then[name] = b.Kept[name]
+		}
+		if now[name] != then[name] {
+			p.Changes = append(p.Changes, pgctl.Change{Name: name, Now: now[name], Then: then[name]})
+		}
+	}
+	p.Problems = append(b.Problems,
+		pgctl.Problem{What: "this is a restored backup: unless a peer has a cluster, it would be recovered " + b.Recovery +
+			", and become a new cluster with a new system identifier"},
+		pgctl.Problem{What: "only the recovery shows whether its WAL is complete, so most checks were left out"},
+		pgctl.Problem{What: "the new cluster would archive no WAL, and have no replication slots and no enabled subscriptions"})
+	if a.cfg.RenewPassword {
+		p.Problems = append(p.Problems, pgctl.Problem{What: a.cfg.Superuser + " would get a new password"})
+	}
+}
+
+// wasMember reports whether the node with this state directory has been part of a cluster.
+func wasMember(stateDir string) bool {
+	if !exists(filepath.Join(stateDir, promiseFile)) {
+		return false
+	}
+	p, err := openPromises(stateDir)
+	return err != nil || p.get().newest() != 0
+}
