@@ -39,7 +39,11 @@ groups:
           summary: PostgreSQL of {{ $labels.member }} does not answer
           runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosmemberdown
       - alert: HeliosMemberBehind
-        expr: max by (cluster, member) (helios_member_lag_seconds * on (instance, node) group_left (cluster) helios_cluster_info) > 60
+        expr: >-
+          max by (cluster, member) (
+            (helios_member_lag_seconds unless helios_member_lag_seconds <= helios_member_apply_delay_seconds + 60)
+            * on (instance, node) group_left (cluster) helios_cluster_info
+          ) > 60
         for: 5m
         labels: {severity: warning}
         annotations:

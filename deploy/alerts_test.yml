@@ -70,6 +70,10 @@ tests:
     input_series:
       - {series: 'helios_cluster_info{cluster="7", instance="db1:7101", node="n1"}', values: 1+0x2000}
       - {series: 'helios_member_lag_seconds{instance="db1:7101", node="n1", member="n2"}', values: 90+0x100}
+      - {series: 'helios_member_lag_seconds{instance="db1:7101", node="n1", member="delayed"}', values: 3630+0x100}
+      - {series: 'helios_member_apply_delay_seconds{instance="db1:7101", node="n1", member="delayed"}', values: 3600+0x100}
+      - {series: 'helios_member_lag_seconds{instance="db1:7101", node="n1", member="stuck"}', values: 7200+0x100}
+      - {series: 'helios_member_apply_delay_seconds{instance="db1:7101", node="n1", member="stuck"}', values: 3600+0x100}
     alert_rule_test:
       - alertname: HeliosMemberBehind
         eval_time: 10m
@@ -77,6 +81,10 @@ tests:
           - exp_labels: {severity: warning, cluster: "7", member: n2}
             exp_annotations:
               summary: "Reads on n2 see data that is 1m 30s old"
+              runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosmemberbehind
+          - exp_labels: {severity: warning, cluster: "7", member: stuck}
+            exp_annotations:
+              summary: "Reads on stuck see data that is 2h 0m 0s old"
               runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosmemberbehind
   - name: HeliosManyFailovers
     interval: 1m

@@ -153,7 +153,7 @@ func (s *State) startSwitchover(w Switchover) error {
 	case w.To == s.Primary:
 		return fmt.Errorf("%s is the primary already", w.To)
 	case !m.Candidate():
-		return fmt.Errorf("%s cannot be promoted: it is in maintenance or has nocandidate", w.To)
+		return fmt.Errorf("%s cannot be promoted: it is in maintenance or has nocandidate or apply_delay", w.To)
 	}
 	s.Switchover, s.Cancelled = &w, ""
 	return nil

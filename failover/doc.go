@@ -19,6 +19,7 @@
 //     commits to PostgreSQL, and only while there is a lease.
 //   - An assignment ([Assignment]) is what the leader sends a node: its role and its lease.
 //   - A mark ([Mark]) identifies a node's WAL by its last bytes.
+//   - A hub ([Assignment.Via]) is the companion through which the replicas of a remote zone get WAL.
 //   - The sync set ([SyncSet]) lists the standbys whose flushes count for commits.
 //
 // # Invariants

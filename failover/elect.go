@@ -403,8 +403,8 @@ func (e *Engine) continuesAsPrimary(node string) bool {
 }
 
 // rank returns the sealed nodes that may be promoted, best first. The order is: fewest recent
-// failures, an operator's wish, highest timeline and LSN, highest priority, the zone with the most sealed nodes, least
-// WAL to replay, name.
+// failures, an operator's wish, highest timeline and LSN, no delay, highest priority, the zone with the most
+// sealed nodes, least WAL to replay, name.
 func (e *Engine) rank(sealed []Sealed) []Sealed {
 	may := slices.DeleteFunc(slices.Clone(sealed), func(a Sealed) bool { return !e.eligible(a, sealed) })
 	failed := e.state.failures()
@@ -415,6 +415,7 @@ func (e *Engine) rank(sealed []Sealed) []Sealed {
 			cmp.Compare(failed[a.Node], failed[b.Node]),
 			cmp.Compare(e.wish(b.Node), e.wish(a.Node)),
 			e.state.compareSealed(b, a),
+			cmp.Compare(e.delayed(a.Node), e.delayed(b.Node)),
 			cmp.Compare(n.Priority, m.Priority),
 			cmp.Compare(e.sealedInZone(n, sealed), e.sealedInZone(m, sealed)),
 			cmp.Compare(a.ReplayLSN.Behind(a.Position.LSN), b.ReplayLSN.Behind(b.Position.LSN)),
@@ -532,10 +533,26 @@ func (e *Engine) promotionFailure() string {
 		return fmt.Sprintf("%s was not promoted: %s", s.Primary, r.promoted.Err)
 	case e.provenDead(s.Primary):
 		return s.Primary + " died during its promotion"
-	case e.due(r.electedAt.Add(s.Settings.PromoteBudget)) && r.promoted == nil:
+	case e.due(r.electedAt.Add(s.Settings.PromoteBudget)) && r.promoted == nil && !e.replaysDelayedWAL():
 		return fmt.Sprintf("%s was not promoted within %v", s.Primary, s.Settings.PromoteBudget)
 	case e.due(later(later(r.electedAt, p.heardAt).Add(max(s.Settings.Lease, time.Second)), p.awayUntil)):
 		return s.Primary + " stopped reporting during its promotion"
 	}
 	return ""
+}
+
+// replaysDelayedWAL reports whether the elected node is a delayed standby that makes progress with its
+// replay. That may take much longer than promote_budget. Meanwhile, orders to promote it may time out,
+// and are repeated.
+func (e *Engine) replaysDelayedWAL() bool {
+	p := e.peer(e.state.Primary)
+	return p.ApplyDelay != "" && p.replayedAt.After(e.election.electedAt) && !e.due(p.replayedAt.Add(e.state.Settings.PromoteBudget))
+}
+
+// delayed returns 1 for a standby whose replay is delayed, and 0 for all other nodes.
+func (e *Engine) delayed(node string) int {
+	if e.peer(node).ApplyDelay != "" {
+		return 1
+	}
+	return 0
 }

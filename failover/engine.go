@@ -63,6 +63,12 @@ type Report struct {
 	Reading bool    `json:"reading,omitempty"` // the companion has just started, and has not read the node's WAL yet
 	Lacks   string  `json:"lacks,omitempty"`   // why the node may not be the primary: it lacks a mark of its assignment
 
+	// Cascades means that the companion takes part in cascading: see Assignment.Via. A primary with
+	// Cascades accepts the positions that a hub passes on.
+	Cascades bool `json:"cascades,omitempty"`
+	// Via is the name of the hub from which the node's relay streams; "" if there is none.
+	Via string `json:"via,omitempty"`
+
 	// Ahead means that the node has WAL or data that the primary lacks, and that may contain
 	// acknowledged commits. The node is rewound or cloned only by force. Reason has the remedy.
 	Ahead bool `json:"ahead,omitempty"`
@@ -119,6 +125,10 @@ type Assignment struct {
 
 	Lease time.Duration `json:"lease"` // duration of the lease, counted from when the report was sent; 0 if none is granted
 	Gate  SyncSet       `json:"gate"`  // for the primary: the standbys whose flushes count; if K is 0, commits wait for none
+
+	// Via is the hub of the node's zone: the member whose relay passes on the WAL of Primary. It is zero
+	// if the node streams from Primary.
+	Via Member `json:"via,omitzero"`
 
 	// Marks are for the primary, or the last one: it may not be the primary unless its WAL contains them all.
 	Marks []Mark `json:"marks,omitempty"`

@@ -40,6 +40,7 @@ type Engine struct {
 	switchoverSeen time.Time            // when the switchover was first seen
 	transferredAt  time.Time            // when the leadership was last offered to another companion
 	warnings       map[string]string
+	hubs           map[string]string // name of the hub of each remote zone that has one
 }
 
 // A peer is what the leader knows about one member.
@@ -55,6 +56,7 @@ type peer struct {
 	streamingSince  time.Time         // start of the node's uninterrupted streaming
 	lastStreaming   time.Time         // when the node last reported that it streams
 	readingSince    time.Time         // since when the node's companion reads its WAL
+	replayedAt      time.Time         // when the node last reported another ReplayLSN than before
 	shown           evidence
 
 	connectionLost   bool            // the connection to the node broke, and the node has not been reached since
@@ -124,7 +126,7 @@ func (e *Engine) startLeading(in Leads) {
 	*e = Engine{
 		self: e.self, now: e.now,
 		term: in.Term, ledSince: e.now, state: in.State,
-		peers: map[string]*peer{}, warnings: map[string]string{},
+		peers: map[string]*peer{}, warnings: map[string]string{}, hubs: map[string]string{},
 		lease: lease{holder: in.State.Primary, until: leaseEnd(e.now, max(in.State.Settings.Lease, in.State.LongestLease))},
 	}
 	e.enterPhase()
@@ -150,7 +152,7 @@ func (e *Engine) handle(in Input) {
 			e.prepared[in.Node] = in
 		}
 	case Promoted:
-		if in.Epoch == e.state.Epoch && e.state.Phase == PhaseElected && e.election.promoted == nil {
+		if in.Epoch == e.state.Epoch && e.state.Phase == PhaseElected && e.election.promoted == nil && (in.Err == "" || !e.replaysDelayedWAL()) {
 			e.election.promoted = &in
 			if in.Lacks && e.state.Primary != e.state.Ruler() {
 				e.conflict, e.conflictAt = e.state.Primary+": "+in.Err, e.now
@@ -182,6 +184,7 @@ func (e *Engine) decide() {
 	case PhaseForming:
 	}
 	e.updateSyncSet()
+	e.chooseHubs()
 	e.pushAssignments()
 	e.moveLeadership()
 }
@@ -216,6 +219,7 @@ func (e *Engine) setState(s *State) {
 // enterPhase resets what belongs to the previous phase.
 func (e *Engine) enterPhase() {
 	e.phaseSince = e.now
+	clear(e.hubs)
 	if e.election.epoch != e.state.Epoch {
 		decided := e.election.proposedAt
 		e.election = election{epoch: e.state.Epoch, fencedAt: e.now, proposedAt: decided, planned: true}
@@ -401,6 +405,7 @@ func (e *Engine) assignment(node string) Assignment {
 		if node == s.Primary {
 			a.Gate = e.gate
 		}
+		a.Via = e.via(node)
 	}
 	return a
 }
@@ -445,6 +450,9 @@ func (e *Engine) receiveReport(r Report) {
 		return
 	}
 	p.seqs[r.Run] = r.Seq
+	if r.ReplayLSN != p.ReplayLSN {
+		p.replayedAt = e.now
+	}
 	p.Report, p.heardAt, p.dead = r, e.now, false
 	p.probeRound++ // earlier probes no longer prove anything
 	p.portsClosedBy = nil

@@ -468,6 +468,10 @@ func (a *actor) set(word string) error {
 		a.GivesBack = true
 	case "nolease":
 		a.WantsLease = false
+	case "cascades":
+		a.Cascades, a.Reign = true, a.Epoch
+	case "delay":
+		a.ApplyDelay = value
 	case "cut":
 		a.Streaming = false
 	case "ungated":
@@ -620,6 +624,10 @@ func (s *stage) assigned(a Assignment, quiet bool) {
 	changed := n.Term != a.Term || n.hasLease != (a.Lease > 0)
 	n.hasLease = a.Lease > 0
 	n.Term, n.Number = a.Term, a.Number
+	if n.Via != a.Via.Name {
+		n.Via = a.Via.Name
+		s.record("%s streams from %s", a.Node, cmp.Or(n.Via, "the primary"))
+	}
 	if !n.epochGiven {
 		n.Epoch = a.Epoch
 	}

@@ -73,7 +73,7 @@ func (e *Engine) wantedSet() (SyncSet, bool) {
 	var in, fresh []string
 	for _, m := range e.postgresMembers() {
 		switch {
-		case m.Name == s.Primary || !m.CanSync():
+		case m.Name == s.Primary || !m.CanSync() || e.peer(m.Name).ApplyDelay != "":
 		case s.SyncSet.Has(m.Name) && e.streamedRecently(m.Name):
 			in = append(in, m.Name)
 		case !s.SyncSet.Has(m.Name) && e.caughtUp(m.Name):

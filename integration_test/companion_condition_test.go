@@ -254,8 +254,8 @@ func TestADelayedReplicaIsShownAsSuch(t *testing.T) {
 	if now := primaryOf(t, c); now != next {
 		t.Fatalf("the primary is %s, want %s, which has no delay", now.Name, next.Name)
 	}
-	awaitFinding(t, c, "replay_waits", delayed, "recovery_min_apply_delay is 1h")
-	awaitHealthRoute(t, delayed, "/replica", http.StatusServiceUnavailable, "recovery_min_apply_delay")
+	awaitReceived(t, c, next, delayed)
+	awaitHealthRoute(t, delayed, "/replica", http.StatusServiceUnavailable, "delayed by 1h")
 	awaitBulletin(t, c, "the lag is known", func(b *topology.Bulletin) bool { return reportedIn(b, delayed).Lag > time.Second })
 
 	awaitHealthRoute(t, next, "/primary", http.StatusOK, "")
@@ -265,16 +265,4 @@ func TestADelayedReplicaIsShownAsSuch(t *testing.T) {
 	runAll(t, delayed, "ALTER SYSTEM RESET recovery_min_apply_delay", "SELECT pg_reload_conf()")
 	awaitHealthRoute(t, next, "/primary", http.StatusOK, "")
 	awaitHealthRoute(t, delayed, "/replica", http.StatusOK, "")
-}
-
-func TestADelayedReplicaIsPromotedInAFailover(t *testing.T) {
-	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--replication_mode=semisync"}})
-	old := primaryOf(t, c)
-	delayed := replicaNodes(c, old)[0]
-	runAll(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
-	awaitBulletin(t, c, "the delay is reported", func(b *topology.Bulletin) bool { return reportedIn(b, delayed).ApplyDelay == "1h" })
-	execOn(t, old, "CREATE TABLE late ()")
-	pgtest.OK(t, old.Kill())
-	awaitBulletin(t, c, "the replica is promoted", companions.NewPrimary(old.Name))
-	execOn(t, delayed, "TABLE late")
 }

@@ -66,6 +66,22 @@ func (a access) checkStandby(cert *x509.Certificate, standby string) error {
 	return a.checkNode(cert)
 }
 
+// checkBehind returns an error if a relay with this certificate may not pass on the positions of the
+// named standby. Besides its own standby, a node may speak for the members of its zone, whose hub it may
+// be. That does not apply in the zone of the primary, which has no hub.
+func (a access) checkBehind(cert *x509.Certificate, standby string) error {
+	s := a.state()
+	m, _ := s.Member(standby)
+	if primary, _ := s.Member(s.Primary); m.Zone != "" && m.Zone != primary.Zone {
+		for _, hub := range s.Members {
+			if hub.Zone == m.Zone && !hub.Witness && a.checkMember(cert, hub) == nil {
+				return nil
+			}
+		}
+	}
+	return a.checkStandby(cert, standby)
+}
+
 func hostOf(addr string) string {
 	host, _, _ := net.SplitHostPort(addr) // "" for a witness, which has no PostgreSQL address
 	return host

@@ -91,3 +91,19 @@ func TestACertificateWithoutVerificationIsNone(t *testing.T) {
 		t.Errorf("certificateOf an unverified connection = %v, want nil", got)
 	}
 }
+
+func TestOnlyANodeOfARemoteZonePassesOnThePositionsOfThatZone(t *testing.T) {
+	state := &failover.State{Primary: "a1", Members: []failover.Member{
+		{Name: "a1", Zone: "a"}, {Name: "a2", Zone: "a"}, {Name: "b1", Zone: "b"}, {Name: "b2", Zone: "b"},
+		{Name: "bw", Zone: "b", Witness: true}, {Name: "x1"}, {Name: "x2"},
+	}}
+	a := access{func() *failover.State { return state }}
+	for _, tt := range []struct {
+		hub, standby string
+		may          bool
+	}{{"b1", "b2", true}, {"a2", "a2", true}, {"a2", "b2", false}, {"b1", "a2", false}, {"a1", "a2", false}, {"bw", "b2", false}, {"x1", "x2", false}} {
+		if err := a.checkBehind(issue(t, tt.hub, time.Now(), certs.Node), tt.standby); (err == nil) != tt.may {
+			t.Errorf("checkBehind(%s, %s) = %v, want permitted: %v", tt.hub, tt.standby, err, tt.may)
+		}
+	}
+}

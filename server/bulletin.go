@@ -162,7 +162,7 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		return n
 	}
 	n.Age = now.Sub(r.at)
-	n.Archive = r.Archive
+	n.Archive, n.ApplyDelay = r.Archive, r.ApplyDelay
 	n.State, n.Reason = string(r.Postgres), r.Reason
 	if m.Witness {
 		n.State = "up"
@@ -170,7 +170,7 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 	if n.Age > silentAfter {
 		n.State, n.Reason = "unknown", fmt.Sprintf("its companion has not reported for %v", n.Age.Round(time.Second))
 	} else {
-		n.Problems, n.ApplyDelay = e.problemsOf(s, r.Report), r.ApplyDelay
+		n.Problems = e.problemsOf(s, r.Report)
 	}
 	if m.Maintenance && n.Age <= silentAfter {
 		n.State = "maintenance"
@@ -194,12 +194,14 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		n.Role, n.CurrentLSN, n.Lag, n.BoundSlots = "primary", r.LSN, 0, r.BoundSlots
 		return n
 	}
-	n.Role, n.ReceiveLSN, n.ReplayLSN = "replica", r.LSN, r.ReplayLSN
+	n.Role, n.ReceiveLSN, n.ReplayLSN, n.Via = "replica", r.LSN, r.ReplayLSN, r.Via
 	if newest, ok := e.primary.Newest(); ok && newest > r.ReplayLSN {
 		n.Behind = uint64(newest - r.ReplayLSN)
 	}
 	age, placed := e.primary.LagOf(r.ReplayLSN, now)
 	switch measured, ok := e.reports[s.Primary].Lags[m.Name]; {
+	case r.ApplyDelay != "" && n.Behind > 0 && r.ReplayAge > 0 && (!placed || age > r.ReplayAge+n.Age):
+		n.Lag = r.ReplayAge + n.Age // the history has few samples that are as old as the delay
 	case placed && r.Timeline == s.Timeline && ok:
 		n.Lag = lag.Sharpen(age, measured)
 	case placed && r.Timeline == s.Timeline:

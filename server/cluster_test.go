@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -175,6 +176,9 @@ type testCluster struct {
 	net     *memnet.Net
 	members map[string]*testCompanion
 	token   string // API token of the companions that start() creates
+
+	nonVoters map[string]bool   // names of the companions that start() gives nonvoter
+	dirs      map[string]string // log directories of the companions that keep their log when they restart
 }
 
 type testCompanion struct {
@@ -182,11 +186,14 @@ type testCompanion struct {
 	node *fakeNode
 	log  *consensus.Node
 	end  func()
+
+	dir      string // of the log
+	postgres net.Listener
 }
 
 func newTestCluster(t *testing.T, names ...string) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, net: memnet.New(), members: map[string]*testCompanion{}}
+	c := &testCluster{t: t, net: memnet.New(), members: map[string]*testCompanion{}, nonVoters: map[string]bool{}, dirs: map[string]string{}}
 	for _, name := range names {
 		c.start(name, newFakeNode(name))
 	}
@@ -204,15 +211,16 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	addr := name + ":7101"
 	l := NewListeners(c.net.Listen(addr), nil, quiet)
 	dial := func(ctx context.Context, a string) (net.Conn, error) { return c.net.DialContext(ctx, "tcp", a) }
+	dir := cmp.Or(c.dirs[name], filepath.Join(c.t.TempDir(), name))
 	log, err := consensus.Open(consensus.Config{
-		Name: name, Dir: filepath.Join(c.t.TempDir(), name), Log: quiet,
+		Name: name, Dir: dir, Log: quiet,
 		Stream: consensus.NewStreamLayer(l.Raft(), consensus.Address(addr), dial),
 	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	cfg := Config{
-		Self:     failover.Member{Name: name, Companion: addr, Postgres: name + ":5432"},
+		Self:     failover.Member{Name: name, Companion: addr, Postgres: name + ":5432", NonVoter: c.nonVoters[name]},
 		Settings: failover.DefaultSettings(), Interval: 500 * time.Millisecond,
 		Dial: c.net.DialContext, Log: quiet, Insecure: true, CheckLease: atMostMinutes, Token: c.token,
 	}
@@ -220,7 +228,7 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 		cfg.Join = append(cfg.Join, other+":7101")
 	}
 	postgres := c.net.Listen(name + ":5432")
-	a := &testCompanion{Server: New(cfg, l, log, node), node: node, log: log}
+	a := &testCompanion{Server: New(cfg, l, log, node), node: node, log: log, dir: dir, postgres: postgres}
 	ctx, stop := context.WithCancelCause(context.Background())
 	var running, serving sync.WaitGroup
 	running.Go(func() {

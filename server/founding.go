@@ -157,7 +157,7 @@ func chooseFounder(self answer, others []answer, waited bool) (answer, error) {
 			return answer{}, fmt.Errorf("two peers have the name %s; give every companion a different name, and list it once", a.Self.Name)
 		case a.HasData:
 			withData = append(withData, a)
-		case a.Peers && !a.Self.Witness:
+		case a.Peers && !a.Self.Witness && !a.Self.NonVoter:
 			candidates = append(candidates, a)
 		}
 		present = append(present, a)
@@ -168,7 +168,7 @@ func chooseFounder(self answer, others []answer, waited bool) (answer, error) {
 	case len(withData) > 0:
 		return onlyPrimary(withData)
 	case len(candidates) == 0:
-		return answer{}, errors.New("no peer that answers can have the first primary; start a companion with pgdata and peers")
+		return answer{}, errors.New("no peer that answers can have the first primary; start a companion with pgdata and peers, and without nonvoter")
 	}
 	return slices.MinFunc(candidates, compareFounders), nil
 }

@@ -14,10 +14,6 @@ import (
 	"github.com/heliosdb/helios/server/api"
 )
 
-// maxVoters is the largest number of voting companions. Each further voter slows down
-// every commit of the log, and five already tolerate the failure of two.
-const maxVoters = 5
-
 // becomeMember makes this companion a member of a cluster. This is the one in the companion's log,
 // that of the companions in Config.Join or Config.Peers, one that calls the companion, or a new one.
 // If the node has no data, becomeMember then copies that of the primary.
@@ -30,6 +26,7 @@ func (s *Server) becomeMember(ctx context.Context) error {
 	s.admit(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.stayMember(ctx) })
+	group.Go(func() error { return s.settleVote(ctx) })
 	group.Go(func() error { return s.moveServer(ctx) })
 	for ctx.Err() == nil { // the data may be removed at any time
 		s.cloneData(ctx)
@@ -49,6 +46,8 @@ func (s *Server) enter(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
+		case founds && s.cfg.Self.NonVoter:
+			return errors.New("nonvoter: the node that creates a cluster must vote; give join to enter a cluster that exists, or set nonvoter when others have joined")
 		case founds:
 			if err = s.foundCluster(ctx); err != nil && !errors.Is(err, errCalled) {
 				return err
@@ -130,8 +129,8 @@ func (s *Server) cloneData(ctx context.Context) {
 	}
 }
 
-// sameMember reports whether the log contains the present configuration of a member. NonVoter and
-// Maintenance are not compared, because operators change them at run time.
+// sameMember reports whether the log contains the present configuration of a member. Maintenance is
+// not compared, because operators change it at run time. For NonVoter, see settleVote.
 func sameMember(known, configured failover.Member) bool {
 	configured.NonVoter, configured.Maintenance = known.NonVoter, known.Maintenance
 	return known == configured
@@ -203,25 +202,25 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 		return nil, err
 	}
 	state := s.log.State()
-	voters := 0
+	votes, demoted := getsVote(state, m), false
 	for _, other := range state.Members {
 		switch {
 		case other.Name == m.Name:
-			m.NonVoter, m.Maintenance = other.NonVoter, other.Maintenance
+			m.Maintenance, demoted = other.Maintenance, !votes && !other.NonVoter
 			if other.Companion != m.Companion && s.answersAs(ctx, other, dialBudget) {
 				return nil, &api.Error{Code: codeTaken, Message: fmt.Sprintf("another companion with the name %s is running at %s", other.Name, other.Companion), Hint: "give every companion a different --name"}
 			}
 		case shareAddress(other, m):
 			return nil, &api.Error{Code: codeTaken, Message: fmt.Sprintf("member %s already uses an address of %s", other.Name, m.Name), Hint: "give every node its own addresses, or remove the old member: helios replicas remove " + other.Name}
-		case !other.NonVoter:
-			voters++
 		}
 	}
-	if _, known := state.Member(m.Name); !known && voters >= maxVoters {
-		m.NonVoter = true
+	if demoted {
+		if err := s.prepareDemotion(ctx, m.Name); err != nil {
+			return nil, err
+		}
 	}
 	add := s.log.AddVoter
-	if m.NonVoter {
+	if m.NonVoter = !votes; m.NonVoter {
 		add = s.log.AddNonvoter
 	}
 	if err := add(ctx, m.Name, m.Companion); err != nil {

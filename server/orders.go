@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -272,7 +273,10 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 		return refused("", "commits of %s cannot be lost, because the primary is %s", f.AcceptLoss, before.Primary)
 	}
 	if m, ok := before.Member(f.To); ok && !f.Force && !m.Candidate() {
-		return refused("helios failover --force promotes it all the same", "%s is in maintenance or has nocandidate", f.To)
+		return refused("helios failover --force promotes it all the same", "%s is in maintenance, is delayed, or has nocandidate", f.To)
+	}
+	if b, _ := s.board.peek(); !f.Force && slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == f.To && n.ApplyDelay != "" }) {
+		return refused("helios failover --force promotes it all the same", "the replay of %s is delayed", f.To)
 	}
 	reason := "ordered"
 	if by != "" {

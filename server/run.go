@@ -263,7 +263,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 	wal.BufferSize, wal.BatchSize, wal.Compression = w.cfg.WALBufferSize, w.cfg.WALBatchSize, w.cfg.EnableCompression
 	wal.TLS, wal.RequireTLS, wal.Log = w.serve, w.serve != nil, w.log
 	if w.serve != nil {
-		wal.Permit = access{state}.checkStandby
+		wal.Permit, wal.PermitBehind = access{state}.checkStandby, access{state}.checkBehind
 	}
 	if wal.TrustAll = w.cfg.Insecure; wal.TrustAll {
 		w.log.Warn("insecure is on: every client that can reach this port can read all data and order a failover", "listen", w.cfg.Listen)
@@ -302,7 +302,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		Name: w.cfg.Name, DataDir: w.cfg.PGData, StateDir: w.cfg.State, State: state, Binaries: binaries,
 		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,
 		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,
-		Self: w.cfg.Member(), Listener: l, RelayAddr: w.cfg.Advertise, Relay: wal,
+		Self: w.cfg.Member(), Listener: l, RelayAddr: w.cfg.Advertise, Relay: wal, NoCascade: w.cfg.NoCascade, ApplyDelay: w.cfg.ApplyDelay,
 		PeerConn: w.peer, Conninfo: w.conninfo(),
 		HealthInterval: w.cfg.HealthCheckInterval, HealthTimeout: w.cfg.HealthCheckTimeout, HardStopGrace: w.cfg.HardStopGrace,
 		Fencing: string(w.cfg.Fencing), Metrics: w.metrics, Log: w.log,

@@ -20,7 +20,11 @@ const (
 	statePastFork = "diverged"
 	rolePrimary   = "primary"
 	roleReplica   = "replica"
+	roleUnknown   = "unknown"
 )
+
+// warningDelayed is the reason why a replica with recovery_min_apply_delay is refused.
+const warningDelayed = "its companion reports that its replay is delayed"
 
 // An Announcement is what companions report about the whole cluster.
 type Announcement struct {
@@ -217,9 +221,13 @@ func (n *Node) SameServer(o *Node) bool { return n.SystemID == o.SystemID && n.s
 // only move forward, so that a delayed report does no harm. A probe sent before the report does not
 // undo a promotion.
 func (n *Node) updateReported(v *View, b *Bulletin, r *Reported, isPrimary bool, at time.Time) {
-	n.warning, n.warnedRun = "", r.StartedAt
-	if r.State == statePastFork {
+	switch n.warnedRun = r.StartedAt; {
+	case r.State == statePastFork:
 		n.warning = cmp.Or(r.Reason, "its companion reports that it has diverged")
+	case !isPrimary && (r.ApplyDelay != "" || r.Role == roleUnknown && n.warning == warningDelayed): // a new leader knows nothing at first
+		n.warning, n.warnedRun = warningDelayed, time.Time{} // a restart does not end the delay
+	default:
+		n.warning = ""
 	}
 	if !n.sameRun(r.StartedAt) || n.State != StateUp && n.State != StateRefused {
 		return

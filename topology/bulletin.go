@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"strings"
 	"time"
 
 	"github.com/heliosdb/helios/wal"
@@ -64,8 +65,25 @@ type Reported struct {
 	Ahead bool `json:"ahead,omitempty"`
 	// ApplyDelay is the recovery_min_apply_delay of a replica, as PostgreSQL shows it; "" if it is 0.
 	ApplyDelay string `json:"apply_delay,omitempty"`
+	// Via is the name of the member through whose companion a replica gets its WAL; "" if it streams from
+	// the primary.
+	Via string `json:"via,omitempty"`
 	// Problems need an operator, even if the node serves at the moment.
 	Problems []Problem `json:"problems,omitempty"`
+}
+
+// ParseDelay returns the duration of a [Reported].ApplyDelay; 0 if the text is not valid. PostgreSQL shows a
+// whole number with one of the units ms, s, min, h and d (convert_int_from_base_unit in guc.c).
+func ParseDelay(text string) time.Duration {
+	factor := time.Duration(1)
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		text, factor = days+"h", 24
+	}
+	d, err := time.ParseDuration(strings.Replace(text, "min", "m", 1))
+	if err != nil || d < 0 || d > 25*24*time.Hour/factor { // the setting has at most INT_MAX milliseconds
+		return 0
+	}
+	return d * factor
 }
 
 // A Problem is a fault that a companion has found on its node, such as a full disk.

@@ -131,6 +131,9 @@ func (v *View) findAliases(prev *View) {
 // warned returns why companions report that n must not be used; "" if they do not, or if the
 // server was restarted since.
 func (n *Node) warned() string {
+	if n.warning == warningDelayed && n.Role == RolePrimary {
+		return ""
+	}
 	if !n.StartedAt.IsZero() && !n.warnedRun.IsZero() && !n.sameRun(n.warnedRun) {
 		return ""
 	}

@@ -18,7 +18,7 @@ func topologyCommand() cli.Command {
 	return companionCommand(cli.Command{
 		Name:    "topology",
 		Summary: "show the primary with its replicas, and the voting members",
-		About:   "The primary is above its replicas. Each line has the address of the node's companion.",
+		About:   "The primary is above its replicas, and the hub of a zone above those that stream from it.\nEach line has the address of the node's companion.",
 	}, func(_ *flag.FlagSet, c *companion) cli.Action {
 		return show(c, func(ctx context.Context) (*api.Overview, error) { return c.client.Cluster(ctx) }, writeTopology)
 	})
@@ -45,18 +45,35 @@ func writeTopology(w io.Writer, o *api.Overview) error {
 	for _, m := range above {
 		fmt.Fprintln(w, memberLine(o, m, colours))
 	}
-	for i, m := range below {
-		branch := "├─ "
-		if i == len(below)-1 {
-			branch = "└─ "
-		}
-		fmt.Fprintln(w, branch+memberLine(o, m, colours))
-	}
+	writeReplicas(w, o, below, "", "")
 	for _, m := range rest {
 		fmt.Fprintln(w, "·  "+memberLine(o, m, colours))
 	}
 	_, err := fmt.Fprintln(w, votes(o))
 	return err
+}
+
+// writeReplicas writes the replicas that stream from a hub, or from the primary if hub is "".
+func writeReplicas(w io.Writer, o *api.Overview, replicas []failover.Member, hub, indent string) {
+	here := slices.DeleteFunc(slices.Clone(replicas), func(m failover.Member) bool { return hubOf(o, m.Name) != hub })
+	for i, m := range here {
+		branch, below := "├─ ", "│  "
+		if i == len(here)-1 {
+			branch, below = "└─ ", "   "
+		}
+		fmt.Fprintln(w, indent+branch+memberLine(o, m, cli.Colourful(w)))
+		writeReplicas(w, o, replicas, m.Name, indent+below)
+	}
+}
+
+// hubOf returns the replica below which a replica is shown; "" for none. While a hub changes, reports
+// may name a hub that is lost, or name each other.
+func hubOf(o *api.Overview, name string) string {
+	n, _ := reported(o.Bulletin, name)
+	if hub, _ := reported(o.Bulletin, n.Via); hub.Role != "replica" || hub.Via != "" {
+		return ""
+	}
+	return n.Via
 }
 
 // memberLine returns the line of one member.

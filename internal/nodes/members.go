@@ -45,7 +45,7 @@ func (c *companions) followMembers(view *topology.View, b *topology.Bulletin, no
 		r := &b.Nodes[i]
 		m := c.members[r.Name]
 		switch {
-		case j >= 0, r.Role == "witness", r.State != "up", r.StartedAt.IsZero(), m.node != "":
+		case j >= 0, r.Role == "witness", r.State != "up", r.StartedAt.IsZero(), m.node != "", r.ApplyDelay != "":
 		case missing && at.Sub(m.since) < 2*c.set.cfg.ProbeTimeout:
 			c.set.prober.Kick("") // the new node may be a known one that was not reachable so far
 		case len(added) >= maxReported:
@@ -152,6 +152,9 @@ func (c *companions) whyLeft(view *topology.View, b *topology.Bulletin, n *Node)
 		r := &b.Nodes[i]
 		if r.Addr != n.name {
 			continue
+		}
+		if r.ApplyDelay != "" {
+			return "its replay is delayed"
 		}
 		for j := range own {
 			if view.Nodes[own].SameServer(&view.Nodes[j]) {

@@ -172,7 +172,7 @@ var neededFunctions = []string{
 const factsQuery = `SELECT name, setting, coalesce(sourcefile || ' line ' || sourceline, source), pending_restart FROM pg_settings
 	WHERE name IN ('wal_level', 'max_wal_senders', 'max_replication_slots', 'hot_standby', 'wal_log_hints', 'data_checksums',
 		'fsync', 'full_page_writes', 'wal_keep_size', 'max_slot_wal_keep_size', 'listen_addresses', 'synchronous_standby_names',
-		'synchronous_commit', 'wal_sender_timeout', 'recovery_min_apply_delay', 'server_version_num') OR pending_restart`
+		'synchronous_commit', 'wal_sender_timeout', 'server_version_num') OR pending_restart`
 
 // queryFacts collects the data for a check.
 func queryFacts(ctx context.Context, conn *pgx.Conn) (checkFacts, error) {
@@ -281,7 +281,6 @@ func (f checkFacts) replicationProblems(opt CheckOptions) []Problem {
 	add(f.number("wal_keep_size") == 0 && f.number("max_slot_wal_keep_size") == 0, false,
 		"wal_keep_size is 0: WAL may be removed that pg_rewind needs, or a replica after an interruption", "set wal_keep_size = '1GB' in postgresql.conf and reload")
 	add(f.number("wal_sender_timeout") == 0, false, "wal_sender_timeout is 0: a replica that has disappeared is never detected", "set wal_sender_timeout = '60s' in postgresql.conf and reload")
-	add(f.number("recovery_min_apply_delay") > 0, false, "recovery_min_apply_delay is set: a promotion must first replay the delayed WAL", "set recovery_min_apply_delay = 0 in postgresql.conf and reload")
 	if names := f.settings["synchronous_standby_names"]; names != "" && names != opt.Gate && !opt.Early {
 		add(true, true, fmt.Sprintf("synchronous_standby_names is '%s' (%s): commits would wait for other standbys than the companion", names, f.sources["synchronous_standby_names"]),
 			"remove it, and the replicas with that name that the companion does not manage")

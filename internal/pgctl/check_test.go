@@ -13,7 +13,7 @@ func healthy() checkFacts {
 	return checkFacts{version: 150000, superuser: true, sources: map[string]string{}, settings: map[string]string{
 		"wal_level": "replica", "max_wal_senders": "10", "max_replication_slots": "10", "hot_standby": "on", "wal_log_hints": "on",
 		"fsync": "on", "full_page_writes": "on", "wal_keep_size": "64", "listen_addresses": "*", "synchronous_standby_names": "",
-		"synchronous_commit": "on", "wal_sender_timeout": "60000", "recovery_min_apply_delay": "0",
+		"synchronous_commit": "on", "wal_sender_timeout": "60000",
 	}}
 }
 
@@ -37,7 +37,6 @@ func TestUnsuitableSettingsAreReportedWithAHint(t *testing.T) {
 		"no WAL is kept":      {map[string]string{"wal_keep_size": "0"}, "wal_keep_size is 0", "wal_keep_size = '1GB'", false},
 		"slots keep":          {map[string]string{"wal_keep_size": "0", "max_slot_wal_keep_size": "-1"}, "", "", false},
 		"no sender timeout":   {map[string]string{"wal_sender_timeout": "0"}, "wal_sender_timeout is 0", "wal_sender_timeout = '60s'", false},
-		"delayed replay":      {map[string]string{"recovery_min_apply_delay": "1000"}, "recovery_min_apply_delay is set", "recovery_min_apply_delay = 0", false},
 		"a foreign standby":   {map[string]string{"synchronous_standby_names": "s1"}, "synchronous_standby_names is 's1'", "remove it", true},
 		"our own gate":        {map[string]string{"synchronous_standby_names": "helios"}, "", "", false},
 		"fsync":               {map[string]string{"fsync": "off"}, "fsync is off", "fsync = on", false},

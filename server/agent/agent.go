@@ -183,6 +183,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.instructGuard(ctx) })
 	parts.Go(func() { a.keepArchive(ctx) })
 	parts.Go(func() { cancel(a.followUpgrade(ctx)) })
+	parts.Go(func() { a.standInForReceiver(ctx) })
 	if a.cfg.State != nil {
 		parts.Go(func() { a.keepSlots(ctx) })
 	}
@@ -226,6 +227,9 @@ func (a *Agent) adopt(ctx context.Context) error {
 	}
 	running, err := a.pg.Adopt(ctx)
 	if err != nil {
+		return err
+	}
+	if err := a.dropDelay(ctx); err != nil {
 		return err
 	}
 	if !running {

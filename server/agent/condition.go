@@ -80,8 +80,11 @@ func (a *Agent) addAnsweringLocked(r *failover.Report) {
 		a.addWritesLocked(r)
 		return
 	}
-	r.ApplyDelay, r.ReplayAge, r.Unfit = a.facts.Delay, a.facts.ReplayAge, a.unfitLocked()
-	if problem, ok := c.replay.problem(a.facts); ok {
+	r.ReplayAge, r.Unfit = a.facts.ReplayAge, a.unfitLocked()
+	if c.replay == waitsForDelay { // the last commit may be much older, but the next one is not
+		r.ReplayAge = min(r.ReplayAge, topology.ParseDelay(a.facts.Delay))
+	}
+	if problem, ok := c.replay.problem(a.facts); ok && !r.Streaming {
 		r.Problems, r.Reason = append(r.Problems, problem), cmp.Or(r.Reason, problem.What)
 	}
 }
@@ -108,8 +111,8 @@ func (a *Agent) addWritesLocked(r *failover.Report) {
 // does not ask for this, because such a primary is better than none.
 func (a *Agent) unfitLocked() string {
 	delayed := ""
-	if a.facts.Delay != "" {
-		delayed = "its replay is delayed: set recovery_min_apply_delay from " + a.facts.Delay + " to 0 there, and reload"
+	if delay := a.delayLocked(); delay != "" {
+		delayed = "its replay is delayed by " + delay + ": remove apply_delay or recovery_min_apply_delay there"
 	}
 	return cmp.Or(a.configError, a.condition.disks.unusable, a.condition.config.readOnly, delayed)
 }

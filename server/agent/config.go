@@ -54,6 +54,9 @@ type Config struct {
 	InitdbOptions []string
 	// RenewPassword gives Password to the superuser of a restored backup too.
 	RenewPassword bool
+	// ApplyDelay is the server's recovery_min_apply_delay, in whole milliseconds. 0 leaves it to the
+	// server's own configuration.
+	ApplyDelay time.Duration
 	// SyncStandbys is the number of standbys that commits of a new cluster wait for.
 	SyncStandbys int
 	// Certificates is a directory with ca.crt, node.crt and node.key. If it is set, a server that
@@ -75,6 +78,7 @@ type Config struct {
 	Listener  net.Listener // for subscribers of the relay; nil for none
 	RelayAddr string       // host:port of Listener, for the local standby
 	Relay     relay.Config // sizes, TLS and users; the agent sets the other fields
+	NoCascade bool         // true: see failover.Report.Cascades, which is then false
 
 	// PeerConn returns the configuration of a replication connection to another member: to its relay
 	// if relay is true, otherwise to its PostgreSQL.
@@ -186,6 +190,9 @@ func (c Config) settings() map[string]string {
 		"wal_sender_timeout":           "30s",
 	}
 	maps.Copy(set, c.Settings)
+	if c.ApplyDelay > 0 {
+		set[delaySetting] = delayText(c.ApplyDelay)
+	}
 	maps.Copy(set, map[string]string{
 		"hot_standby":   "on",
 		"wal_log_hints": "on",

@@ -29,6 +29,7 @@ type facts struct {
 
 	Delay     string        // recovery_min_apply_delay with its unit; "" if it is 0
 	ReplayAge time.Duration // age of the last commit that a standby has replayed, or of its last restartpoint
+	Unnoticed bool          // Timeline and LSN describe WAL in a standby's files that the server does not know: see standIn
 }
 
 func (f facts) position() wal.Position { return wal.Position{Timeline: f.Timeline, LSN: f.LSN} }

@@ -25,11 +25,18 @@ type relaySource struct {
 	mu    sync.Mutex // also held while an epoch is promised, so that no older epoch sets a source afterwards
 	name  string
 	epoch atomic.Uint64 // the epoch in which the source was set; may be read without mu
+
+	route atomic.Pointer[route] // nil before the first source; may be read without mu
 }
 
 // setSource sets the source from which the relay takes WAL in epoch. It fails if this agent knows a
 // newer epoch.
 func (a *Agent) setSource(epoch failover.Epoch, name string, source []*pgconn.Config) error {
+	return a.setRoute(epoch, route{name: name, sources: source})
+}
+
+// setRoute is setSource for any route.
+func (a *Agent) setRoute(epoch failover.Epoch, r route) error {
 	a.source.mu.Lock()
 	defer a.source.mu.Unlock()
 	if epoch < a.promises.get().newest() {
@@ -38,7 +45,7 @@ func (a *Agent) setSource(epoch failover.Epoch, name string, source []*pgconn.Co
 	if err := a.promises.change(func(p *promise) { p.WALEpoch = max(p.WALEpoch, epoch) }); err != nil {
 		return err
 	}
-	if err := a.setSourceLocked(name, source); err != nil {
+	if err := a.setRouteLocked(r); err != nil {
 		return err
 	}
 	a.source.epoch.Store(uint64(epoch))
@@ -52,14 +59,15 @@ func (a *Agent) isSourced(epoch failover.Epoch, name string) bool {
 	return name == a.source.name && failover.Epoch(a.source.epoch.Load()) == epoch && epoch >= a.promises.get().newest()
 }
 
-func (a *Agent) setSourceLocked(name string, source []*pgconn.Config) error {
-	if name == a.source.name {
+func (a *Agent) setRouteLocked(r route) error {
+	if r.name == a.source.name && r.name != "" { // retrySource clears the name while the relay still has sources
 		return nil
 	}
-	if err := a.relay.SetSource(source); err != nil {
+	if err := a.relay.SetSourceUpTo(r.sources, r.newest); err != nil {
 		return err
 	}
-	a.source.name = name
+	a.source.name = r.name
+	a.source.route.Store(&r)
 	return nil
 }
 
@@ -91,24 +99,6 @@ func (a *Agent) sourceLocal(epoch failover.Epoch) error {
 // localSource returns the name of the local server as a source.
 func (a *Agent) localSource() string { return "local " + a.pg.ConnString() }
 
-// sourceFrom makes the relay take WAL from a member: from its companion, or from its server if the
-// companion is unreachable.
-func (a *Agent) sourceFrom(epoch failover.Epoch, m failover.Member) error {
-	name := fmt.Sprintf("%s %s %s", m.Name, m.Companion, m.Postgres)
-	if a.isSourced(epoch, name) {
-		return nil
-	}
-	var sources []*pgconn.Config
-	for _, relay := range []bool{true, false} {
-		cfg, err := a.cfg.PeerConn(m, relay)
-		if err != nil {
-			return fmt.Errorf("agent: connection settings for %s: %w", m.Name, err)
-		}
-		sources = append(sources, cfg)
-	}
-	return a.setSource(epoch, name, sources)
-}
-
 // follow keeps a standby connected to the primary.
 func (a *Agent) follow(ctx context.Context, as failover.Assignment) error {
 	a.mu.Lock()
@@ -128,7 +118,7 @@ func (a *Agent) follow(ctx context.Context, as failover.Assignment) error {
 		a.log.InfoContext(ctx, "discarding relayed WAL of a primary that never became ready", "at", at, "timeline", as.Timeline)
 		a.relay.Forget() // the relay would refuse the primary, whose timeline is older
 	}
-	if err := a.sourceFrom(as.Epoch, as.Primary); err != nil {
+	if err := a.sourceFrom(as); err != nil {
 		return err
 	}
 	if a.isDiverged(as) {
@@ -146,6 +136,9 @@ func (a *Agent) follow(ctx context.Context, as failover.Assignment) error {
 // first, and then the primary, which the standby uses while the relay is away. With the zero Member
 // it names only the relay.
 func (a *Agent) standbyConninfo(m failover.Member) string {
+	if a.isDelayed() {
+		m = failover.Member{} // its walreceiver could not be sent back to the relay while the replay waits
+	}
 	database := ""
 	if a.synchronizesSlots() {
 		database = " dbname=postgres" // for the synchronization of logical slots (logical.go); the walreceiver ignores it
@@ -244,6 +237,9 @@ func (a *Agent) restoreUpstream(ctx context.Context) {
 	now, connected := a.clock(), a.relay.Status().Connected
 	a.mu.Lock()
 	astray := a.facts.Receiver && net.JoinHostPort(a.facts.Host, fmt.Sprint(a.facts.Port)) != a.cfg.RelayAddr && connected
+	if a.delayLocked() != "" && astray {
+		a.upstream.otherSince = now // the startup process reconnects a walreceiver only when it needs WAL
+	}
 	long := a.upstream.observe(astray, now)
 	a.mu.Unlock()
 	if long {

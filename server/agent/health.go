@@ -43,6 +43,7 @@ type process struct {
 	unseen    wal.Position // end of the WAL in the files of a standby that accepts no connections yet; zero if the files were not read
 	salvaged  wal.Position // end of its WAL after a crash, set when the relay has all of it; zero before
 	gateCheck gateCheck    // whether the commit gate can connect to it
+	standIn   standIn
 }
 
 // noteRunning records that a server was started or adopted.
@@ -316,6 +317,7 @@ func (a *Agent) noteFacts(f facts) {
 	if !a.pg.Running() {
 		return
 	}
+	f = a.process.standIn.extend(f)
 	state := failover.ServerUp
 	if a.process.diverged && f.Recovery {
 		state = failover.ServerDiverged

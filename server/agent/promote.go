@@ -48,6 +48,9 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 		return pgctl.Promotion{}, err
 	}
 	if recovery {
+		if err := a.restartOnNewestTimeline(ctx, p); err != nil {
+			return pgctl.Promotion{}, err
+		}
 		defer a.unblockReplay(ctx)()
 		if err := a.prepareStandby(ctx, p); err != nil {
 			return pgctl.Promotion{}, err

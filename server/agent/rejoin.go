@@ -43,7 +43,7 @@ func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from 
 	}
 	// Call sourceFrom only after planRejoin, because sourceFrom marks the data as WAL of the present
 	// epoch.
-	if err := a.sourceFrom(as.Epoch, as.Primary); err != nil {
+	if err := a.sourceFrom(as); err != nil {
 		return a.noteStartResult(err)
 	}
 	guarded, finish := a.guardFiles(ctx)

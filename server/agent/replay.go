@@ -35,25 +35,17 @@ SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
    AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')
    AND coalesce(xact_start < clock_timestamp() - interval '100 ms', true)`
 
-// problem returns the problem of a standby that receives no WAL because its replay waits. Only the
+// problem returns the problem of a standby that receives no WAL because a query blocks its replay. Only the
 // startup process starts a walreceiver, when it has replayed all WAL that is there
 // (WaitForWALToBecomeAvailable in xlogrecovery.c). A standby needs that after its start and for each new timeline.
 func (k replayWaitKind) problem(f facts) (topology.Problem, bool) {
-	const what = "it receives no WAL until it has replayed what it has, and "
-	switch {
-	case f.Receiver:
-	case k == waitsForDelay && f.Delay != "":
-		return topology.Problem{
-			Code: "replay_waits", What: what + "recovery_min_apply_delay is " + f.Delay,
-			Fix: "wait for the delay to pass; or set recovery_min_apply_delay = 0 and reload, and set it again when the replica streams",
-		}, true
-	case k == waitsForQuery:
-		return topology.Problem{
-			Code: "replay_waits", What: what + "a query blocks the replay",
-			Fix: "end the long transactions there, or lower max_standby_streaming_delay and max_standby_archive_delay",
-		}, true
+	if f.Receiver || k != waitsForQuery {
+		return topology.Problem{}, false
 	}
-	return topology.Problem{}, false
+	return topology.Problem{
+		Code: "replay_waits", What: "it receives no WAL until it has replayed what it has, and a query blocks the replay",
+		Fix: "end the long transactions there, or lower max_standby_streaming_delay and max_standby_archive_delay",
+	}, true
 }
 
 // readReplayWait asks a standby what its replay waits for. It returns "" if there is no answer.
@@ -105,23 +97,23 @@ func (a *Agent) unblockReplay(ctx context.Context) (stop func()) {
 // transactions are ended. If other standbys are enough for commits, the leader has removed it by then.
 const neededAfter = 3
 
-// checkReplay records what the replay of a standby that receives no WAL waits for. If commits need
-// the standby, it ends the transactions that block the replay. The parameter blocked counts the checks
+// checkReplay records what the replay of a standby waits for, if it is delayed or receives no WAL. If commits
+// need the standby, it ends the transactions that block the replay. The parameter blocked counts the checks
 // that have found this.
 func (a *Agent) checkReplay(ctx context.Context, blocked *int) {
 	ctx, cancel := context.WithTimeoutCause(ctx, a.cfg.HealthTimeout, errSilent)
 	defer cancel()
 	a.mu.Lock()
-	idle := a.facts.Recovery && !a.facts.Receiver
+	idle, delayed := a.facts.Recovery && !a.facts.Receiver, a.facts.Recovery && a.facts.Delay != ""
 	a.mu.Unlock()
 	var kind replayWaitKind
-	if idle {
+	if idle || delayed {
 		kind = a.readReplayWait(ctx)
 	}
 	a.mu.Lock()
 	a.condition.replay = kind
 	a.mu.Unlock()
-	if kind != waitsForQuery || !a.commitsNeedStandby() {
+	if kind != waitsForQuery || delayed || !a.commitsNeedStandby() {
 		*blocked = 0
 	} else if *blocked++; *blocked >= neededAfter {
 		a.endBlockers(ctx, 0)

@@ -44,6 +44,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 		GivesBack: a.declinesLease, WantsLease: reign != 0 && reign >= promised.newest() && !a.declinesLease && runs && a.process.known, Gate: gated,
 	}
 	r.Archive = a.archive.State()
+	r.Cascades, r.Via = !a.cfg.NoCascade, a.via(status)
 	switch {
 	case !f.Recovery:
 		a.addPrimary(&r, status)
@@ -95,6 +96,7 @@ func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
 	if r.Paused = a.facts.Paused; r.Paused && r.Reason == "" {
 		r.Reason = "replay is paused"
 	}
+	r.ApplyDelay = a.delayLocked()
 	follows := failover.Epoch(a.source.epoch.Load())
 	r.Source = status.Source
 	for _, s := range status.Subscribers {
@@ -109,6 +111,9 @@ func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
 	if !r.Streaming && a.facts.Receiver && r.Postgres == failover.ServerUp && a.upstream.otherSince != 0 && follows == r.Epoch {
 		r.Streaming = true // directly from the primary
 		r.Source = a.facts.Host
+	}
+	if !r.Streaming && a.needsStandInLocked(a.process.startedAt) {
+		r.Reason = cmp.Or(r.Reason, a.process.standIn.err)
 	}
 }
 

@@ -66,7 +66,7 @@ func (a *Agent) promiseEpoch(epoch failover.Epoch) error {
 	if sealed == epoch { // WAL that was received since then is of this epoch
 		return nil
 	}
-	return a.setSourceLocked("", nil)
+	return a.setRouteLocked(route{})
 }
 
 // readPosition reads the server's WAL position. A node without a position does not count in an
@@ -92,9 +92,14 @@ func (a *Agent) readPosition(ctx context.Context, s *failover.Sealed) error {
 		return errors.New(other)
 	}
 	s.Position, s.ReplayLSN = f.position(), f.Replay
+	if f.Unnoticed {
+		s.ReplayLSN = 0 // as for a stopped server: it cannot send this WAL to other nodes
+	}
 	switch {
 	case err != nil:
 		return err
+	case f.Recovery && (f.Delay != "" || f.Unnoticed):
+		return errDelayed
 	case diverged:
 		return errors.New("it has WAL past an older fork and must be rewound first")
 	case f.Paused:
@@ -116,8 +121,8 @@ const replayedSQL = `SELECT NOT pg_is_in_recovery() OR pg_last_wal_receive_lsn()
 // awaitReplay waits until the standby knows its position, and returns the facts.
 func (a *Agent) awaitReplay(ctx context.Context, conn *pgx.Conn) (facts, error) {
 	f, err := readFacts(ctx, conn)
-	if err != nil || !f.Replaying {
-		return f, err
+	if files := a.standInState(); err != nil || !f.Replaying || files.end.LSN != 0 {
+		return files.extend(f), err
 	}
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -160,6 +165,7 @@ func (a *Agent) awaitFlush(ctx context.Context, conn *pgx.Conn, f *facts, most t
 			return err
 		}
 		f.LSN, f.Replay = max(f.LSN, flushed), max(f.Replay, replayed)
+		*f = a.standInState().extend(*f)
 	}
 	return nil
 }
@@ -198,6 +204,12 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 		}
 	}
 	s.Position, s.ReplayLSN = end, wal.LSN(0)
+	if !a.isReplica() {
+		return nil
+	}
+	if delayed, _ := a.pg.StartsDelayed(ctx); delayed { // with an error in its configuration, the server will not start
+		return errDelayed
+	}
 	return nil
 }
 

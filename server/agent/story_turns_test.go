@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/walfile"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -653,9 +654,17 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
 	n2.exec("ALTER SYSTEM SET recovery_min_apply_delay = '1h'")
 	n2.exec("SELECT pg_reload_conf()")
-	n1.exec("INSERT INTO t SELECT generate_series(1, 1000)")
+	n1.exec("INSERT INTO t VALUES (1)")                                // the replay stays here until the crash
+	n1.exec("CREATE TABLE filler AS SELECT generate_series(1, 30000)") // more than the replay reads ahead
+	n1.exec("SELECT pg_switch_wal()")
+	n1.exec("INSERT INTO t SELECT generate_series(2, 1000)")
 	at := n1.lsn("pg_current_wal_flush_lsn()")
 	await(t, "n2 has flushed the rows", func() bool { return n2.lsn("pg_last_wal_receive_lsn()") >= at })
+	// After the crash there is no delay, but a restore_command that takes its time for the last segment.
+	proceed := filepath.Join(n2.cfg.DataDir, "proceed")
+	n2.exec("ALTER SYSTEM RESET recovery_min_apply_delay")
+	n2.exec(fmt.Sprintf("ALTER SYSTEM SET restore_command = 'while test %%f = %s -a -e postmaster.pid -a ! -e proceed; do sleep 0.05; done; exit 1'",
+		wal.SegmentSize(walfile.SegmentSizeIn(n2.files.dir())).Name(1, at)))
 	pgtest.OK(t, n1.pg.Kill())
 	pgtest.OK(t, n2.pg.Kill())
 	epoch := m.fence()
@@ -667,8 +676,7 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 	if p := answer.Sealed.Position; p != (wal.Position{}) {
 		t.Errorf("n2 was sealed at %s before it had replayed its WAL up to %s", p, at)
 	}
-	n2.exec("ALTER SYSTEM RESET recovery_min_apply_delay")
-	n2.exec("SELECT pg_reload_conf()")
+	pgtest.OK(t, os.WriteFile(proceed, nil, 0o600))
 	await(t, "n2 is sealed", func() bool { answer = n2.Seal(pgtest.Context(t), epoch); return answer.Sealed.Err == "" })
 	if answer.Sealed.Position.LSN < at {
 		t.Errorf("n2 was sealed at %s, but has flushed %s", answer.Sealed.Position, at)

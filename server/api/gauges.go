@@ -53,6 +53,7 @@ var (
 
 	memberUpFigure     = gauge("helios_member_up", "1 if the PostgreSQL of the member answers, by the newest bulletin.", "member")
 	memberLagFigure    = gauge("helios_member_lag_seconds", "Age of the data that queries on the replica see, by the newest bulletin.", "member")
+	memberDelayFigure  = gauge("helios_member_apply_delay_seconds", "Lag that a delayed replica is meant to have, by the newest bulletin.", "member")
 	memberBehindFigure = gauge("helios_member_behind_bytes", "WAL that the replica has not replayed, by the newest bulletin.", "member")
 
 	archiveCompleteFigure   = gauge("helios_archive_complete_lsn", "On a primary that archives: WAL position up to which the archive is complete, except for gaps.")
@@ -153,6 +154,9 @@ func (g gauges) bulletin(put put) {
 }
 
 func (g gauges) replica(put put, n topology.Reported) {
+	if n.ApplyDelay != "" {
+		put(memberDelayFigure, topology.ParseDelay(n.ApplyDelay).Seconds(), n.Name)
+	}
 	if n.Lag >= 0 {
 		put(memberLagFigure, n.Lag.Seconds(), n.Name)
 		put(memberBehindFigure, float64(n.Behind), n.Name)

@@ -177,6 +177,8 @@ func (s nodeState) notReplica(q lagLimit) string {
 		return "the node is not a member of the cluster"
 	case m.Maintenance:
 		return "the node is in maintenance"
+	case s.local.ApplyDelay != "":
+		return "the node's replay is delayed by " + s.local.ApplyDelay
 	case s.local.Ahead:
 		return "the node has data that the primary lacks"
 	case !s.local.Streaming:

@@ -25,6 +25,7 @@ const (
 	smallestBatch      = 8 << 10
 	largestBatch       = 1 << 20
 	largestPriority    = 1000
+	longestDelay       = 24 * 24 * time.Hour // recovery_min_apply_delay has at most INT_MAX milliseconds (guc_tables.c)
 )
 
 // nodeName matches the permitted names of nodes. They appear in SQL, in URLs and in file
@@ -93,6 +94,12 @@ func (c *Config) checkNode() error {
 		return errors.New("name: helios is reserved for the companion's own connections to PostgreSQL; choose another name")
 	case c.Witness && c.PGData != "":
 		return errors.New("pgdata: a witness has no PostgreSQL; remove pgdata or witness")
+	case c.Witness && c.NonVoter:
+		return errors.New("nonvoter: a witness does nothing but vote; remove nonvoter or witness")
+	case c.Witness && c.ApplyDelay != 0:
+		return errors.New("apply_delay: a witness has no PostgreSQL; remove apply_delay or witness")
+	case c.ApplyDelay < 0 || c.ApplyDelay > longestDelay || c.ApplyDelay%time.Millisecond != 0:
+		return fmt.Errorf("apply_delay: is %v; must be whole milliseconds from 0 to %v", c.ApplyDelay, longestDelay)
 	case c.Witness && c.State == "":
 		return errors.New("state: not set; a witness needs a directory for its own files, such as --state /var/lib/helios")
 	case !c.Witness && c.PGData == "":

@@ -26,6 +26,10 @@ type Config struct {
 	Priority    int    // among candidates with the same WAL, the one with the highest value is promoted
 	NoCandidate bool   // true: only a forced failover promotes the node
 	NoSync      bool   // true: commits never wait for the node
+	NonVoter    bool   // true: the companion has no vote
+	NoCascade   bool   // true: the node streams from the primary whatever its zone, and is no hub for others
+
+	ApplyDelay time.Duration // how long the node waits before it replays a commit; implies NoCandidate and NoSync
 
 	TLS           string  // directory with ca.crt, node.crt and node.key; "": no TLS
 	TokenFile     string  // file with the token for orders; "": none
@@ -146,10 +150,13 @@ func (c *Config) nodeKeys() []key {
 		{"peers", (*list)(&c.Peers), "all companions of the cluster, with or without this one; the node joins their cluster, or creates one together with them", "host:port,host:port", ScopeNode},
 		{"join", (*list)(&c.Join), "instead of peers: companions of a cluster that exists; with neither, the node creates a cluster by itself", "host:port,host:port", ScopeNode},
 		{"witness", (*boolean)(&c.Witness), "only vote, without PostgreSQL", "", ScopeNode},
-		{"zone", (*text)(&c.Zone), "location of the node; drivers prefer replicas in their own zone", "eu1a", ScopeNode},
+		{"zone", (*text)(&c.Zone), "location of the node; drivers prefer replicas in their own zone, and WAL enters a zone once", "eu1a", ScopeNode},
 		{"priority", (*integer)(&c.Priority), "among nodes with the same WAL, the one with the highest priority is promoted", "", ScopeNode},
 		{"nocandidate", (*boolean)(&c.NoCandidate), "promote this node only by a forced failover", "", ScopeNode},
 		{"nosync", (*boolean)(&c.NoSync), "never let commits wait for this node", "", ScopeNode},
+		{"nonvoter", (*boolean)(&c.NonVoter), "give this companion no vote; its server can still be promoted", "", ScopeNode},
+		{"apply_delay", (*duration)(&c.ApplyDelay), "replay each commit this much later; the node then gets no reads, and has nocandidate and nosync", "", ScopeNode},
+		{"nocascade", (*boolean)(&c.NoCascade), "stream from the primary, not through a companion in the same zone; on the primary, for all nodes", "", ScopeNode},
 		{"tls", (*text)(&c.TLS), "directory with ca.crt, node.crt and node.key, created by helios cert", "/etc/helios/tls", ScopeNode},
 		{"token_file", (*text)(&c.TokenFile), "file with the token for orders through the API", "/etc/helios/token", ScopeNode},
 		{"read_token_file", (*text)(&c.ReadTokenFile), "file with the token for queries; without it, queries need no token", "/etc/helios/read_token", ScopeNode},
@@ -221,6 +228,6 @@ func Keys() []Key {
 func (c *Config) Member() failover.Member {
 	return failover.Member{
 		Name: c.Name, Companion: c.Advertise, Postgres: c.Postgres, Zone: c.Zone, Priority: c.Priority,
-		Witness: c.Witness, NoCandidate: c.NoCandidate, NoSync: c.NoSync,
+		Witness: c.Witness, NonVoter: c.NonVoter, NoCandidate: c.NoCandidate || c.ApplyDelay > 0, NoSync: c.NoSync || c.ApplyDelay > 0,
 	}
 }

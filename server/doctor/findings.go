@@ -355,7 +355,8 @@ func syncStandbys(p *picture) []Finding {
 	}
 	able := 0
 	for _, m := range o.Members {
-		if m.CanSync() && m.Name != o.Primary {
+		delayed := slices.ContainsFunc(p.bulletin().Nodes, func(n topology.Reported) bool { return n.Name == m.Name && n.ApplyDelay != "" })
+		if m.CanSync() && m.Name != o.Primary && !delayed {
 			able++
 		}
 	}

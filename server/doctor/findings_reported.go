@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -52,11 +53,11 @@ func reported(p *picture) []Finding {
 				Why: cmp.Or(consequences[problem.Code], "its companion reports it as a problem"), Fix: "on " + n.Name + ": " + problem.Fix,
 			})
 		}
-		if n.ApplyDelay != "" {
+		if n.ApplyDelay != "" && slices.ContainsFunc(p.Overview.Members, func(m failover.Member) bool { return m.Name == n.Name && !(m.NoCandidate && m.NoSync) }) {
 			found = append(found, Finding{
 				Code: "delayed", Severity: Note, Node: n.Name, What: "its replay is delayed: recovery_min_apply_delay is " + n.ApplyDelay,
-				Why: "it takes over in no switchover, and after each change of the primary it receives no WAL until the delay has passed",
-				Fix: "if that is intended, start its companion with nocandidate and nosync",
+				Why: "it gets no reads, commits do not wait for it, and only helios failover --force promotes it",
+				Fix: "if that is intended, set apply_delay in the configuration of its companion",
 			})
 		}
 	}

@@ -30,7 +30,7 @@ const (
 // earlier in the list is better too, because it accepts the positions of the standbys behind this
 // relay.
 func (r *Relay) watchOthers(ctx context.Context, chosen *candidate, cancel context.CancelCauseFunc) {
-	sources := *r.sources.Load()
+	sources := chosen.list.configs
 	appointed := r.cfg.SourceLater && chosen.rank == 0 && !chosen.id.InRecovery
 	// With SourceLater, the caller of SetSource changes the list when another server becomes the
 	// primary.
@@ -65,7 +65,7 @@ func (r *Relay) watchOthers(ctx context.Context, chosen *candidate, cancel conte
 func (r *Relay) isBetter(ctx context.Context, cfg *pgconn.Config, rank int, chosen *candidate) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.SourceTimeout)
 	defer cancel()
-	c, err := r.ask(ctx, cfg)
+	c, err := r.ask(ctx, chosen.list, cfg)
 	if err != nil {
 		return false
 	}
@@ -87,7 +87,8 @@ type candidate struct {
 	cfg     *pgconn.Config
 	client  *replication.Client
 	id      replication.Identity
-	rank    int // index in the list of sources
+	list    *sourceList
+	rank    int // index in list
 	options string
 }
 
@@ -120,7 +121,8 @@ func (r *Relay) choose(parent context.Context) (*candidate, error) {
 	if r.salvaging.Load() != nil {
 		return nil, errSourceChanged
 	}
-	sources := *r.sources.Load()
+	list := r.sources.Load()
+	sources := list.configs
 	if len(sources) == 0 {
 		return nil, errNoSource
 	}
@@ -128,8 +130,8 @@ func (r *Relay) choose(parent context.Context) (*candidate, error) {
 	defer cancel()
 	answers := make(chan answer, len(sources))
 	var asking sync.WaitGroup
-	for i, cfg := range sources {
-		asking.Go(func() { answers <- r.asked(ctx, cfg, i) })
+	for i := range sources {
+		asking.Go(func() { answers <- r.asked(ctx, list, i) })
 	}
 	all := r.await(sources, answers)
 	cancel()
@@ -143,8 +145,9 @@ func (r *Relay) choose(parent context.Context) (*candidate, error) {
 }
 
 // asked asks one source and returns the answer.
-func (r *Relay) asked(ctx context.Context, cfg *pgconn.Config, rank int) answer {
-	c, err := r.ask(ctx, cfg)
+func (r *Relay) asked(ctx context.Context, list *sourceList, rank int) answer {
+	cfg := list.configs[rank]
+	c, err := r.ask(ctx, list, cfg)
 	if err != nil {
 		return answer{rank: rank, err: fmt.Errorf("%s: %w", addr(cfg), err)}
 	}
@@ -226,7 +229,7 @@ func best(all []answer) (*candidate, error) {
 
 // ask connects to a source. It returns an error if the source's WAL cannot continue the
 // relayed WAL.
-func (r *Relay) ask(ctx context.Context, cfg *pgconn.Config) (_ *candidate, err error) {
+func (r *Relay) ask(ctx context.Context, list *sourceList, cfg *pgconn.Config) (_ *candidate, err error) {
 	cfg = cfg.Copy()
 	client, id, err := r.dial(ctx, cfg, "")
 	if err != nil {
@@ -237,7 +240,10 @@ func (r *Relay) ask(ctx context.Context, cfg *pgconn.Config) (_ *candidate, err 
 			client.Close() //nolint:errcheck // err is the one that matters
 		}
 	}()
-	c := &candidate{cfg: cfg, client: client, id: id, options: frameOptions(id, &r.cfg)}
+	if err := list.check(id.Timeline); err != nil {
+		return nil, err
+	}
+	c := &candidate{cfg: cfg, client: client, id: id, list: list, options: frameOptions(id, &r.cfg)}
 	if have := r.branch.Load(); have != nil && !r.startOver.Load() {
 		switch {
 		case id.Timeline < have.timeline():

@@ -85,6 +85,9 @@ type Config struct {
 	// the status of the relay. cert is the verified certificate of the subscriber, or nil.
 	// [Relay.Recheck] calls Permit again for connected subscribers.
 	Permit func(cert *x509.Certificate, standby string) error
+	// PermitBehind, if set, takes the place of Permit for the standbys whose positions a subscriber
+	// passes on. The subscriber is then a relay, and cert is its certificate.
+	PermitBehind func(cert *x509.Certificate, standby string) error
 
 	SenderTimeout time.Duration // a subscriber that sends nothing for this time is disconnected (wal_sender_timeout)
 	SourceTimeout time.Duration // the relay leaves a source that sends nothing for this time

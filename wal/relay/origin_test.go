@@ -463,7 +463,7 @@ func runRelayAt(t *testing.T, l *memListener, change func(*Config), sources ...*
 	tr := &testRelay{Relay: r, addr: l.Addr()}
 	tr.restart = func() *testRelay {
 		tr.stop()
-		return runRelayAt(t, l.net.reopen(l), change, *r.sources.Load()...)
+		return runRelayAt(t, l.net.reopen(l), change, r.sources.Load().configs...)
 	}
 	var running sync.WaitGroup
 	running.Go(func() { tr.err = r.Run(ctx, l) })

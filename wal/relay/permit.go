@@ -22,7 +22,10 @@ func (s *session) permitted() *replication.Error {
 // confirmable removes the positions of standbys for which the subscriber may not confirm WAL. The
 // subscriber is a relay that reports the standbys behind it.
 func (s *session) confirmable(of []position) []position {
-	permit := s.r.cfg.Permit
+	permit := s.r.cfg.PermitBehind
+	if permit == nil {
+		permit = s.r.cfg.Permit
+	}
 	if permit == nil {
 		return of
 	}

@@ -37,7 +37,7 @@ type Relay struct {
 	branch       atomic.Pointer[branch] // nil until the first source has answered
 	known        chan struct{}          // closed once branch is set
 	source       atomic.Pointer[sourceState]
-	sources      atomic.Pointer[[]*pgconn.Config]
+	sources      atomic.Pointer[sourceList]
 	behindRelay  atomic.Bool // the source is a relay
 	startOver    atomic.Bool // the relay must discard its WAL and start over with the source's history
 	users        atomic.Pointer[map[string]replication.Verifier]
@@ -52,6 +52,20 @@ type Relay struct {
 	orphaned bool // new subscribers are refused because there is no source
 	closed   bool
 	stranded map[string]stranded // subscribers that need removed WAL, by application_name
+}
+
+// A sourceList contains the arguments of SetSourceUpTo. It is immutable.
+type sourceList struct {
+	configs []*pgconn.Config
+	newest  wal.Timeline
+}
+
+// check returns an error if the relay may not take WAL of timeline t from these sources.
+func (l *sourceList) check(t wal.Timeline) error {
+	if l.newest != 0 && t > l.newest {
+		return fmt.Errorf("relay: the source is on timeline %s, and this relay is not told to go beyond %s yet", t, l.newest)
+	}
+	return nil
 }
 
 // sourceState is the state of the connection to the source. It is immutable.
@@ -112,7 +126,7 @@ func New(cfg Config) (*Relay, error) {
 	if cfg.Acknowledge.Mode == ConfirmReceipt && cfg.SpoolDir == "" {
 		r.log.Warn("the relay will not confirm any commit: acknowledge=receipt needs a spool")
 	}
-	r.sources.Store(&cfg.Source)
+	r.sources.Store(&sourceList{configs: cfg.Source})
 	r.users.Store(&cfg.Users)
 	now := time.Now()
 	r.source.Store(&sourceState{since: now, lost: now, err: errors.New("not connected yet")})
@@ -125,11 +139,15 @@ func (r *Relay) Replicator() *Replicator { return r.replicator }
 // SetSource changes the list of sources. Streaming continues at the new source where it stopped,
 // and subscribers stay connected. The list may be empty if Config.SourceLater is set. The relay
 // then disconnects from its source and serves only the WAL that it has.
-func (r *Relay) SetSource(source []*pgconn.Config) error {
+func (r *Relay) SetSource(source []*pgconn.Config) error { return r.SetSourceUpTo(source, 0) }
+
+// SetSourceUpTo is like SetSource, but the relay takes no WAL of a later timeline than newest. 0 means no
+// limit.
+func (r *Relay) SetSourceUpTo(source []*pgconn.Config, newest wal.Timeline) error {
 	if len(source) == 0 && !r.cfg.SourceLater {
 		return errors.New("relay: no source: name the server to stream from")
 	}
-	r.sources.Store(&source)
+	r.sources.Store(&sourceList{source, newest})
 	r.followAgain()
 	return nil
 }

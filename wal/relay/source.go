@@ -297,6 +297,9 @@ func (r *Relay) nextTimeline(ctx context.Context, c *candidate, t wal.Timeline, 
 	if next.Timeline <= t {
 		return fmt.Errorf("relay: the source says that timeline %s follows %s", next.Timeline, t)
 	}
+	if err := c.list.check(next.Timeline); err != nil {
+		return err
+	}
 	bounded, cancel := context.WithTimeout(ctx, r.cfg.SourceTimeout)
 	defer cancel()
 	file, err := c.client.History(bounded, next.Timeline)
