@@ -51,7 +51,8 @@ func (a *Agent) renewal() (pgctl.Renewal, error) {
 	}
 	if role := a.cfg.Role; role != "" { // the source may have had no certificates
 		seed := a.seed().Statements
-		r.Statements = append(r.Statements, "DO $$ BEGIN "+seed[0]+"; EXCEPTION WHEN duplicate_object THEN NULL; END $$")
+		r.Statements = append(r.Statements, fmt.Sprintf("DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '%s') THEN %s; END IF; END $$",
+			strings.ReplaceAll(role, "'", "''"), seed[0]))
 		r.Statements = append(r.Statements, seed[1:]...)
 		rules, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "pg_hba.conf"))
 		if err == nil && !slices.ContainsFunc(strings.Split(string(rules), "\n"), namesRole(role)) {
