@@ -28,6 +28,7 @@ func (s *State) Apply(c Command) (*State, error) {
 	add(c.Leave != "", func(n *State) error { return n.leave(c.At, c.Leave) })
 	add(c.Settings != nil, func(n *State) error { return n.changeSettings(*c.Settings) })
 	add(c.Pause != nil, func(n *State) error { n.Paused = *c.Pause; return nil })
+	add(c.Restart != nil, func(n *State) error { return n.changeRestart(c.At, *c.Restart) })
 	add(c.Switchover != nil, func(n *State) error { return n.startSwitchover(*c.Switchover) })
 	add(c.Cancel != "", func(n *State) error { return n.cancel(c.Cancel) })
 	add(c.Fence != nil, func(n *State) error { return n.fence(c.At, *c.Fence) })
@@ -195,7 +196,7 @@ func (s *State) fence(at time.Time, f Fence) error {
 	s.Epoch, s.Phase = f.Epoch, PhaseFenced
 	s.addTransition(Transition{
 		Epoch: f.Epoch, From: s.Primary, Reason: f.Reason, Planned: f.Planned, Forced: f.Forced,
-		At: at, Timing: Timing{Detect: f.Detect},
+		At: at, Timing: Timing{Detect: f.Detect}, InPlace: f.Planned && f.To == s.Primary,
 	})
 	return nil
 }

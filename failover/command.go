@@ -27,7 +27,8 @@ type Command struct {
 
 	Formats *map[string]Format `json:"formats,omitempty"` // replaces State.Formats
 
-	Upgrade *UpgradeStep `json:"upgrade,omitempty"`
+	Upgrade *UpgradeStep   `json:"upgrade,omitempty"`
+	Restart *RestartChange `json:"restart,omitempty"`
 }
 
 // Found begins epoch 1 in PhaseElected and names the first primary. This can be a new server, or

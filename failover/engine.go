@@ -46,6 +46,9 @@ type Report struct {
 	// by name, and [ComparedHBA].
 	Compared map[string]string `json:"compared,omitempty"`
 
+	// NextStart is what a restart would change; nil if that is not known.
+	NextStart *NextStart `json:"next_start,omitempty"`
+
 	// Lags contains a duration for each standby of a primary: the age of the oldest WAL that the
 	// standby has not replayed.
 	Lags map[string]time.Duration `json:"lags,omitempty"`

@@ -123,6 +123,8 @@ type State struct {
 	Upgrade Upgrade      `json:"upgrade,omitzero"`
 	Former  *Lineage     `json:"former,omitempty"`
 	Earlier []Transition `json:"earlier,omitempty"`
+	// Restart is the last order to restart servers; nil if there was none.
+	Restart *Restart `json:"restart,omitempty"`
 
 	// Formats has the format that each member reported last. A member may be missing.
 	Formats map[string]Format `json:"formats,omitempty"`
@@ -216,6 +218,8 @@ type Transition struct {
 	Lossless  bool         `json:"lossless,omitempty"` // To was shown to have every commit that the previous primary had acknowledged
 	Sealed    []Sealed     `json:"sealed,omitempty"`   // the standbys that answered, with their positions
 	Aborted   string       `json:"aborted,omitempty"`  // why the epoch's primary did not become ready
+
+	InPlace bool `json:"in_place,omitempty"` // Planned: From was to be restarted, and to stay the primary
 }
 
 // Timing shows how long each step of a transition took.
@@ -249,6 +253,6 @@ type Sealed struct {
 
 // A Switchover is an operator's request to move the primary.
 type Switchover struct {
-	To string    `json:"to,omitempty"` // "" lets the engine choose
+	To string    `json:"to,omitempty"` // "" lets the engine choose; the primary itself for a restart in place
 	At time.Time `json:"at"`
 }

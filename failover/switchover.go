@@ -28,6 +28,10 @@ func (e *Engine) prepareSwitchover() {
 	if e.switchoverSeen.IsZero() {
 		e.switchoverSeen = e.now
 	}
+	if s.Switchover.To == s.Primary {
+		e.prepareInPlace()
+		return
+	}
 	to, why := e.successor(s.Switchover.To)
 	switch {
 	case why == "" && to == "": // too few nodes have reported so far
@@ -44,6 +48,18 @@ func (e *Engine) prepareSwitchover() {
 		e.propose(Command{Epoch: s.Epoch, Cancel: why})
 	case ready:
 		e.proposeFence(Fence{Planned: true, To: to, Reason: fmt.Sprintf("switchover from %s to %s", s.Primary, to)})
+	}
+}
+
+// prepareInPlace begins the restart of a primary that keeps its role. It takes the steps of a
+// switchover, so drivers hold their writes, and the stop counts as no failure.
+func (e *Engine) prepareInPlace() {
+	s := e.state
+	switch ready, why := e.prepare(s.Primary); {
+	case why != "":
+		e.propose(Command{Epoch: s.Epoch, Cancel: why})
+	case ready:
+		e.proposeFence(Fence{Planned: true, To: s.Primary, Reason: "restart of " + s.Primary + " in place"})
 	}
 }
 
@@ -178,6 +194,9 @@ func (e *Engine) carryOutSwitchover() {
 			r.stopAskedAt = e.now
 			e.out = append(e.out, Stop{Node: s.Primary, Epoch: s.Epoch})
 		}
+	case s.last().InPlace:
+		at := r.stopped.Position
+		e.proposeElect(Elect{Node: s.Primary, Reason: fmt.Sprintf("it stopped at %s", at), Sealed: []Sealed{{Node: s.Primary, Position: at}}})
 	default:
 		e.electSuccessor()
 	}

@@ -138,6 +138,8 @@ func (s *State) beginUpgrade(at time.Time, step UpgradeStep) error {
 		return errors.New("there is no primary to upgrade")
 	case s.Switchover != nil:
 		return errors.New("a switchover is under way")
+	case s.Restart.Running():
+		return errors.New("a restart is under way")
 	case step.From <= 0 || step.To <= step.From:
 		return fmt.Errorf("PostgreSQL %d cannot be upgraded to %d", step.From, step.To)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/lag"
 	"github.com/heliosdb/helios/server/client"
+	"github.com/heliosdb/helios/server/internal/restart"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -171,6 +172,7 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		n.State, n.Reason = "unknown", fmt.Sprintf("its companion has not reported for %v", n.Age.Round(time.Second))
 	} else {
 		n.Problems = e.problemsOf(s, r.Report)
+		n.PendingRestart = restart.Pending(r.Report, e.reports[s.Primary].Report)
 	}
 	if m.Maintenance && n.Age <= silentAfter {
 		n.State = "maintenance"

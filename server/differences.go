@@ -31,7 +31,7 @@ func differences(replica, primary failover.Report) []topology.Problem {
 	if len(limits) > 0 {
 		problems = append(problems, topology.Problem{
 			Code: "limits_differ", What: "its limits differ from the primary's: " + strings.Join(limits, "; "),
-			Fix: "set the same values on all nodes, and restart PostgreSQL; raise them on the replicas first, and lower them on the primary first",
+			Fix: "set the same values on all nodes, and run helios restart --pending",
 		})
 	}
 	return problems

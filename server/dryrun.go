@@ -38,6 +38,10 @@ func (s *Server) plan(ctx context.Context, o api.Order) ([]string, error) {
 	case o.IsUpgrade():
 		_, steps, err := s.planUpgrade(ctx, o)
 		return steps, err
+	case o.Restart != nil:
+		return s.restartSteps(ctx, *o.Restart)
+	case o.CancelRestart:
+		return s.cancelSteps(), nil
 	}
 	return nil, refused("", "the order %s has no dry run", o.Name())
 }

@@ -37,6 +37,10 @@ func hasEffect(before, now *failover.State, o api.Order) bool {
 		return err != nil || next == now.Settings
 	case o.IsUpgrade():
 		return upgradeHasEffect(before.Upgrade, now.Upgrade, o)
+	case o.Restart != nil:
+		return now.Restart != nil && (now.Restart != before.Restart || now.Restart.Running() || now.Restart.ID == o.Restart.ID)
+	case o.CancelRestart:
+		return !now.Restart.Running()
 	case o.Remove != "":
 		_, ok := now.Member(o.Remove)
 		return !ok

@@ -137,6 +137,10 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 		return s.changeMember(ctx, o.Maintenance.Node, func(m *failover.Member) { m.Maintenance = o.Maintenance.On })
 	case o.Settings != nil:
 		return s.changeSettings(ctx, *o.Settings)
+	case o.Restart != nil:
+		return s.beginRestart(ctx, *o.Restart, o.By)
+	case o.CancelRestart:
+		return s.cancelRestart(ctx, o.By)
 	case o.Reinit != "":
 		return s.reinit(ctx, o.Reinit, o.ForceReinit)
 	case o.CancelReinit != "":

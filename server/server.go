@@ -196,6 +196,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		return (&reporter{s: s}).run(ctx)
 	})
+	group.Go(func() error { return (&restarter{s: s}).run(ctx) })
 	group.Go(func() error { return s.listen(ctx) })
 	group.Go(func() error { return s.lag.Run(ctx, s.lagObservation) })
 	group.Go(func() error { return s.becomeMember(ctx) })
@@ -289,6 +290,8 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+pathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
 		return empty{}, s.order(ctx, o)
 	}))
+	peers.HandleFunc("POST "+pathInspect, handle(s.handleInspect))
+	peers.HandleFunc("POST "+pathRestart, handle(s.handleRestart))
 	peers.HandleFunc("POST "+pathReinit, handle(s.handleReinit))
 	peers.HandleFunc("POST "+pathCancelReinit, handle(s.handleCancelReinit))
 	peers.HandleFunc("POST "+pathCheckUpgrade, handle(s.handleCheckUpgrade))

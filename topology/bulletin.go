@@ -68,6 +68,9 @@ type Reported struct {
 	// Via is the name of the member through whose companion a replica gets its WAL; "" if it streams from
 	// the primary.
 	Via string `json:"via,omitempty"`
+	// PendingRestart are the sorted names of the settings that wait for a restart of PostgreSQL. It has
+	// server_version if newer programs are installed.
+	PendingRestart []string `json:"pending_restart,omitempty"`
 	// Problems need an operator, even if the node serves at the moment.
 	Problems []Problem `json:"problems,omitempty"`
 }

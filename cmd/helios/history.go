@@ -43,6 +43,8 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 		kind = "start"
 	case tr.Forced:
 		kind = "forced"
+	case tr.InPlace:
+		kind = "restart"
 	case tr.Planned:
 		kind = "switchover"
 	}
@@ -50,7 +52,7 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 	switch {
 	case tr.Aborted != "":
 		to.Shade, why = cli.Bad, why+"; aborted: "+tr.Aborted
-	case tr.Planned && tr.To == tr.From: // the reason says why it was given up
+	case tr.Planned && tr.To == tr.From && !tr.InPlace: // the reason says why it was given up
 		to.Shade = cli.Bad
 	}
 	row := []cli.Cell{

@@ -48,6 +48,7 @@ func commands() []cli.Command {
 	return []cli.Command{
 		serverCommand(), statusCommand(), watchCommand(), topologyCommand(), lagCommand(), historyCommand(),
 		switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand(), maintenanceCommand(),
+		restartCommand(),
 		settingsCommand(), replicasCommand(), reinitCommand(), leaveCommand(), doctorCommand(), configCommand(), certCommand(),
 		upgradeCommand(),
 		demo.Command(), advise.Command(), pingCommand(), bench.Command(), waltools.Command(), versionCommand(), cli.Help(commands),

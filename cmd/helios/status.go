@@ -138,6 +138,9 @@ func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health) error
 	for _, line := range warningLines(o.Bulletin) {
 		fmt.Fprintln(w, cli.Printable(line))
 	}
+	for _, line := range restartLines(o.Restart) {
+		fmt.Fprintln(w, cli.Printable(line))
+	}
 	for _, line := range archiveLines(o.Bulletin) {
 		fmt.Fprintln(w, cli.Printable(line))
 	}
@@ -175,7 +178,7 @@ func headline(o *api.Overview) string {
 	if o.Paused {
 		parts = append(parts, "PAUSED")
 	}
-	if o.Switchover != nil {
+	if o.Switchover != nil && !o.Restart.Running() { // the restart has its own line
 		parts = append(parts, "switchover to "+cmp.Or(o.Switchover.To, "the best candidate")+" in progress")
 	}
 	return strings.Join(parts, ", ")
@@ -342,6 +345,7 @@ func notes(m failover.Member, n topology.Reported) string {
 		{m.Zone != "", "zone " + m.Zone},
 		{n.Role == "replica" && n.State == "up" && !n.Streaming, "not streaming"},
 		{n.ApplyDelay != "", "delayed by " + n.ApplyDelay},
+		{len(n.PendingRestart) > 0, "pending restart: " + strings.Join(n.PendingRestart, ", ")},
 		{n.Ahead, "has data that the primary lacks"},
 		{n.Reason != "", pglog.OneLine(n.Reason)},
 	} {

@@ -87,7 +87,7 @@ func (i *Instance) setServer(p *postmaster.Process) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if args != nil {
-		i.args = args
+		i.args = withoutHeld(args)
 	}
 	i.server = p
 	return nil
@@ -124,7 +124,7 @@ func savedCommandLine(dir string) ([]string, error) {
 	for n := range args {
 		args[n] = strings.TrimSuffix(args[n], `"`)
 	}
-	return withoutTemporary(args), nil
+	return withoutTemporary(withoutHeld(args)), nil
 }
 
 // withoutTemporary removes the options of a start that was not meant for clients. pg_upgrade starts

@@ -169,7 +169,7 @@ var neededFunctions = []string{
 	"pg_read_binary_file(text)", "pg_read_binary_file(text, bigint, bigint, boolean)",
 }
 
-const factsQuery = `SELECT name, setting, coalesce(sourcefile || ' line ' || sourceline, source), pending_restart FROM pg_settings
+const factsQuery = `SELECT name, setting, coalesce(sourcefile || ' line ' || sourceline, source), pending_restart AND source <> 'command line' FROM pg_settings
 	WHERE name IN ('wal_level', 'max_wal_senders', 'max_replication_slots', 'hot_standby', 'wal_log_hints', 'data_checksums',
 		'fsync', 'full_page_writes', 'wal_keep_size', 'max_slot_wal_keep_size', 'listen_addresses', 'synchronous_standby_names',
 		'synchronous_commit', 'wal_sender_timeout', 'server_version_num') OR pending_restart`
@@ -300,7 +300,7 @@ func (f checkFacts) safetyProblems() []Problem {
 		found = append(found, Problem{What: fmt.Sprintf("synchronous_commit is %s (%s): commits do not wait for the companion, which therefore cannot hold them back", s, f.sources["synchronous_commit"]), Hint: "set synchronous_commit = on in postgresql.conf and reload"})
 	}
 	if len(f.pending) > 0 {
-		found = append(found, Problem{What: "settings wait for a restart: " + strings.Join(f.pending, ", "), Hint: "restart the server"})
+		found = append(found, Problem{What: "settings wait for a restart: " + strings.Join(f.pending, ", "), Hint: "restart the server; under a companion, run helios restart --pending"})
 	}
 	for _, e := range f.errors {
 		found = append(found, Problem{What: "the server would fail to restart: " + e, Hint: "correct that line", Fatal: true})

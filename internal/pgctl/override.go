@@ -56,7 +56,7 @@ func (i *Instance) Overridden() ([]Override, error) {
 	if err != nil && !gone(err) {
 		return nil, i.failed(err)
 	}
-	ours, _, err := i.raisedLocked()
+	ours, _, err := i.ownLocked() // a value below the primary's is the operator's, and applies later
 	if err != nil {
 		return nil, i.failed(err)
 	}

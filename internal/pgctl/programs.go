@@ -14,7 +14,8 @@ type programs struct {
 	given Binaries
 
 	mu    sync.Mutex
-	found Binaries // the result of the last search
+	found Binaries     // the result of the last search
+	last  installation // the result of installed
 }
 
 // of returns the installation for a major version; 0 means any.

@@ -19,16 +19,14 @@ import (
 // start.
 var raisedSettings = []string{"max_wal_senders", "max_replication_slots"}
 
-// raisedLocked returns our settings, with higher values where the server's own configuration has
-// them. The second result contains the primary's values of further settings: those that the server's
-// own configuration sets too low for a replica.
-func (i *Instance) raisedLocked() (settings, required map[string]string, err error) {
-	settings, required = maps.Clone(i.settings), map[string]string{}
+// ownLocked returns our settings, with higher values where the server's own configuration has them.
+// The second result is that configuration.
+func (i *Instance) ownLocked() (settings, elsewhere map[string]string, err error) {
+	settings = maps.Clone(i.settings)
 	if !i.cfg.Detached {
-		return settings, required, nil
+		return settings, nil, nil
 	}
-	elsewhere, err := i.elsewhereLocked()
-	if err != nil {
+	if elsewhere, err = i.elsewhereLocked(); err != nil {
 		return nil, nil, err
 	}
 	i.fitKeepSize(settings, elsewhere)
@@ -37,10 +35,22 @@ func (i *Instance) raisedLocked() (settings, required map[string]string, err err
 			settings[name] = larger(ours, elsewhere[name])
 		}
 	}
+	return settings, elsewhere, nil
+}
+
+// raisedLocked returns the settings of ownLocked, with the primary's values where these are higher.
+// The second result contains the primary's values of further settings: those that the server's own
+// configuration sets too low for a replica.
+func (i *Instance) raisedLocked() (settings, required map[string]string, err error) {
+	settings, elsewhere, err := i.ownLocked()
+	if err != nil {
+		return nil, nil, err
+	}
+	required = map[string]string{}
 	for name, least := range i.required {
 		if ours, ok := settings[name]; ok {
 			settings[name] = larger(ours, least)
-		} else if settingSize(cmp.Or(elsewhere[name], defaultSizes[name])) < settingSize(least) {
+		} else if limitValue(cmp.Or(elsewhere[name], defaultSizes[name])) < limitValue(least) {
 			required[name] = least
 		}
 	}

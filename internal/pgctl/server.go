@@ -130,7 +130,11 @@ func (i *Instance) launch() (from int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	cmd := exec.Command(i.Binaries().Program("postgres"), args...) //nolint:noctx // the server outlives the call
+	held, err := i.heldArgsLocked()
+	if err != nil {
+		return 0, err
+	}
+	cmd := exec.Command(i.Binaries().Program("postgres"), append(args, held...)...) //nolint:noctx // the server outlives the call
 	i.user.Prepare(cmd)
 	cmd.Stdout, cmd.Stderr = log, log
 	i.server, err = i.startServer(cmd)

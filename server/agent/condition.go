@@ -65,6 +65,7 @@ func (a *Agent) addConditionLocked(r *failover.Report) {
 func (a *Agent) addAnsweringLocked(r *failover.Report) {
 	c := &a.condition
 	r.Problems, r.Compared = append(r.Problems, c.logins...), c.config.compared
+	r.NextStart = a.process.next
 	if why := c.admission.denial; why != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "no_session", What: "PostgreSQL refuses new sessions of its companion: " + why,

@@ -74,13 +74,14 @@ func (a *Agent) checkConfig(ctx context.Context) {
 	}
 	a.mu.Lock()
 	c := &a.condition.config
-	due := version != c.version || a.clock()-c.readAt >= configInterval
+	due := version != c.version || a.process.next == nil || a.clock()-c.readAt >= configInterval
 	if due {
 		c.version, c.readAt = version, a.clock()
 	}
 	a.mu.Unlock()
 	if due {
 		a.readConfigErrors(ctx)
+		_ = a.readNextStart(limited) // after an error the last result stays
 	}
 }
 

@@ -44,6 +44,8 @@ type process struct {
 	salvaged  wal.Position // end of its WAL after a crash, set when the relay has all of it; zero before
 	gateCheck gateCheck    // whether the commit gate can connect to it
 	standIn   standIn
+
+	next *failover.NextStart // what a restart would change; nil until it is read
 }
 
 // noteRunning records that a server was started or adopted.
@@ -143,6 +145,7 @@ func (a *Agent) watchServer(ctx context.Context) {
 	var checked, limitsRead time.Duration
 	var stall stallDetector
 	var blocked int
+	var turn limitsTurn
 	for {
 		select {
 		case <-ctx.Done():
@@ -167,8 +170,9 @@ func (a *Agent) watchServer(ctx context.Context) {
 			case !answered:
 				hurry = true
 			case a.isPaused() && (limitsRead == 0 || now-limitsRead >= configInterval):
-				limitsRead = now
-				a.raiseLimits(ctx)
+				if waits := a.raiseLimits(ctx, &turn); !waits {
+					limitsRead = now
+				}
 			case a.isAnswering() && now-checked >= checkupInterval:
 				checked = now
 				a.checkConfig(ctx)

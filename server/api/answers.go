@@ -26,7 +26,8 @@ type Overview struct {
 	Switchover *failover.Switchover `json:"switchover,omitempty"` // the one in progress
 	Bulletin   *topology.Bulletin   `json:"bulletin,omitempty"`   // nil if there is none yet
 
-	Upgrade failover.Upgrade `json:"upgrade,omitzero"` // the last major upgrade
+	Upgrade failover.Upgrade  `json:"upgrade,omitzero"`  // the last major upgrade
+	Restart *failover.Restart `json:"restart,omitempty"` // the last order to restart servers; nil if there was none
 }
 
 // IsStranger reports whether the answering companion is missing from the members that it

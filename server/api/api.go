@@ -67,6 +67,9 @@ type Order struct {
 	Upgrade         *Upgrade  `json:"upgrade,omitempty"`
 	RollBackUpgrade *Rollback `json:"rollback_upgrade,omitempty"`
 	FinishUpgrade   bool      `json:"finish_upgrade,omitempty"` // the nodes delete their data from before the upgrade
+
+	Restart       *Restart `json:"restart,omitempty"`
+	CancelRestart bool     `json:"cancel_restart,omitempty"`
 }
 
 // Name returns the name of the order, such as "switchover".
@@ -86,6 +89,10 @@ func (o Order) Name() string {
 		return "maintenance"
 	case o.Settings != nil:
 		return "settings"
+	case o.Restart != nil:
+		return "restart"
+	case o.CancelRestart:
+		return "cancel_restart"
 	case o.Reinit != "":
 		return "reinit"
 	case o.CancelReinit != "":

@@ -56,6 +56,9 @@ var (
 	memberDelayFigure  = gauge("helios_member_apply_delay_seconds", "Lag that a delayed replica is meant to have, by the newest bulletin.", "member")
 	memberBehindFigure = gauge("helios_member_behind_bytes", "WAL that the replica has not replayed, by the newest bulletin.", "member")
 
+	memberPendingFigure = gauge("helios_member_pending_restart", "Number of settings of the member that wait for a restart, by the newest bulletin.", "member")
+	restartFigure       = gauge("helios_restart_running", "1 while an order to restart servers is carried out.")
+
 	archiveCompleteFigure   = gauge("helios_archive_complete_lsn", "On a primary that archives: WAL position up to which the archive is complete, except for gaps.")
 	archiveWaitingFigure    = gauge("helios_archive_waiting_files", "On a primary: finished WAL files that are not archived yet.")
 	archiveGapsFigure       = gauge("helios_archive_gaps", "On a primary: number of known gaps in the archive.")
@@ -104,6 +107,7 @@ func (g gauges) state(put put) {
 	put(timelineFigure, float64(s.Timeline))
 	put(fenceFigure, float64(max(s.Epoch, 1)-1)) // all epochs before this one are closed
 	put(pausedFigure, boolValue(s.Paused))
+	put(restartFigure, boolValue(s.Restart.Running()))
 	put(membersFigure, float64(len(s.Members)))
 	put(syncFigure, float64(len(s.SyncSet.Members)))
 	put(syncKFigure, float64(s.SyncSet.K))
@@ -147,6 +151,9 @@ func (g gauges) bulletin(put put) {
 	}
 	for _, n := range b.Nodes {
 		put(memberUpFigure, boolValue(n.State == string(failover.ServerUp)), n.Name)
+		if n.Role != "witness" {
+			put(memberPendingFigure, float64(len(n.PendingRestart)), n.Name)
+		}
 		if n.Role == "replica" {
 			g.replica(put, n)
 		}

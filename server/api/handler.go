@@ -128,6 +128,7 @@ func routes() []route {
 		{method: http.MethodGet, path: "/openapi.json", access: accessPublic, serve: (*Handler).openapi},
 	}
 	all = append(all, upgradeRoutes()...)
+	all = append(all, restartRoutes()...)
 	return append(append(all, orders()...), probes()...)
 }
 

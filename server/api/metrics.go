@@ -146,9 +146,10 @@ func reasonOf(h failover.Transition) string {
 	}
 }
 
-// outcomeOf returns the outcome of h. A switchover that leaves the same primary is aborted.
+// outcomeOf returns the outcome of h. A switchover that leaves the same primary is aborted, and so
+// is a restart in place that leaves another one.
 func outcomeOf(h, cause failover.Transition) string {
-	if h.Aborted != "" || cause.Planned && h.To == h.From {
+	if h.Aborted != "" || cause.Planned && (h.To == h.From) != cause.InPlace {
 		return "aborted"
 	}
 	return "done"

@@ -58,12 +58,13 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"Spool": reflect.TypeFor[relay.SpoolStatus](), "Subscriber": reflect.TypeFor[relay.SubscriberMetrics](),
 		"SubscriberLag": reflect.TypeFor[relay.Lag](), "Switch": reflect.TypeFor[wal.Switch](),
 		"SwitchoverUnderWay": reflect.TypeFor[failover.Switchover](), "SyncSet": reflect.TypeFor[failover.SyncSet](),
+		"RestartProgress": reflect.TypeFor[failover.Restart](), "RestartStep": reflect.TypeFor[failover.RestartStep](),
 		"Timing": reflect.TypeFor[api.Timing](), "Transition": reflect.TypeFor[api.Transition](), "WAL": reflect.TypeFor[relay.Status](),
 	}
 	orders := map[string]reflect.Type{
 		"Failover": reflect.TypeFor[api.Failover](), "Maintenance": reflect.TypeFor[api.Maintenance](), "Nothing": reflect.TypeFor[struct{}](),
 		"SettingsPatch": reflect.TypeFor[api.SettingsPatch](), "Switchover": reflect.TypeFor[api.Switchover](), "Target": reflect.TypeFor[api.Target](),
-		"Upgrade": reflect.TypeFor[api.Upgrade](), "Rollback": reflect.TypeFor[api.Rollback](),
+		"Upgrade": reflect.TypeFor[api.Upgrade](), "Rollback": reflect.TypeFor[api.Rollback](), "Restart": reflect.TypeFor[api.Restart](),
 	}
 	d := openAPI(t)
 	for name := range d.Components.Schemas {
@@ -112,9 +113,13 @@ var bodies = map[string]string{
 	"/v1/settings": `{"replication_mode": "semisync", "k": 2, "min_replicas": 1, "auto_failover": false, "lease": "1s500ms", "seal_budget": "100ms",
 		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216}`,
 
+	"/v1/restart": restartBody, "/v1/restart/cancel": `{}`, "/v1/dry-run/restart": restartBody, "/v1/dry-run/restart/cancel": `{}`,
+
 	"/v1/upgrade": `{"to": 17, "separate_archive": true}`, "/v1/upgrade/rollback": `{"accept_loss": true}`, "/v1/upgrade/finish": `{}`,
 	"/v1/dry-run/upgrade": `{"to": 17, "separate_archive": true}`, "/v1/dry-run/upgrade/rollback": `{"accept_loss": true}`, "/v1/dry-run/upgrade/finish": `{}`,
 }
+
+const restartBody = `{"node": "n3", "all": false, "pending": false, "in_place": true, "force": true, "limit": "1m", "id": "a"}`
 
 // check checks an answer against the OpenAPI document.
 func check(t *testing.T, d *openapi.Description, path string, resp *http.Response) {

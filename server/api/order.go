@@ -86,6 +86,9 @@ func (h *Handler) check(o Order) error {
 	if o.Failover != nil {
 		nodes = append(nodes, o.Failover.To, o.Failover.AcceptLoss)
 	}
+	if o.Restart != nil {
+		nodes = append(nodes, o.Restart.Node)
+	}
 	if o.Maintenance != nil {
 		nodes = append(nodes, o.Maintenance.Node)
 	}

@@ -35,6 +35,7 @@ func (h *Handler) cluster(w http.ResponseWriter, r *http.Request) error {
 		Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Paused: s.Paused, Settings: SettingsOf(settingsOf(s)),
 		SyncSet: syncSetOf(s), Members: append([]failover.Member{}, s.Members...), Switchover: s.Switchover, Bulletin: b,
 		Upgrade: s.Upgrade,
+		Restart: s.Restart,
 	})
 	return nil
 }

@@ -18,7 +18,7 @@ func (p *picture) findings() []Finding {
 	var all []Finding
 	for _, check := range []func(*picture) []Finding{
 		unreachable, quorum, twoPrimaries, voters, warnings, members, reported, replication, syncStandbys,
-		credentials, servers, localServer, openAccess, pausedReplay, archives, archiveState, slots, clocks, disks, certificates, disabled,
+		credentials, servers, pendingRestarts, localServer, openAccess, pausedReplay, archives, archiveState, slots, clocks, disks, certificates, disabled,
 	} {
 		all = append(all, check(p)...)
 	}

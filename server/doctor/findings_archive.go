@@ -27,7 +27,7 @@ func archiveState(p *picture) []Finding {
 				Code: "archive_mode", Severity: Problem, Node: n.Name,
 				What: "archive_mode is off, but other nodes have it on",
 				Why:  "while this node is the primary, no WAL is archived, and backups cannot be restored to a later point",
-				Fix:  "give all nodes the same archive_mode and archive_command; a change of archive_mode needs a restart",
+				Fix:  "give all nodes the same archive_mode and archive_command; after a change of archive_mode, run helios restart --pending",
 			})
 		case a.Problem != "" && n.State == "up" && !p.knowsUnarchived(n.Name):
 			found = append(found, archiveProblem(n, primary))

@@ -154,7 +154,7 @@ var sameFinding = map[string]string{
 // problems that servers() has already reported.
 func localServer(p *picture) []Finding {
 	known := map[string]bool{}
-	for _, f := range servers(p) {
+	for _, f := range append(servers(p), pendingRestarts(p)...) {
 		// If no companion answers, a finding about a named node may be about another server, so it
 		// does not count.
 		known[f.Code] = f.Node == "" || p.Overview != nil || known[f.Code]
@@ -203,7 +203,7 @@ func pausedReplay(p *picture) []Finding {
 		found = append(found, Finding{
 			Code: "replay_paused", Severity: Problem, Node: node, What: replayPaused,
 			Why: "queries there see old data, and it cannot be promoted",
-			Fix: "on " + node + ": SELECT pg_wal_replay_resume(); if PostgreSQL's log there says that a setting is lower than on the primary, increase it and restart instead",
+			Fix: "on " + node + ": SELECT pg_wal_replay_resume(); if PostgreSQL's log there says that a setting is lower than on the primary, its companion restarts it",
 		})
 	}
 	return found
@@ -238,19 +238,14 @@ func settings(s *serverAnswer) []Finding {
 		})
 	}
 	if len(pending) > 0 {
-		found = append(found, Finding{
-			Code: "pending_restart", Severity: Problem, Node: s.Node,
-			What: "settings wait for a restart: " + strings.Join(pending, ", "),
-			Why:  "the server uses the old values until then",
-			Fix:  "on " + s.Node + ": run pg_ctl restart; if it is the primary, run helios switchover first",
-		})
+		found = append(found, pendingRestart(s.Node, pending))
 	}
 	if n, err := strconv.Atoi(s.Settings["max_wal_senders"]); err == nil && n < 5 {
 		found = append(found, Finding{
 			Code: "max_wal_senders", Severity: Problem, Node: s.Node,
 			What: fmt.Sprintf("max_wal_senders is %d", n),
 			Why:  "the companion needs one, and clones and standbys that connect directly need more",
-			Fix:  "run ALTER SYSTEM SET max_wal_senders = 10 and restart, standbys first",
+			Fix:  "run ALTER SYSTEM SET max_wal_senders = 10 on all nodes, and then helios restart --pending",
 		})
 	}
 	return found
@@ -261,7 +256,7 @@ func noRewind(node, subject string) Finding {
 		Code: "no_rewind", Severity: Problem, Node: node,
 		What: subject + " has neither wal_log_hints nor checksums",
 		Why:  "after a failover pg_rewind cannot be used, and the old primary must be cloned",
-		Fix:  "run ALTER SYSTEM SET wal_log_hints = on and restart: first the replicas, then after helios switchover the old primary",
+		Fix:  "run ALTER SYSTEM SET wal_log_hints = on on all nodes, and then helios restart --pending",
 	}
 }
 

@@ -136,7 +136,7 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 		},
 		"settings that wait for a restart": {
 			func(p *picture) { p.Servers[1].Pending = []string{"max_connections", "wal_log_hints"} },
-			"pending_restart", "n2", "settings wait for a restart: max_connections, wal_log_hints", "pg_ctl restart",
+			"pending_restart", "n2", "settings wait for a restart: max_connections, wal_log_hints", "helios restart --pending",
 		},
 		"a paused replay by SQL": {
 			func(p *picture) { p.Servers[1].ReplayPaused = true },

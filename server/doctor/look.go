@@ -261,7 +261,7 @@ func (s *serverAnswer) lookAtSettings(ctx context.Context, conn *pgx.Conn) error
 		return err
 	}
 	s.SystemID, s.Settings = uint64(id), map[string]string{}
-	rows, err := conn.Query(ctx, "SELECT name, coalesce(setting, ''), pending_restart FROM pg_settings WHERE name = ANY($1) OR pending_restart ORDER BY name", checkedSettings)
+	rows, err := conn.Query(ctx, "SELECT name, coalesce(setting, ''), pending_restart AND source <> 'command line' FROM pg_settings WHERE name = ANY($1) OR pending_restart ORDER BY name", checkedSettings)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,130 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/pglog"
+	"github.com/heliosdb/helios/internal/wait"
+)
+
+// readNextStart reads what a restart would change.
+func (a *Agent) readNextStart(ctx context.Context) error {
+	var read pgctl.NextStart
+	err := a.probeConn.do(ctx, func(conn *pgx.Conn) (err error) {
+		read, err = a.pg.NextStart(ctx, conn)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	next := &failover.NextStart{Pending: read.Pending, Limits: map[string]failover.Limit{}}
+	for name, limit := range read.Limits {
+		next.Limits[name] = failover.Limit(limit)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.process.known && read.StartedAt.Equal(a.facts.StartedAt) { // otherwise the server was restarted meanwhile
+		a.process.next = next
+	}
+	return nil
+}
+
+// CheckRestart returns an error if the server would not come back after a stop. It reads the
+// configuration files, so the next report has their newest state.
+func (a *Agent) CheckRestart(ctx context.Context) error {
+	if err := a.pg.CheckStart(ctx); err != nil {
+		return errors.New(failover.ReasonConfig + pglog.OneLine(err.Error()))
+	}
+	if err := a.readNextStart(ctx); err != nil {
+		return fmt.Errorf("its settings cannot be read: %w", err)
+	}
+	if err := a.checkRestart(ctx); err != nil {
+		return err
+	}
+	return a.checkReturn(ctx)
+}
+
+// RestartReplica stops the standby whose postmaster started at startedAt. The next step starts it
+// again. If that postmaster has ended, RestartReplica does nothing, so a call can be repeated.
+func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
+	if is, err := a.isStandbyOf(startedAt); !is {
+		return err
+	}
+	// On a standby this is a restartpoint. The stop then has little to write.
+	if err := errors.Join(a.CheckRestart(ctx), a.checkpoint(ctx)); err != nil {
+		return err
+	}
+	if err := a.lockServer(ctx); err != nil {
+		return err
+	}
+	defer a.unlockServer()
+	if is, err := a.isStandbyOf(startedAt); !is {
+		return err
+	}
+	if err := ctx.Err(); err != nil {
+		return context.Cause(ctx)
+	}
+	a.log.InfoContext(ctx, "restarting the replica, as an operator has ordered")
+	// A stop that has begun is finished: the server accepts no sessions any more.
+	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), a.stopLimit(), errStopTooSlow)
+	defer cancel()
+	if err := a.drainReplica(ctx); err != nil {
+		a.log.DebugContext(ctx, "the replica was not drained", "error", err)
+	}
+	if a.pg.Stop(ctx, pgctl.Fast) != nil { // a promotion may wait for the lock
+		return a.pg.HardStop(context.WithoutCancel(ctx), endGrace)
+	}
+	return nil
+}
+
+// isStandbyOf reports whether the postmaster that started at startedAt runs as a standby of a ready
+// primary. The error is nil if that postmaster has ended.
+func (a *Agent) isStandbyOf(startedAt time.Time) (bool, error) {
+	running := a.pg.Running()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case !running || !a.process.known || !a.facts.StartedAt.Equal(startedAt):
+		return false, nil
+	case !a.facts.Recovery || a.assignment.Phase != failover.PhaseReady || a.assignment.Primary.Name == a.cfg.Name:
+		return false, errors.New("the primary has changed")
+	}
+	return true, nil
+}
+
+// endIdleSQL ends the other sessions that are in no transaction, and counts all other sessions.
+const endIdleSQL = `SELECT count(CASE WHEN state = 'idle' THEN pg_terminate_backend(pid) ELSE true END)
+  FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()`
+
+// drainReplica gives the transactions on a standby up to lateLimit to finish. It begins a smart
+// shutdown, which admits no new session, and ends each session between two transactions. Drivers
+// repeat a single statement on another node, but cannot move a transaction.
+func (a *Agent) drainReplica(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, lateLimit, errors.New("transactions are still open"))
+	defer cancel()
+	conn, err := a.pg.ConnectSafely(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // the server is stopping
+	pid := a.pg.PID()
+	if pid == 0 {
+		return nil
+	}
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+		return err
+	}
+	return wait.Until(ctx, drainPoll, func() (bool, error) {
+		var left int
+		err := conn.QueryRow(ctx, endIdleSQL).Scan(&left)
+		return left == 0, err
+	})
+}
