@@ -19,6 +19,9 @@ func TestANodeIsShutDownInOrder(t *testing.T) {
 	haltNode(t, first)
 	awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(first.Name))
 	k.await(20)
+	// Kubernetes sets these modes when it mounts the volume again.
+	pgtest.OK(t, os.Chmod(first.Dir, 0o770|os.ModeSetgid))
+	pgtest.OK(t, os.Chmod(filepath.Join(first.State, "pgpass"), 0o660))
 	pgtest.OK(t, first.Start())
 	awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(3))
 	k.audit(0)

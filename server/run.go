@@ -121,6 +121,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		if err := pgctl.BecomeOwner(cfg.PGData, cfg.State); err != nil {
 			return nil, errors.Join(err, c.close())
 		}
+		restoreModes(cfg, w.log)
 	}
 	listeners := NewListeners(c.port, w.serve, w.log)
 	if c.log, err = w.consensus(listeners.Raft(), timings); err != nil {
