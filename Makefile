@@ -24,7 +24,7 @@ export PKG RUN TIMEOUT FUZZTIME BENCH COUNT DURATION
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: setup
 setup: ## install PostgreSQL with the system's package manager, if there is none
@@ -72,6 +72,14 @@ test-package: ## build the deb, and check it with lintian and systemd-analyze
 .PHONY: test-systemd
 test-systemd: ## install the deb under a real systemd, and run a node with it; needs root
 	@scripts/test-systemd
+
+.PHONY: test-compose
+test-compose: ## run deploy/compose.yaml, and kill and stop its containers; needs root
+	@scripts/test-compose
+
+.PHONY: test-kubernetes
+test-kubernetes: ## run deploy/kubernetes.yaml on a real Kubernetes, and delete its pods; needs root
+	@scripts/test-kubernetes
 
 .PHONY: soak
 soak: ## run a cluster with failovers and faults for SOAK (10m), and report

@@ -60,6 +60,8 @@ sandbox() {
       cat "$dir/cpuset.cpus" >"$dir/helios-$$/cpuset.cpus"
       cat "$dir/cpuset.mems" >"$dir/helios-$$/cpuset.mems"
     fi
+    # By default all processes of the sandbox together would get the CPU time of one process outside.
+    if [ -e "$dir/helios-$$/cpu.shares" ]; then echo 10240 >"$dir/helios-$$/cpu.shares"; fi
   done </proc/self/cgroup
   (
     for dir in "${groups[@]}"; do echo $BASHPID >"$dir/cgroup.procs"; done
