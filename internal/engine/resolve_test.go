@@ -118,6 +118,25 @@ func TestOutcomeOfATransactionIsResolved(t *testing.T) {
 	}
 }
 
+// After the rollback of a major upgrade, other transactions have the same IDs.
+func TestOutcomeIsNotAskedOfAnotherSystem(t *testing.T) {
+	play(t, 2, "resolve=all", func(s *stage) {
+		exchanged := lostAnswer{fault: pgfake.Fault{SyncWait: true}, then: func(s *stage) {
+			s.Node(1).Kill()
+			s.Node(2).Kill()
+			time.Sleep(10 * trip)
+			s.SystemID++
+			s.Node(2).Start()
+			s.Promote(s.Node(2))
+			s.Node(1).Start()
+		}}
+		err := exchanged.lose(s, func() error { _, err := s.db.ExecContext(s.Context(), insert); return err })
+		if !errors.Is(err, helios.ErrOutcomeUnknown) || !strings.Contains(err.Error(), "another system identifier") {
+			s.Errorf("Exec = %v, want an unknown outcome because of the system identifier", err)
+		}
+	})
+}
+
 func TestOutcomeOfASingleWriteIsResolved(t *testing.T) {
 	for name, tt := range lostAnswers {
 		t.Run(name, func(t *testing.T) {

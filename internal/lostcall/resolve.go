@@ -54,6 +54,9 @@ var ErrOtherHistory = errors.New("the primary was replaced before the statement 
 // errCrashed means that the server may have reused the transaction ID.
 var errCrashed = errors.New("the server was restarted and may have reused the transaction ID")
 
+// errOtherSystem means that the timeline and the ID of the transaction have another meaning now.
+var errOtherSystem = errors.New("the cluster has another system identifier, as after a major upgrade or its rollback")
+
 // txStatus is the status of a transaction.
 type txStatus uint8
 
@@ -77,8 +80,13 @@ func (c *Resolver) resolve(ctx context.Context, l *Call) txStatus {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w within %v", errUnresolved, limit))
 	defer cancel()
 	t := nodes.Patience{Deadline: time.Now().Add(limit)}
+	system := c.nodes.View().SystemID
 	for {
 		r := c.nodes.Routes()
+		if system != 0 && r.View.SystemID != system {
+			l.unresolvable = errOtherSystem
+			return statusUnknown
+		}
 		status, again := c.resolveOnce(ctx, r, l, &t)
 		if again {
 			if c.nodes.Wait(ctx, &t, r.Replaced, errUnresolved) != nil {
