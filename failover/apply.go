@@ -37,6 +37,7 @@ func (s *State) Apply(c Command) (*State, error) {
 	add(c.SyncSet != nil, func(n *State) error { return n.changeSyncSet(*c.SyncSet) })
 	add(c.Formats != nil, func(n *State) error { return n.recordFormats(*c.Formats) })
 	add(c.Upgrade != nil, func(n *State) error { return n.stepUpgrade(c.At, *c.Upgrade) })
+	add(c.PostgresConfig != nil, func(n *State) error { n.PostgresConfig = *c.PostgresConfig; return nil })
 	if len(applied) != 1 {
 		return nil, fmt.Errorf("failover: a command must make exactly one change, not %d", len(applied))
 	}

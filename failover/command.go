@@ -29,6 +29,8 @@ type Command struct {
 
 	Upgrade *UpgradeStep   `json:"upgrade,omitempty"`
 	Restart *RestartChange `json:"restart,omitempty"`
+
+	PostgresConfig *PostgresConfig `json:"postgres_config,omitempty"` // replaces State.PostgresConfig
 }
 
 // Found begins epoch 1 in PhaseElected and names the first primary. This can be a new server, or

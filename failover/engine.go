@@ -141,6 +141,8 @@ type Assignment struct {
 	Major     int  `json:"major,omitempty"` // major version of the cluster's PostgreSQL; 0 if it is not known
 
 	Upgrade Upgrade `json:"upgrade,omitzero"` // as in the State
+	// Revision is that of the leader's State.PostgresConfig. A node with an older one must wait for the log.
+	Revision uint64 `json:"revision,omitempty"`
 }
 
 // Inputs of an Engine.

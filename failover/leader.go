@@ -399,6 +399,7 @@ func (e *Engine) assignment(node string) Assignment {
 	a := Assignment{
 		Leader: e.self, Term: e.term, Node: node,
 		Epoch: s.Epoch, Phase: s.Phase, Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Upgrade: s.Upgrade,
+		Revision: s.PostgresConfig.Revision,
 	}
 	if s.Phase == PhaseElected || s.Phase == PhaseReady {
 		a.Primary, _ = s.Member(s.Primary)

@@ -128,6 +128,8 @@ type State struct {
 
 	// Formats has the format that each member reported last. A member may be missing.
 	Formats map[string]Format `json:"formats,omitempty"`
+	// PostgresConfig has the parameters and the rules of pg_hba.conf for all servers.
+	PostgresConfig PostgresConfig `json:"postgres_config,omitzero"`
 }
 
 // HistoryLimit is the number of transitions that a State keeps.

@@ -22,7 +22,7 @@ func differences(replica, primary failover.Report) []topology.Problem {
 		case name == failover.ComparedHBA:
 			problems = append(problems, topology.Problem{
 				Code: "hba_differs", What: "its pg_hba.conf has other rules than that of the primary " + primary.Node,
-				Fix: "compare SELECT * FROM pg_hba_file_rules on both nodes, give all nodes the same rules, and run SELECT pg_reload_conf()",
+				Fix: "compare SELECT * FROM pg_hba_file_rules on both nodes, give all nodes the same rules, and run SELECT pg_reload_conf(); helios hba keeps rules equal",
 			})
 		default:
 			limits = append(limits, fmt.Sprintf("%s is %s, but %s on %s", name, have, want, primary.Node))

@@ -42,6 +42,8 @@ func (s *Server) plan(ctx context.Context, o api.Order) ([]string, error) {
 		return s.restartSteps(ctx, *o.Restart)
 	case o.CancelRestart:
 		return s.cancelSteps(), nil
+	case o.Parameters != nil, o.HBA != nil:
+		return s.configurer.plan(ctx, o)
 	}
 	return nil, refused("", "the order %s has no dry run", o.Name())
 }

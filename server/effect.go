@@ -41,6 +41,8 @@ func hasEffect(before, now *failover.State, o api.Order) bool {
 		return now.Restart != nil && (now.Restart != before.Restart || now.Restart.Running() || now.Restart.ID == o.Restart.ID)
 	case o.CancelRestart:
 		return !now.Restart.Running()
+	case o.Parameters != nil, o.HBA != nil:
+		return hasConfigEffect(now, o)
 	case o.Remove != "":
 		_, ok := now.Member(o.Remove)
 		return !ok

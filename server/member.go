@@ -193,6 +193,9 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 	if m.Name != s.cfg.Self.Name && !s.answersAs(ctx, m, orderDial) {
 		return nil, fmt.Errorf("%s does not answer at %s: it must be reachable there from all companions", m.Name, m.Companion)
 	}
+	if err := s.configurer.checkNewcomer(ctx, m); err != nil {
+		return nil, err
+	}
 	unlock, err := s.lockChanges(ctx)
 	if err != nil {
 		return nil, err

@@ -78,6 +78,10 @@ func (s *Server) Do(ctx context.Context, o api.Order) error {
 	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Code == api.CodeNotLeader {
 		return &api.Error{Code: api.CodeNoLeader, Message: refusal.Message, Hint: refusal.Hint}
 	}
+	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Message == emptyOrder && o.Name() != (api.Order{}).Name() {
+		leader, _ := s.log.Leader() // it has dropped the field that it does not know
+		return refused("upgrade helios on "+leader, "the order %s needs a newer release of helios on %s, which leads the cluster", o.Name(), leader)
+	}
 	if err == nil {
 		s.awaitEffect(ctx, before, o)
 	}
@@ -141,6 +145,8 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 		return s.beginRestart(ctx, *o.Restart, o.By)
 	case o.CancelRestart:
 		return s.cancelRestart(ctx, o.By)
+	case o.Parameters != nil, o.HBA != nil:
+		return s.configurer.order(ctx, o)
 	case o.Reinit != "":
 		return s.reinit(ctx, o.Reinit, o.ForceReinit)
 	case o.CancelReinit != "":
@@ -151,8 +157,11 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 	case o.Remove != "":
 		return s.remove(ctx, o.Remove)
 	}
-	return refused("", "the order is empty")
+	return refused("", emptyOrder)
 }
+
+// emptyOrder is also the answer of earlier releases to an order that they do not know.
+const emptyOrder = "the order is empty"
 
 // propose commits a command, and returns an error that operators can read.
 func (s *Server) propose(ctx context.Context, c failover.Command) error {

@@ -70,17 +70,18 @@ type Config struct {
 // A Server is one companion. Create it with New, then call Run. Its methods are safe for
 // concurrent use.
 type Server struct {
-	cfg       Config
-	log       Membership
-	node      Node
-	mux       *mux
-	access    access
-	peers     *peerClient
-	conductor *conductor
-	board     *board
-	lag       *stats.Monitor
-	api       *api.Handler
-	logger    *slog.Logger
+	cfg        Config
+	log        Membership
+	node       Node
+	mux        *mux
+	access     access
+	peers      *peerClient
+	conductor  *conductor
+	configurer *configurer
+	board      *board
+	lag        *stats.Monitor
+	api        *api.Handler
+	logger     *slog.Logger
 
 	founding *founding
 	admitted chan struct{} // closed when the node may follow the leader; see [Server.admit]
@@ -144,6 +145,7 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	}
 	s.founding, s.admitted = newFounding(cfg), make(chan struct{})
 	s.access = access{log.State}
+	s.configurer = newConfigurer(s)
 	s.mux.permitRaft = s.access.checkNode
 	s.api = api.New(api.Config{
 		Cluster: s, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,
@@ -300,6 +302,7 @@ func (s *Server) handler() http.Handler {
 	}))
 	peers.HandleFunc("POST "+pathPassword, handle(s.handlePassword))
 	peers.HandleFunc("POST "+pathHello, handle(s.handleHello))
+	s.configurer.register(peers)
 	peers.HandleFunc("GET "+pathPark, handlePark(s.closing))
 	all := http.NewServeMux()
 	all.Handle("/peer/", s.peersOnly(peers))

@@ -49,6 +49,7 @@ func commands() []cli.Command {
 		serverCommand(), statusCommand(), watchCommand(), topologyCommand(), lagCommand(), historyCommand(),
 		switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand(), maintenanceCommand(),
 		restartCommand(),
+		parametersCommand(), hbaCommand(),
 		settingsCommand(), replicasCommand(), reinitCommand(), leaveCommand(), doctorCommand(), configCommand(), certCommand(),
 		upgradeCommand(),
 		demo.Command(), advise.Command(), pingCommand(), bench.Command(), waltools.Command(), versionCommand(), cli.Help(commands),

@@ -46,10 +46,10 @@ func (i *Instance) Elsewhere(name string) (string, error) {
 var confLine = regexp.MustCompile(`^\s*([A-Za-z_][A-Za-z0-9_.$]*)\s*=?\s*(?:'((?:[^'\\]|''|\\.)*)'|([^\s#']+))`)
 
 // readConfFile reads a configuration file and the files that it includes, except those of this
-// package. It adds their settings to the map set.
-func readConfFile(path string, depth int, set map[string]string) {
+// package and those with a base name in skip. It adds their settings to the map set.
+func readConfFile(path string, depth int, set map[string]string, skip ...string) {
 	content, err := os.ReadFile(path)
-	if err != nil || depth < 0 || filepath.Base(path) == settingsFile {
+	if err != nil || depth < 0 || filepath.Base(path) == settingsFile || slices.Contains(skip, filepath.Base(path)) {
 		return
 	}
 	for line := range strings.Lines(string(content)) {
@@ -67,10 +67,10 @@ func readConfFile(path string, depth int, set map[string]string) {
 		}
 		switch name {
 		case "include", "include_if_exists":
-			readConfFile(target, depth-1, set)
+			readConfFile(target, depth-1, set, skip...)
 		case "include_dir":
 			for _, file := range confFilesIn(target) {
-				readConfFile(file, depth-1, set)
+				readConfFile(file, depth-1, set, skip...)
 			}
 		default:
 			set[name] = value

@@ -64,6 +64,8 @@ type Instance struct {
 	programs programs
 	clones   cloneSwitch
 
+	beforeStart func(context.Context) // see Instance.BeforeStart; nil for none
+
 	control sync.RWMutex // locked to start or stop the server or replace its files; read-locked to copy them
 
 	mu       sync.Mutex

@@ -68,6 +68,9 @@ func (i *Instance) Start(ctx context.Context) error {
 	if err := i.requirePrimarys(ctx); err != nil {
 		return i.failed(err)
 	}
+	if i.beforeStart != nil {
+		i.beforeStart(ctx)
+	}
 	from, err := i.launch()
 	if err != nil {
 		return i.failed(err)

@@ -225,7 +225,7 @@ func (i *Instance) ChangedByOthers() bool {
 }
 
 // includeSettingsLocked makes the settings file the last one that postgresql.conf
-// includes.
+// includes, right after SharedFile.
 func (i *Instance) includeSettingsLocked() error {
 	path, err := i.configFileLocked()
 	if err != nil {
@@ -240,6 +240,9 @@ func (i *Instance) includeSettingsLocked() error {
 		return err
 	}
 	include := "include_if_exists '" + quoteConf.Replace(ours) + "'\n"
+	if exists(filepath.Join(i.cfg.Dir, SharedFile)) {
+		include = "include_if_exists '" + quoteConf.Replace(filepath.Join(filepath.Dir(ours), SharedFile)) + "'\n" + include
+	}
 	if strings.HasSuffix(string(conf), "\n"+include) {
 		return nil
 	}
@@ -247,7 +250,7 @@ func (i *Instance) includeSettingsLocked() error {
 	// have copied that of another server. Then add ours at the end.
 	var kept strings.Builder
 	for line := range strings.Lines(string(conf)) {
-		if !includesSettings(line) {
+		if !includesSettings(line) && !includesFile(line, SharedFile) {
 			kept.WriteString(line)
 		}
 	}
@@ -257,16 +260,18 @@ func (i *Instance) includeSettingsLocked() error {
 	}
 	text += "\n" + include
 	if err := i.user.Rewrite(path, text); err != nil {
-		return fmt.Errorf("%w; add this line at the end of the file: %s", err, strings.TrimSpace(include))
+		return fmt.Errorf("%w; add at the end of the file: %s", err, strings.ReplaceAll(strings.TrimSpace(include), "\n", " and then "))
 	}
 	return nil
 }
 
 // includesSettings reports whether a line of postgresql.conf includes a settings file of
 // this package.
-func includesSettings(line string) bool {
+func includesSettings(line string) bool { return includesFile(line, settingsFile) }
+
+func includesFile(line, name string) bool {
 	file, ok := strings.CutPrefix(strings.TrimSpace(line), "include_if_exists '")
-	return ok && filepath.Base(strings.TrimSuffix(file, "'")) == settingsFile
+	return ok && filepath.Base(strings.TrimSuffix(file, "'")) == name
 }
 
 // quoteConf escapes a value for the quotes in postgresql.conf, which supports backslash

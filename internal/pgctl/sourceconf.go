@@ -37,7 +37,8 @@ func querySourceConfig(ctx context.Context, conn *pgx.Conn) (*sourceConfig, erro
 	}
 	c := &sourceConfig{settings: map[string]string{}}
 	rows, err := conn.Query(ctx, `SELECT name, current_setting(name) FROM pg_settings
-		WHERE source IN ('configuration file', 'command line') AND context <> 'internal' AND name <> ALL($1)`, notCopied)
+		WHERE source IN ('configuration file', 'command line') AND context <> 'internal' AND name <> ALL($1)
+		  AND coalesce(sourcefile, '') NOT LIKE '%/' || $2`, notCopied, SharedFile)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/walarchive"
+	"github.com/heliosdb/helios/server/internal/nodeconfig"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -36,6 +37,7 @@ type Agent struct {
 	probeConn  *sharedConn // for health checks
 	actionConn *sharedConn // for actions on the server
 	archive    *walarchive.Keeper
+	parameters *nodeconfig.Keeper
 
 	serverLock    chan struct{}  // holds one element while an action changes the server
 	wake          chan struct{}  // an element requests the next step at once
@@ -100,6 +102,8 @@ func New(cfg Config) (*Agent, error) {
 	a.probeConn, a.actionConn = newSharedConn(a.openSession), newSharedConn(a.openSession)
 	a.archive = a.newArchiveKeeper()
 	a.upgrade.wake = make(chan struct{}, 1)
+	a.parameters = a.newParameterKeeper()
+	pg.BeforeStart(a.parameters.BeforeStart)
 	if err := a.makeRelay(); err != nil {
 		return nil, err
 	}
@@ -184,6 +188,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.keepArchive(ctx) })
 	parts.Go(func() { cancel(a.followUpgrade(ctx)) })
 	parts.Go(func() { a.standInForReceiver(ctx) })
+	parts.Go(func() { a.parameters.Run(ctx) })
 	if a.cfg.State != nil {
 		parts.Go(func() { a.keepSlots(ctx) })
 	}

@@ -32,7 +32,7 @@ const checkupInterval = time.Second
 // addConditionLocked adds the condition of the node to a report that is otherwise complete.
 func (a *Agent) addConditionLocked(r *failover.Report) {
 	c, answers := &a.condition, r.Postgres == failover.ServerUp
-	r.Problems = slices.Clone(c.disks.problems)
+	r.Problems = slices.Concat(c.disks.problems, a.parameters.Problems())
 	if c.failure != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "postgres_ended", What: "PostgreSQL has ended: " + c.failure,

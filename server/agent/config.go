@@ -74,6 +74,11 @@ type Config struct {
 	CloneCommand     []string
 	CloneCommandOnly bool
 
+	// AllowParameters are the parameters that the node accepts from the cluster although they need its
+	// consent; a final * matches any rest of a name. AllowHBA is that consent for rules of pg_hba.conf.
+	AllowParameters []string
+	AllowHBA        bool
+
 	Self      failover.Member
 	Listener  net.Listener // for subscribers of the relay; nil for none
 	RelayAddr string       // host:port of Listener, for the local standby

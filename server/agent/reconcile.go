@@ -113,7 +113,11 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 	if did == last.of && a.clock() < last.until && !ends {
 		return did, errTooSoon
 	}
-	if err := a.perform(ctx, did.step, v.assignment); err != nil {
+	err := a.perform(ctx, did.step, v.assignment)
+	if v.assignment.Phase == failover.PhaseReady && !ends { // also after a failure, which new parameters may repair
+		a.parameters.Apply(ctx)
+	}
+	if err != nil {
 		return did, err
 	}
 	return did, a.reloadCertificates(ctx)

@@ -70,6 +70,9 @@ type Order struct {
 
 	Restart       *Restart `json:"restart,omitempty"`
 	CancelRestart bool     `json:"cancel_restart,omitempty"`
+
+	Parameters *ParametersPatch `json:"parameters,omitempty"`
+	HBA        *HBAPatch        `json:"hba,omitempty"`
 }
 
 // Name returns the name of the order, such as "switchover".
@@ -93,6 +96,10 @@ func (o Order) Name() string {
 		return "restart"
 	case o.CancelRestart:
 		return "cancel_restart"
+	case o.Parameters != nil:
+		return "parameters"
+	case o.HBA != nil:
+		return "hba"
 	case o.Reinit != "":
 		return "reinit"
 	case o.CancelReinit != "":

@@ -129,6 +129,7 @@ func routes() []route {
 	}
 	all = append(all, upgradeRoutes()...)
 	all = append(all, restartRoutes()...)
+	all = append(all, parameterRoutes()...)
 	return append(append(all, orders()...), probes()...)
 }
 

@@ -45,7 +45,9 @@ func TestDescriptionHasEveryRouteAndNoOther(t *testing.T) {
 
 func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 	answers := map[string]reflect.Type{
-		"Archive":  reflect.TypeFor[wal.Archive](),
+		"Archive":    reflect.TypeFor[wal.Archive](),
+		"Parameters": reflect.TypeFor[api.Parameters](), "Parameter": reflect.TypeFor[api.Parameter](), "HBA": reflect.TypeFor[api.HBA](),
+		"NodeNote": reflect.TypeFor[api.NodeNote](), "Difference": reflect.TypeFor[api.Difference](),
 		"Bulletin": reflect.TypeFor[topology.Bulletin](), "Confirmation": reflect.TypeFor[relay.Confirmation](),
 		"Done": reflect.TypeFor[api.Done](), "Error": reflect.TypeFor[api.Error](), "Health": reflect.TypeFor[api.Health](),
 		"History": reflect.TypeFor[api.History](), "Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),
@@ -62,6 +64,7 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"Timing": reflect.TypeFor[api.Timing](), "Transition": reflect.TypeFor[api.Transition](), "WAL": reflect.TypeFor[relay.Status](),
 	}
 	orders := map[string]reflect.Type{
+		"ParametersPatch": reflect.TypeFor[api.ParametersPatch](), "HBAPatch": reflect.TypeFor[api.HBAPatch](),
 		"Failover": reflect.TypeFor[api.Failover](), "Maintenance": reflect.TypeFor[api.Maintenance](), "Nothing": reflect.TypeFor[struct{}](),
 		"SettingsPatch": reflect.TypeFor[api.SettingsPatch](), "Switchover": reflect.TypeFor[api.Switchover](), "Target": reflect.TypeFor[api.Target](),
 		"Upgrade": reflect.TypeFor[api.Upgrade](), "Rollback": reflect.TypeFor[api.Rollback](), "Restart": reflect.TypeFor[api.Restart](),
@@ -101,6 +104,11 @@ func TestDescriptionListsTheCodes(t *testing.T) {
 // bodies contains a valid body with all fields for each order. The names fit the cluster of
 // apifake.
 var bodies = map[string]string{
+	"/v1/parameters":         `{"set": {"work_mem": "8MB"}, "reset": ["jit"]}`,
+	"/v1/dry-run/parameters": `{"set": {"work_mem": "8MB"}, "reset": ["jit"]}`,
+	"/v1/hba":                `{"add": ["host a b all md5"], "remove": ["host a c all md5"], "first": true}`,
+	"/v1/dry-run/hba":        `{"add": ["host a b all md5"], "remove": ["host a c all md5"], "first": true}`,
+
 	"/v1/switchover":    `{"to": "n1"}`,
 	"/v1/failover":      `{"to": "n1", "force": true, "accept_loss": "n2"}`,
 	"/v1/promote":       `{"node": "n1"}`,

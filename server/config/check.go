@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover/consensus"
+	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
 // Limits of the settings.
@@ -85,6 +86,11 @@ func (c *Config) Check() error {
 
 // checkNode checks the identity and the directories of the node.
 func (c *Config) checkNode() error {
+	for _, pattern := range c.AllowParameters {
+		if err := pgconfig.CheckPattern(pattern); err != nil {
+			return fmt.Errorf("allow_parameters: %w", err)
+		}
+	}
 	switch {
 	case c.Name == "":
 		return errors.New("name: not set; choose a permanent name, such as --name n1")

@@ -37,6 +37,9 @@ type Config struct {
 	Insecure      bool    // true: accept connections without TLS from other machines
 	Network       Network // latency between the companions
 
+	AllowParameters []string // parameters of PostgreSQL that orders may set besides the harmless ones; a final * matches any rest
+	AllowHBA        bool     // true: orders may add rules to pg_hba.conf
+
 	PGBin         string        // directory of PostgreSQL's programs; "": search for them
 	Superuser     string        // role with which the companion connects to its own PostgreSQL
 	Fencing       Fencing       // behavior of commits while the companion is not running
@@ -161,6 +164,8 @@ func (c *Config) nodeKeys() []key {
 		{"token_file", (*text)(&c.TokenFile), "file with the token for orders through the API", "/etc/helios/token", ScopeNode},
 		{"read_token_file", (*text)(&c.ReadTokenFile), "file with the token for queries; without it, queries need no token", "/etc/helios/read_token", ScopeNode},
 		{"insecure", (*boolean)(&c.Insecure), "accept connections from other machines without TLS and authentication; only for a trusted network", "", ScopeNode},
+		{"allow_parameters", (*list)(&c.AllowParameters), "parameters of PostgreSQL that orders may set here although they name programs, libraries or files, or concern security", "archive_command,pg_stat_statements.*", ScopeNode},
+		{"allow_hba", (*boolean)(&c.AllowHBA), "let orders add rules to pg_hba.conf here, and so decide who can log in", "", ScopeNode},
 		{"network", choice(&c.Network, NetworkLAN, NetworkLANFast, NetworkWAN), "latency between companions; it determines how soon they replace a leader that does not respond", "lan | lan-fast | wan", ScopeNode},
 		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs, or one for each major version, with colons between them; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
 		{"superuser", (*text)(&c.Superuser), "PostgreSQL role with which the companion connects to its own server", "", ScopeNode},

@@ -19,6 +19,7 @@ func (p *picture) findings() []Finding {
 	for _, check := range []func(*picture) []Finding{
 		unreachable, quorum, twoPrimaries, voters, warnings, members, reported, replication, syncStandbys,
 		credentials, servers, pendingRestarts, localServer, openAccess, pausedReplay, archives, archiveState, slots, clocks, disks, certificates, disabled,
+		parameters,
 	} {
 		all = append(all, check(p)...)
 	}

@@ -11,20 +11,22 @@ import (
 
 // consequences says why each problem that a companion reports matters, by its code.
 var consequences = map[string]string{
-	"commits_wait":     "no write is acknowledged",
-	"config_file":      whyConfigFile,
-	"disk_missing":     "PostgreSQL cannot read the data there, and may not start again",
-	"disk_space":       whyDiskSpace,
-	"hba_differs":      "the nodes admit different clients, so a failover changes who can log in",
-	"hook_failed":      "what the hook controls, such as a virtual IP, may not match the role of the node",
-	"limits_differ":    "a failover changes the limits for applications, and replicas with lower limits than their primary must restart",
-	"login_refused":    whyLogin,
-	"no_session":       "applications may be refused too, and the companion may be unable to promote or configure the server",
-	"postgres_ended":   "it serves no clients and cannot be promoted while the cause lasts",
-	"read_only":        "it refuses writes, also as the primary",
-	"refuses_sessions": "no client can connect; a primary is replaced if this lasts longer than promote_budget",
-	"replay_waits":     "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
-	"wrong_password":   whyLogin,
+	"commits_wait":           "no write is acknowledged",
+	"config_file":            whyConfigFile,
+	"disk_missing":           "PostgreSQL cannot read the data there, and may not start again",
+	"disk_space":             whyDiskSpace,
+	"hba_differs":            "the nodes admit different clients, so a failover changes who can log in",
+	"hba_not_applied":        "it admits other clients than the other nodes",
+	"hook_failed":            "what the hook controls, such as a virtual IP, may not match the role of the node",
+	"limits_differ":          "a failover changes the limits for applications, and replicas with lower limits than their primary must restart",
+	"login_refused":          whyLogin,
+	"no_session":             "applications may be refused too, and the companion may be unable to promote or configure the server",
+	"parameters_not_applied": "a failover to it changes the parameters",
+	"postgres_ended":         "it serves no clients and cannot be promoted while the cause lasts",
+	"read_only":              "it refuses writes, also as the primary",
+	"refuses_sessions":       "no client can connect; a primary is replaced if this lasts longer than promote_budget",
+	"replay_waits":           "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"wrong_password":         whyLogin,
 }
 
 const (

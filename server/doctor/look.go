@@ -53,6 +53,9 @@ func look(ctx context.Context, r Request) *picture {
 	var looking sync.WaitGroup
 	p.lookAtCompanions(ctx, r, &looking)
 	p.lookAtServers(ctx, r, &looking)
+	if p.Overview != nil {
+		looking.Go(func() { p.Parameters, _ = asked.Parameters(ctx) }) // an earlier release does not know the query
+	}
 	p.Local = lookHere(ctx, r, max(1, len(p.Companions)), began)
 	looking.Wait()
 	p.identifyServers()

@@ -39,6 +39,7 @@ type picture struct {
 	Companions []companionAnswer // one for each member
 	Servers    []serverAnswer    // queried over SQL
 	Local      machineAnswer
+	Parameters *api.Parameters // nil if they are unknown
 
 	secrets []string // to remove from findings
 }

@@ -166,7 +166,7 @@ func (a User) Replace(path string, content io.Reader, mode fs.FileMode, durable 
 	return err
 }
 
-// Rewrite replaces the content of an existing file. It keeps the owner, the mode, and a
+// Rewrite replaces the content of an existing file durably. It keeps the owner, the mode, and a
 // symbolic link.
 func (a User) Rewrite(path, content string) error {
 	target, err := filepath.EvalSymlinks(path)
@@ -181,7 +181,7 @@ func (a User) Rewrite(path, content string) error {
 	if of, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
 		owner = User{UID: int(of.Uid), GID: int(of.Gid), change: true}
 	}
-	return owner.Replace(target, strings.NewReader(content), info.Mode().Perm(), false)
+	return owner.Replace(target, strings.NewReader(content), info.Mode().Perm(), true)
 }
 
 // Prepare makes cmd run as the server's user. It removes the PG* environment variables, because

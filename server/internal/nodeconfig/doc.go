@@ -1,0 +1,11 @@
+// Package nodeconfig gives one node's PostgreSQL server the parameters and the rules of pg_hba.conf that
+// its cluster stores. The agent calls [Keeper.Apply] and [Keeper.BeforeStart]; other companions ask
+// through [Keeper.Try] and [Keeper.Inspect].
+//
+// # Invariants
+//
+//   - The node writes only what its own configuration allows, whatever the log or a clone contains.
+//   - The node's PostgreSQL has accepted a value before the node writes it.
+//   - Until the cluster has stored something, the node's files stay as they are.
+//   - No problem, log line or error contains a hidden value.
+package nodeconfig

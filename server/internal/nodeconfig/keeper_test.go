@@ -1,0 +1,61 @@
+package nodeconfig
+
+import (
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/server/internal/pgconfig"
+)
+
+// The log may contain what this node cannot accept: it was away when the others checked it.
+func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
+	if _, err := pgctl.FindBinaries(); err != nil && os.Getenv("CI") != "true" {
+		t.Skip("needs PostgreSQL:", err)
+	}
+	dir, err := pgctl.MakeTempDir("helios-nodeconfig-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	server, err := pgctl.New(pgctl.Config{Dir: filepath.Join(dir, "n1"), Detached: true, Spare: dir})
+	if err == nil {
+		err = server.Init(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wanted failover.PostgresConfig
+	k := New(Config{
+		Server: server, Superuser: "postgres", Policy: pgconfig.Policy{Parameters: []string{"shared_preload_libraries"}, HBA: true},
+		Wanted: func() (failover.PostgresConfig, bool) { return wanted, true }, Log: slog.New(slog.DiscardHandler),
+	})
+	const rule = "host shop app all reject"
+	wanted = failover.PostgresConfig{Revision: 1, Parameters: map[string]string{"work_mem": "8MB", "geqo": "off"}, HBA: []string{rule}}
+	k.BeforeStart(t.Context())
+	wanted = failover.PostgresConfig{Revision: 2, HBA: []string{"host all all all reject"}, Parameters: map[string]string{
+		"work_mem": "lots", "jit": "off", "archive_command": "s3cret", "shared_preload_libraries": "s3cret", "include": "s3cret",
+		"max_connections": "300", "superuser_reserved_connections": "200",
+	}}
+	k.BeforeStart(t.Context())
+
+	written, err := k.Written()
+	want := map[string]string{"work_mem": "8MB", "jit": "off", "max_connections": "300", "superuser_reserved_connections": "200"}
+	if err != nil || !maps.Equal(written.Parameters, want) || strings.Join(written.HBA, ";") != rule {
+		t.Errorf("written: %+v, %v; want %v and the first rule", written, err, want)
+	}
+	var told string
+	for _, p := range k.Problems() {
+		told += p.What + "\n"
+	}
+	for _, part := range []string{"work_mem: invalid value", "archive_command: not in allow_parameters", "shared_preload_libraries: ", "include: ", "could lock out"} {
+		if !strings.Contains(told, part) || strings.Contains(told, "s3cret") {
+			t.Errorf("problems: %swant %q and no secret", told, part)
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package pgconfig
+
+import "strings"
+
+// names returns the set of the words in a text.
+func names(text string) map[string]bool {
+	set := map[string]bool{}
+	for name := range strings.FieldsSeq(text) {
+		set[name] = true
+	}
+	return set
+}
+
+// open are the parameters of PostgreSQL 13 to 19 that every order may set. They tune resources, plans,
+// vacuum and formats. None of them names a program, a library, a file or a schema, changes who may
+// log in or read, writes statements to the log, or gives up the durability of commits.
+var open = names(`
+max_connections superuser_reserved_connections reserved_connections
+tcp_keepalives_count tcp_keepalives_idle tcp_keepalives_interval tcp_user_timeout client_connection_check_interval
+
+shared_buffers huge_pages huge_page_size temp_buffers work_mem hash_mem_multiplier maintenance_work_mem autovacuum_work_mem
+logical_decoding_work_mem min_dynamic_shared_memory vacuum_buffer_usage_limit temp_file_limit max_files_per_process
+max_prepared_transactions max_notify_queue_pages commit_timestamp_buffers multixact_member_buffers multixact_offset_buffers
+notify_buffers serializable_buffers subtransaction_buffers transaction_buffers
+bgwriter_delay bgwriter_flush_after bgwriter_lru_maxpages bgwriter_lru_multiplier backend_flush_after
+effective_io_concurrency maintenance_io_concurrency io_combine_limit io_max_combine_limit io_max_concurrency io_method io_workers
+io_max_workers io_min_workers
+max_worker_processes max_parallel_workers max_parallel_workers_per_gather max_parallel_maintenance_workers parallel_leader_participation
+
+wal_level wal_buffers wal_compression wal_init_zero wal_recycle wal_skip_threshold wal_writer_delay wal_writer_flush_after
+commit_delay commit_siblings checkpoint_completion_target checkpoint_flush_after checkpoint_timeout checkpoint_warning
+max_wal_size min_wal_size archive_timeout recovery_prefetch wal_decode_buffer_size summarize_wal wal_summary_keep_time
+max_wal_senders max_replication_slots wal_keep_size max_slot_wal_keep_size idle_replication_slot_timeout track_commit_timestamp
+max_standby_archive_delay max_standby_streaming_delay hot_standby_feedback
+max_logical_replication_workers max_sync_workers_per_subscription max_parallel_apply_workers_per_subscription
+
+enable_async_append enable_bitmapscan enable_distinct_reordering enable_eager_aggregate enable_gathermerge enable_group_by_reordering
+enable_hashagg enable_hashjoin enable_incremental_sort enable_indexonlyscan enable_indexscan enable_material enable_memoize
+enable_mergejoin enable_nestloop enable_parallel_append enable_parallel_hash enable_partition_pruning enable_partitionwise_aggregate
+enable_partitionwise_join enable_presorted_aggregate enable_self_join_elimination enable_seqscan enable_sort enable_tidscan
+seq_page_cost random_page_cost cpu_tuple_cost cpu_index_tuple_cost cpu_operator_cost parallel_setup_cost parallel_tuple_cost
+min_parallel_index_scan_size min_parallel_table_scan_size effective_cache_size
+jit jit_above_cost jit_inline_above_cost jit_optimize_above_cost
+geqo geqo_effort geqo_generations geqo_pool_size geqo_seed geqo_selection_bias geqo_threshold
+default_statistics_target constraint_exclusion cursor_tuple_fraction from_collapse_limit join_collapse_limit plan_cache_mode
+recursive_worktable_factor synchronize_seqscans
+
+log_autovacuum_min_duration log_checkpoints log_connections log_disconnections log_duration log_line_prefix log_lock_waits
+log_recovery_conflict_waits log_rotation_age log_rotation_size log_startup_progress_interval log_temp_files log_timezone
+track_activities track_activity_query_size track_cost_delay_timing track_counts track_functions track_io_timing track_wal_io_timing
+compute_query_id stats_fetch_consistency update_process_title
+
+autovacuum autovacuum_max_workers autovacuum_worker_slots autovacuum_naptime autovacuum_analyze_scale_factor
+autovacuum_analyze_threshold autovacuum_freeze_max_age autovacuum_multixact_freeze_max_age autovacuum_vacuum_cost_delay
+autovacuum_vacuum_cost_limit autovacuum_vacuum_insert_scale_factor autovacuum_vacuum_insert_threshold
+autovacuum_vacuum_max_threshold autovacuum_vacuum_scale_factor autovacuum_vacuum_threshold
+vacuum_cost_delay vacuum_cost_limit vacuum_cost_page_dirty vacuum_cost_page_hit vacuum_cost_page_miss vacuum_failsafe_age
+vacuum_freeze_min_age vacuum_freeze_table_age vacuum_max_eager_freeze_failure_rate vacuum_multixact_failsafe_age
+vacuum_multixact_freeze_min_age vacuum_multixact_freeze_table_age vacuum_truncate
+
+statement_timeout lock_timeout transaction_timeout idle_in_transaction_session_timeout idle_session_timeout deadlock_timeout
+max_locks_per_transaction max_pred_locks_per_page max_pred_locks_per_relation max_pred_locks_per_transaction
+default_toast_compression gin_pending_list_limit
+datestyle intervalstyle timezone extra_float_digits lc_monetary lc_numeric lc_time`)
+
+const (
+	byCompanion = "the companion manages it"
+	byNode      = "it belongs to one node: set it in that node's configuration"
+)
+
+// refusedNames are the names that no order may set, with the reason.
+var refusedNames = map[string]map[string]bool{
+	byCompanion: names(`
+		hot_standby wal_log_hints synchronous_standby_names default_transaction_read_only primary_conninfo primary_slot_name
+		synchronized_standby_slots sync_replication_slots wal_retrieve_retry_interval wal_receiver_timeout
+		wal_receiver_status_interval wal_sender_timeout promote_trigger_file recovery_target recovery_target_action
+		recovery_target_inclusive recovery_target_lsn recovery_target_name recovery_target_time recovery_target_timeline recovery_target_xid`),
+	byNode: names(`
+		port listen_addresses unix_socket_directories unix_socket_group unix_socket_permissions data_directory config_file hba_file
+		ident_file external_pid_file ssl ssl_ca_file ssl_cert_file ssl_key_file recovery_min_apply_delay local_preload_libraries`),
+	"it is a directive, not a parameter": names(`include include_dir include_if_exists`),
+	"it belongs to one session":          names(`role session_authorization seed transaction_isolation transaction_read_only transaction_deferrable`),
+}
+
+// refusal returns why no order may set a parameter; "" if orders may.
+func refusal(name string) string {
+	for why, set := range refusedNames {
+		if set[name] {
+			return why
+		}
+	}
+	if strings.HasPrefix(name, "helios.") {
+		return byCompanion
+	}
+	return ""
+}
+
+// floors are the lowest values of some parameters. The companion needs sessions, and raises the other
+// two limits to 32 anyway.
+var floors = map[string]int64{"max_connections": 20, "max_wal_senders": 32, "max_replication_slots": 32}
