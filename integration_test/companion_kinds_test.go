@@ -25,8 +25,8 @@ func withFlags(flags map[string][]string) func(*companions.Node) error {
 	}
 }
 
-// restartWith restarts a companion with other flags of its own.
-func restartWith(t *testing.T, n *companions.Node, drop string, add ...string) {
+// restartWithFlags restarts a companion with other flags of its own.
+func restartWithFlags(t *testing.T, n *companions.Node, drop string, add ...string) {
 	t.Helper()
 	pgtest.OK(t, n.StopCompanion())
 	n.Flags = append(slices.DeleteFunc(n.Flags, func(flag string) bool { return flag == drop }), add...)
@@ -143,7 +143,7 @@ func TestADelayIsAddedAndRemoved(t *testing.T) {
 			return strings.Contains(fmt.Sprint(clusterOf(t, db).Status().Nodes), "delayed") == want
 		})
 	}
-	restartWith(t, n, "", "--apply_delay=90m")
+	restartWithFlags(t, n, "", "--apply_delay=90m")
 	await(t, "PostgreSQL to have the delay", func() bool { return valueOn(t, n, "SHOW recovery_min_apply_delay") == "90min" })
 	awaitRefusal(true)
 	execOn(t, primary, "CREATE TABLE late ()")
@@ -151,7 +151,7 @@ func TestADelayIsAddedAndRemoved(t *testing.T) {
 	execOn(t, primary, "CREATE TABLE later ()")
 	awaitReceived(t, c, primary, n)
 
-	restartWith(t, n, "--apply_delay=90m")
+	restartWithFlags(t, n, "--apply_delay=90m")
 	awaitHealthRoute(t, n, "/replica", http.StatusOK, "")
 	awaitRefusal(false)
 	execOn(t, primary, "CREATE TABLE latest ()")
