@@ -45,13 +45,14 @@ type upgradeOperator struct {
 	program string
 }
 
-// start starts helios with the arguments in line. The result waits for its end, and returns its output.
-func (o upgradeOperator) start(line string) (wait func() (string, error)) {
+// start starts helios with the arguments in line and more. The result waits for its end, and returns its output.
+func (o upgradeOperator) start(line string, more ...string) (wait func() (string, error)) {
 	var addrs []string
 	for _, n := range o.Nodes {
 		addrs = append(addrs, n.Companion)
 	}
 	cmd := osexec.CommandContext(o.t.Context(), o.program, strings.Fields(line)...)
+	cmd.Args = append(cmd.Args, more...)
 	cmd.Env = append(os.Environ(), "HELIOS_COMPANION="+strings.Join(addrs, ","))
 	for _, flag := range o.Nodes[0].Flags {
 		if dir, ok := strings.CutPrefix(flag, "--tls="); ok {
@@ -102,6 +103,16 @@ func (o upgradeOperator) besideData(pattern string) []string {
 	return found
 }
 
+// awaitConversion returns the new data directory of pg_upgrade when that has started a server there.
+func (o upgradeOperator) awaitConversion() string {
+	var found []string
+	await(o.t, "pg_upgrade to start the new server", func() bool {
+		found = o.besideData("*.upgrading-*/postmaster.opts")
+		return len(found) > 0
+	})
+	return filepath.Dir(found[0])
+}
+
 // markAndCount writes a row through a running driver, and expects that its next reads see want rows.
 func markAndCount(t *testing.T, db *sql.DB, want int) {
 	t.Helper()
@@ -117,13 +128,13 @@ func markAndCount(t *testing.T, db *sql.DB, want int) {
 	}
 }
 
-// A cluster is upgraded under load, rolled back after a failover, and upgraded again, while the companion
-// that runs pg_upgrade is killed. One driver runs all the time.
+// Under load, pg_upgrade fails once and then succeeds. The cluster is rolled back after a failover, and
+// upgraded again, while the companion that runs pg_upgrade is killed. One driver runs all the time.
 func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	older, newer := newerPostgres(t)
 	program := filepath.Join(t.TempDir(), "helios")
 	buildGo(t, program, modulePath+"/cmd/helios")
-	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--pg_bin=" + older.Dir + ":" + newer.Dir, "--replication_mode=semisync", "--lease=4s"}})
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--pg_bin=" + older.Dir + ":" + newer.Dir, "--replication_mode=semisync", "--lease=4s", "--allow_hba"}})
 	o := upgradeOperator{&countedCluster{t: t, Cluster: c}, program}
 	start := fmt.Sprint("upgrade start ", newer.Major())
 	k := startLedgerWriters(t, c, 1)
@@ -132,17 +143,30 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	for _, n := range c.Nodes {
 		o.on(n, "ALTER SYSTEM SET cluster_name = '"+n.Name+"'")
 	}
+	o.expect("parameters set work_mem=7MB", true)
+	_, err := o.start("hba add", "host all app 10.1.0.0/16 scram-sha-256")()
+	pgtest.OK(t, err)
 	var password string
 	pgtest.OK(t, k.db.QueryRowContext(t.Context(), "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'").Scan(&password))
 	expectState := func(b pgctl.Binaries, marks int) {
 		t.Helper()
 		o.expectOnAll(`SELECT concat_ws(' ', current_setting('server_version_num'), current_setting('cluster_name'), current_setting('fsync'),
-			(SELECT count(*) FROM marks), rolpassword) FROM pg_authid WHERE rolname = 'app'`,
-			func(n *companions.Node) string { return fmt.Sprintf("%d %s on %d %s", b.Version, n.Name, marks, password) })
+			current_setting('work_mem'), (SELECT address FROM pg_hba_file_rules WHERE user_name = '{app}'), (SELECT count(*) FROM marks), rolpassword)
+			 FROM pg_authid WHERE rolname = 'app'`,
+			func(n *companions.Node) string {
+				return fmt.Sprintf("%d %s on 7MB 10.1.0.0 %d %s", b.Version, n.Name, marks, password)
+			})
 	}
 	markAndCount(t, k.db, 1)
 
 	o.expect("upgrade start 42 --dry-run", false, "the programs of PostgreSQL 42 were not found")
+	failed := o.start(start)
+	pgtest.OK(t, os.Remove(filepath.Join(o.awaitConversion(), "PG_VERSION")))
+	if out, err := failed(); err == nil || !strings.Contains(out, "the upgrade was rolled back") {
+		t.Fatalf("helios %s: %v; want a rollback after the failure of pg_upgrade", start, err)
+	}
+	markAndCount(t, k.db, 1)
+
 	o.expect(start, true, "trial:", "is the primary")
 	markAndCount(t, k.db, 2)
 	k.await(20)
@@ -161,18 +185,13 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	rolledBack := o.start("upgrade rollback --accept_loss")
 	await(t, "the rollback to begin", func() bool { return len(o.besideData("*.diverged-*")) > 0 })
 	pgtest.OK(t, first.Start())
-	_, err := rolledBack()
+	_, err = rolledBack()
 	pgtest.OK(t, err)
 	markAndCount(t, k.db, 2)
 	expectState(older, 2)
 
 	upgraded := o.start(start)
-	var upgrading []string
-	await(t, "pg_upgrade to start the new server", func() bool {
-		upgrading = o.besideData("*.upgrading-*/postmaster.opts")
-		return len(upgrading) > 0
-	})
-	name, _, _ := strings.Cut(filepath.Base(filepath.Dir(upgrading[0])), ".")
+	name, _, _ := strings.Cut(filepath.Base(o.awaitConversion()), ".")
 	pgtest.OK(t, c.Node(name).KillCompanion())
 	pgtest.OK(t, c.Node(name).Start())
 	_, err = upgraded()

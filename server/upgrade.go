@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
@@ -85,7 +86,7 @@ func (s *Server) planUpgrade(ctx context.Context, o api.Order) (c failover.Comma
 	case !u.Open():
 		err = refused("helios upgrade start begins one", "no major upgrade is under way")
 	case o.FinishUpgrade:
-		step, steps, err = s.planFinish(state)
+		step, steps, err = s.planFinish(ctx, state)
 	default:
 		step, steps, err = planRollback(u, o)
 	}
@@ -116,7 +117,7 @@ func (s *Server) planBeginning(ctx context.Context, state *failover.State, o api
 	if state.Paused {
 		return step, nil, refused("run helios resume", "the cluster is paused")
 	}
-	if _, lacking := s.replicasFollowing(state); len(lacking) > 0 {
+	if lacking := s.awaitReplicas(ctx, state, len(state.Members)); len(lacking) > 0 {
 		return step, nil, refused("repair or remove them first; helios status shows why", "an upgrade needs all replicas, and these do not follow the primary: %s", strings.Join(lacking, ", "))
 	}
 	if err := s.requireFormat(ctx, failover.FormatOperations, "helios upgrade"); err != nil {
@@ -180,7 +181,23 @@ func (s *Server) checkUpgrade(ctx context.Context, state *failover.State, to int
 	return answers, nil
 }
 
-// replicasFollowing returns the replicas that run on the cluster's timeline, and the other ones.
+// awaitReplicas waits until enough replicas follow the primary, or all of them, because a new leader has no
+// reports at first. If they do not, it returns the other ones.
+func (s *Server) awaitReplicas(ctx context.Context, state *failover.State, enough int) []string {
+	ctx, cancel := context.WithTimeout(ctx, silentAfter)
+	defer cancel()
+	for {
+		following, lacking := s.replicasFollowing(state)
+		if len(following) >= enough {
+			return nil
+		}
+		if len(lacking) == 0 || wait.For(ctx, 50*time.Millisecond) != nil {
+			return lacking
+		}
+	}
+}
+
+// replicasFollowing returns the replicas that stream, and the other ones.
 func (s *Server) replicasFollowing(state *failover.State) (following, lacking []string) {
 	b, _ := s.board.peek()
 	for _, m := range state.Members {
@@ -195,12 +212,12 @@ func (s *Server) replicasFollowing(state *failover.State) (following, lacking []
 	return following, lacking
 }
 
-func (s *Server) planFinish(state *failover.State) (failover.UpgradeStep, []string, error) {
+func (s *Server) planFinish(ctx context.Context, state *failover.State) (failover.UpgradeStep, []string, error) {
 	step, u := failover.UpgradeStep{Stage: failover.UpgradeFinished}, state.Upgrade
 	if u.Offline() || state.Phase != failover.PhaseReady {
 		return step, nil, refused("helios upgrade status shows its progress", "no primary of PostgreSQL %d is ready", u.To)
 	}
-	if following, lacking := s.replicasFollowing(state); len(following) == 0 && len(lacking) > 0 {
+	if len(s.awaitReplicas(ctx, state, 1)) > 0 {
 		return step, nil, refused("wait until a replica is cloned", "%s would have the only copy of the data", state.Primary)
 	}
 	return step, []string{fmt.Sprintf("delete the data of PostgreSQL %d on all nodes: no rollback is possible afterwards", u.From)}, nil

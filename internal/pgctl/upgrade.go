@@ -234,6 +234,10 @@ func (i *Instance) runPlain(ctx context.Context, dir string, input io.Reader, pa
 // complaintLimit is the number of bytes that an error quotes of each output of pg_upgrade.
 const complaintLimit = 1000
 
+// passwordOnward matches the rest of a line after the word "password". The logs of pg_upgrade quote the
+// statements that create roles and user mappings.
+var passwordOnward = regexp.MustCompile(`(?i)(password).*`)
+
 // upgradeComplaint returns what pg_upgrade has printed after its last successful step, on one line. It adds
 // the end of the reports that this text names, because their directories are removed.
 func upgradeComplaint(printed, work, made string) string {
@@ -241,6 +245,7 @@ func upgradeComplaint(printed, work, made string) string {
 		printed = printed[at+len(" ok\n"):]
 	}
 	tail := func(text string) string {
+		text = passwordOnward.ReplaceAllString(text, "$1 …")
 		return strings.ToValidUTF8(strings.Join(strings.Fields(text[max(0, len(text)-complaintLimit):]), " "), "")
 	}
 	complaint := tail(printed)

@@ -120,3 +120,12 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	ok(t, i.DropFormer())
 	expectOnly(newer)
 }
+
+func TestTheComplaintOfPgUpgradeHasItsReportButNoPassword(t *testing.T) {
+	work := t.TempDir()
+	ok(t, os.WriteFile(filepath.Join(work, "utility.log"), []byte("ALTER ROLE app PASSWORD 'secret';\nERROR:  no space\n"), 0o600))
+	got := upgradeComplaint("Checking   ok\nRestoring roles\nSee utility.log\n", work, work)
+	if want := "Restoring roles See utility.log [utility.log: ALTER ROLE app PASSWORD … ERROR: no space]"; got != want {
+		t.Errorf("upgradeComplaint = %q, want %q", got, want)
+	}
+}
