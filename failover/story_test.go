@@ -36,6 +36,7 @@ import (
 //	commit / refuse why       the outcome of the oldest proposal
 //	auto commit / auto seal   from now on, proposals are committed and alive nodes answer seals at once
 //	found n1 / join n4 key=value / leave n4 / pause / resume / switchover [n2] / settings key=value
+//	restart                             the primary is to be restarted in place
 //	forced [n2] why … / ordered n2      a failover with and without force
 func TestStories(t *testing.T) {
 	story.Tell(t, func(t *testing.T, file string) {
@@ -190,6 +191,8 @@ func (s *stage) command(line string, words []string) bool {
 		if len(words) > 1 {
 			c.Switchover.To = words[1]
 		}
+	case "restart":
+		c.Restart = &RestartChange{Restart: Restart{ID: "a", Revision: 1, Status: RestartRunning}, Primary: RestartInPlace}
 	case "settings":
 		to := s.log.Settings
 		for _, word := range words[1:] {

@@ -49,8 +49,10 @@ type limitsTurn struct {
 	since     time.Duration // when it began to wait
 }
 
-// turnPatience is how long a standby waits for each standby before it.
-const turnPatience = 30 * time.Second
+const (
+	turnPatience    = 30 * time.Second // how long a standby waits for each standby before it
+	unknownPatience = 5 * time.Second  // how long for one without a report, which a new leader may not have yet
+)
 
 // due reports whether the standby of the report may restart: the standbys before it have replayed the
 // record at which it has paused, or have had their time. primary is "" while no node is elected.
@@ -65,7 +67,10 @@ func (t *limitsTurn) due(self failover.Report, primary string, b *topology.Bulle
 	waits := false
 	for i := range b.Nodes {
 		n := &b.Nodes[i]
-		if n.Name >= self.Node || n.Name == primary || n.Role == "witness" || n.State == "unknown" || n.ApplyDelay != "" {
+		if n.Name >= self.Node || n.Name == primary || n.Role == "witness" || n.ApplyDelay != "" {
+			continue
+		}
+		if n.State == "unknown" && now-t.since >= unknownPatience {
 			continue
 		}
 		patience += turnPatience
