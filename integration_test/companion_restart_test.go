@@ -252,13 +252,13 @@ func TestRestartsWithWrongConfigurations(t *testing.T) {
 	auto := filepath.Join(replicas[0].Dir, "postgresql.auto.conf")
 	good, err := os.ReadFile(auto)
 	pgtest.OK(t, err)
-	for line, want := range map[string]string{"max_connections = 'many'": "invalid value", "max_connections = 2": "reserved connections"} {
+	for line, want := range map[string]string{"max_connections = 'many'": "invalid value", "max_connections = 2": "superuser_reserved_connections"} {
 		pgtest.OK(t, pgctl.WriteFile(auto, string(good)+line+"\n"))
 		refused(api.Restart{All: true}, want)
 	}
 
-	// Only a start shows that a file is no library.
-	pgtest.OK(t, pgctl.WriteFile(auto, string(good)+"shared_preload_libraries = '"+auto+"'\n"))
+	// Only a start opens sockets.
+	pgtest.OK(t, pgctl.WriteFile(auto, string(good)+"unix_socket_group = 'no such group'\n"))
 	o := c.until(c.begin(api.Restart{All: true, Limit: api.Duration(3 * time.Second)}), func(*failover.Restart) bool { return false })
 	if o.Status != failover.RestartFailed || o.Steps[1].Status != failover.RestartPlanned {
 		t.Errorf("the restart is %+v, want it failed at its first step", o)

@@ -3,7 +3,6 @@ package pgctl
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -132,7 +131,7 @@ func (p *programs) installed(b Binaries) int {
 }
 
 // CheckStart returns an error if the server would not start with the programs and the configuration
-// files that are on disk. The server may be running. The program postgres itself reads the files,
+// files that are on disk. The server may be running. The program postgres itself checks them,
 // because pg_file_settings shows the same error for a wrong value as for one that waits for a restart.
 func (i *Instance) CheckStart(ctx context.Context) error {
 	b, err := inspect(i.Binaries().Dir)
@@ -142,28 +141,24 @@ func (i *Instance) CheckStart(ctx context.Context) error {
 	if major := dataMajor(i.cfg.Dir); b.Major() != major {
 		return fmt.Errorf("the programs in %s are those of PostgreSQL %d, and the data needs PostgreSQL %d", b.Dir, b.Major(), major)
 	}
-	names := []string{"wal_level", "max_connections", "superuser_reserved_connections"}
-	if b.Major() >= 16 {
-		names = append(names, "reserved_connections")
+	if _, err := i.configured(ctx, "max_connections"); err != nil { // a trial would skip a line that is no setting
+		return err
 	}
-	set := map[string]string{}
-	for _, name := range names {
-		if set[name], err = i.configured(ctx, name); err != nil {
-			return err
-		}
+	shared, _, err := i.Shared()
+	if err != nil {
+		return err
 	}
-	return checkTogether(set)
-}
-
-// checkTogether returns an error for the combinations of settings that the postmaster refuses after
-// postgres -C has ended (PostmasterMain in postmaster.c).
-func checkTogether(set map[string]string) error {
-	reserved := limitValue(set["superuser_reserved_connections"]) + limitValue(set["reserved_connections"])
-	switch {
-	case set["wal_level"] == "minimal":
-		return errors.New("wal_level is minimal, which permits no replication")
-	case reserved >= limitValue(set["max_connections"]):
-		return fmt.Errorf("max_connections is %s, and must be more than the %d reserved connections", set["max_connections"], reserved)
+	next, err := i.nextSettings(shared)
+	if err != nil {
+		return i.failed(err)
 	}
-	return nil
+	if err := cmp.Or(i.checkLogDirectory(next), i.checkSlots(ctx, next)); err != nil {
+		return err
+	}
+	// The running server has the memory for its buffers, and there may be no more.
+	out, err := i.trial(ctx, map[string]string{"postgresql.conf": confText(i.forTrial(next))}, []string{"unix_socket_directories=", "shared_buffers=16MB", "huge_pages=off"})
+	if err != nil {
+		return i.failed(err)
+	}
+	return judgeTrial(out, parametersPassed, nil)
 }

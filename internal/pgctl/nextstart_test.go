@@ -27,8 +27,10 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 		{"a limit", first + "MAX_CONNECTIONS = 0x20", "[] {30 32}", ""},
 		{"the command line wins", first + "max_files_per_process = 600", "[] {30 30}", ""},
 		{"a wrong value", first + "max_connections = many", "", "invalid value"},
-		{"too few connections", first + "max_connections = 3", "", "reserved connections"},
-		{"no replication", first + "wal_level = minimal", "", "wal_level is minimal"},
+		{"too few connections", first + "max_connections = 3", "", "superuser_reserved_connections"},
+		{"no replication", first + "wal_level = minimal", "", "wal_level"},
+		{"no setting", first + "a = b = c", "", "syntax error"},
+		{"no library", first + "shared_preload_libraries = '" + auto + "'", "", "could not load library"},
 	} {
 		ok(t, i.user.Rewrite(auto, tt.lines+"\n"))
 		next, err := i.NextStart(ctx, conn)
