@@ -177,6 +177,7 @@ func (f *backfill) passFrame(size int) error {
 // send sends WAL from the source, but not beyond what the relay itself has received. The
 // subscriber gets the rest from the buffer.
 func (f *backfill) send(data []byte) error {
+	f.st.r.replicator.backfilled.Add(int64(len(data)))
 	if most := f.at.Behind(f.st.r.buffer.Head()); uint64(len(data)) > most {
 		data, f.ahead = data[:most], true
 	}

@@ -13,8 +13,9 @@
 //
 //   - The relay sends only WAL that it received, and the source sends only WAL that it has
 //     flushed. The buffer holds the WAL of one branch of history, in order and without gaps.
-//   - The source never waits for a subscriber. A subscriber that falls behind the buffer gets
-//     its WAL from disk or from the source until it has caught up.
+//   - No subscriber waits for a slower one. A subscriber that falls behind the buffer gets
+//     its WAL from disk or from the source until it has caught up. The relay reads more slowly only
+//     if even its fastest subscriber would fall behind, and no commit waits for the relay alone.
 //   - A confirmation counts only in a session on the current timeline. It counts only up to the
 //     end of the WAL that was sent in the session, or to the start of the session if none was
 //     sent. A standby on an abandoned branch may report higher positions. If these

@@ -39,7 +39,7 @@ func (r *Relay) receive(ctx context.Context, c *candidate) (wal.Position, error)
 	defer answering.Wait()
 	defer stop()
 	answering.Go(func() { in.answer(telling) })
-	next, err := in.run()
+	next, err := in.run(ctx)
 	if in.leave.Load() && err != nil {
 		return next, fmt.Errorf("relay: the source shuts down while WAL is unconfirmed: %w", err)
 	}
@@ -47,9 +47,11 @@ func (r *Relay) receive(ctx context.Context, c *candidate) (wal.Position, error)
 }
 
 // run handles the messages of the source.
-func (in *receiver) run() (wal.Position, error) {
-	client := in.c.client
+func (in *receiver) run(ctx context.Context) (wal.Position, error) {
+	client, pace := in.c.client, pacer{r: in.r}
+	alive := func() { in.heard.Store(time.Now().UnixNano()) } // a source that is not read is not silent
 	for {
+		pace.wait(ctx, alive)
 		e, err := client.Next()
 		if err != nil {
 			return wal.Position{}, err

@@ -38,8 +38,9 @@ type Relay struct {
 	known        chan struct{}          // closed once branch is set
 	source       atomic.Pointer[sourceState]
 	sources      atomic.Pointer[sourceList]
-	behindRelay  atomic.Bool // the source is a relay
-	startOver    atomic.Bool // the relay must discard its WAL and start over with the source's history
+	behindRelay  atomic.Bool  // the source is a relay
+	startOver    atomic.Bool  // the relay must discard its WAL and start over with the source's history
+	ahead        atomic.Int32 // number of subscribers that wait until the relay has reached their position
 	users        atomic.Pointer[map[string]replication.Verifier]
 	resume       chan struct{} // capacity 1; an element means that the sources have changed, or that salvaging is set
 	salvaging    atomic.Pointer[salvage]

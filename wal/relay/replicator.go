@@ -38,6 +38,7 @@ type Replicator struct {
 	released  atomic.Bool   // the next status update must be sent even if nothing has changed
 
 	compressed counter
+	backfilled atomic.Int64 // see Metrics.Backfilled
 }
 
 // A counter counts frames and their bytes.
@@ -400,6 +401,7 @@ type Metrics struct {
 	Tail            wal.LSN             `json:"tail"`
 	Entries         int64               `json:"entries"`          // messages with WAL that arrived
 	Bytes           int64               `json:"bytes"`            // bytes of WAL in these messages
+	Backfilled      int64               `json:"backfilled"`       // bytes of WAL that the source has sent for subscribers behind the buffer
 	Memory          int64               `json:"memory"`           // bytes of memory that hold WAL
 	Frames          int64               `json:"frames"`           // frames built; one may be sent to several relays
 	FramesReused    int64               `json:"frames_reused"`    // frames sent again to another relay
@@ -434,7 +436,7 @@ func (r *Replicator) Metrics() Metrics {
 		Head: b.Head, Tail: b.Tail, Entries: b.Appends, Bytes: b.Bytes, Memory: b.Memory,
 		Frames: r.compressed.frames.Load(), FramesReused: r.compressed.reused.Load(),
 		FrameBytes: r.compressed.raw.Load(), CompressedBytes: r.compressed.sent.Load(), Ratio: 1,
-		Confirmed: r.Confirmed(),
+		Confirmed: r.Confirmed(), Backfilled: r.backfilled.Load(),
 	}
 	if m.CompressedBytes > 0 {
 		m.Ratio = float64(m.FrameBytes) / float64(m.CompressedBytes)

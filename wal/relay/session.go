@@ -444,6 +444,8 @@ const headWait = 2 * time.Second
 
 // awaitHead waits until the relay has received WAL up to the given position.
 func (s *session) awaitHead(ctx context.Context, at wal.LSN) error {
+	s.r.ahead.Add(1)
+	defer s.r.ahead.Add(-1)
 	wait := time.NewTimer(headWait)
 	defer wait.Stop()
 	for {

@@ -28,8 +28,11 @@ const (
 	fastLink = 125e6
 	// zstdPerWait is the time for Zstandard that a stream earns by waiting, as a multiple of the wait.
 	zstdPerWait = 8
-	// maxZstdBudget limits the budget in both directions, so that it soon follows a change of the link.
+	// maxZstdBudget limits the budget, so that it soon follows a change of the link.
 	maxZstdBudget = 50 * time.Millisecond
+	// maxZstdDebt limits the budget below zero. A stream that was fast must wait for a quarter of a second,
+	// which is longer than a busy machine leaves a process waiting.
+	maxZstdDebt = zstdPerWait * 250 * time.Millisecond
 )
 
 // A zstdBudget is the time that a stream may spend on Zstandard. Zstandard makes smaller frames than LZ4,
@@ -53,5 +56,5 @@ func (b *zstdBudget) earn(n, size int, writing time.Duration) {
 		return // the write of a small frame does not show the speed of the link
 	}
 	wait := writing - time.Duration(size)*(time.Second/fastLink)
-	*b = zstdBudget(min(max(time.Duration(*b)+zstdPerWait*wait, -maxZstdBudget), maxZstdBudget))
+	*b = zstdBudget(min(max(time.Duration(*b)+zstdPerWait*wait, -maxZstdDebt), maxZstdBudget))
 }

@@ -141,10 +141,16 @@ func TestTheZstdBudgetIsLimited(t *testing.T) {
 	if b.earn(minZstd, minZstd, time.Hour); time.Duration(b) != maxZstdBudget {
 		t.Errorf("after a pause of an hour the budget is %v, want %v", time.Duration(b), maxZstdBudget)
 	}
-	for range 1000 {
+	for range 10_000 {
 		b.earn(minZstd, minZstd, 0)
 	}
-	if time.Duration(b) != -maxZstdBudget {
-		t.Errorf("after many fast writes the budget is %v, want %v", time.Duration(b), -maxZstdBudget)
+	if time.Duration(b) != -maxZstdDebt {
+		t.Errorf("after many fast writes the budget is %v, want %v", time.Duration(b), -maxZstdDebt)
+	}
+	if b.earn(minZstd, minZstd, 50*time.Millisecond); b.allows(minZstd) {
+		t.Error("one write that has waited for a busy peer allows Zstandard on a fast link")
+	}
+	if b.earn(minZstd, minZstd, 250*time.Millisecond); !b.allows(minZstd) {
+		t.Error("a link that has become slow gets no Zstandard")
 	}
 }

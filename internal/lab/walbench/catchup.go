@@ -12,6 +12,7 @@ import (
 const (
 	pathBackfill = "relay, from its source"
 	unitRecords  = "records/s"
+	unitSent     = "B sent/B" // WAL that the primary sends for each byte that the client needs
 )
 
 // catchup measures how fast a client receives WAL that it has missed: from the primary,
@@ -45,7 +46,7 @@ func (b *bench) catchup(ctx context.Context) (err error) {
 		{pathBackfill, u.backfill},
 		{pathTwo, u.through(pathTwo)},
 	}
-	units := []string{unitRate, unitRecords, unitSender, unitRelay, unitClient}
+	units := []string{unitRate, unitRecords, unitSent, unitSender, unitRelay, unitClient}
 	if err := u.fill(ctx); err != nil {
 		return err
 	}
@@ -144,7 +145,11 @@ func (u *catchup) through(name string) func(context.Context) (measure, error) {
 		bytes := float64(u.to - u.from)
 		m := measure{}
 		parts := map[string][]int{unitRelay: c.pids(), unitClient: {c.client.pid()}}
-		err := metered(m, bytes/giga, parts, func() error {
+		before, err := c.relays[0].status(ctx)
+		if err != nil {
+			return nil, err
+		}
+		err = metered(m, bytes/giga, parts, func() error {
 			begun := time.Now()
 			if err := c.refill(); err != nil {
 				return err
@@ -153,6 +158,11 @@ func (u *catchup) through(name string) func(context.Context) (measure, error) {
 			m[unitRate] = bytes / mega / time.Since(begun).Seconds()
 			return err
 		})
+		if err != nil {
+			return nil, err
+		}
+		after, err := c.relays[0].status(ctx)
+		m[unitSent] = float64(after.Bytes+after.Backfilled-before.Bytes-before.Backfilled) / bytes
 		return u.counted(m, err)
 	}
 }
