@@ -105,6 +105,13 @@ ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test
 bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, and with rivals (PKG=, BENCH=, COUNT=, DURATION=)
 	@scripts/bench
 
+.PHONY: bench-zones
+bench-zones: ## run twenty replicas in two zones, and print the bytes between the zones; needs root on Linux
+	@scripts/setup
+	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_ZONES=yes \
+		go test -short -count=1 -v -timeout=30m -run='^TestTwoZones$$' ./integration_test 2>&1 | \
+		tee zones.out | grep --line-buffered -E '^(--- |FAIL|\|)'
+
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME (30s)
 	@scripts/fuzz

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -152,6 +153,20 @@ func (n *Network) inside(name string, do func()) error {
 	}
 	runtime.UnlockOSThread()
 	return nil
+}
+
+// Traffic returns the bytes that a host has received from other hosts and sent to them, with all headers.
+func (n *Network) Traffic(name string) (received, sent int64, err error) {
+	var table []byte
+	e := n.inside(name, func() { table, err = os.ReadFile("/proc/thread-self/net/dev") })
+	for line := range strings.Lines(string(table)) { // the columns are in proc_pid_net(5)
+		if device, counters, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(device) != "lo" {
+			var in, out, other int64
+			_, scanErr := fmt.Sscan(counters, &in, &other, &other, &other, &other, &other, &other, &other, &out)
+			received, sent, err = received+in, sent+out, errors.Join(err, scanErr)
+		}
+	}
+	return received, sent, errors.Join(e, err)
 }
 
 // CutOneWay drops all packets from one host to another.
