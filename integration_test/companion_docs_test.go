@@ -136,7 +136,10 @@ func followThreeMachines(o *operatorOfDocs) {
 	o.find("## 2. Write the configuration")
 	first := o.example("ini")
 	o.find("## 3. Start the companions")
-	_, command, _ := strings.Cut(o.example("ini"), "ExecStart=/usr/local/bin/")
+	o.example("sh") // skips systemctl: the test runs the command of the service itself
+	unit, err := os.ReadFile("../deploy/helios.service")
+	pgtest.OK(o.t, err)
+	_, command, _ := strings.Cut(string(unit), "ExecStart=/usr/bin/")
 	command, _, _ = strings.Cut(command, "\n")
 	for _, n := range []string{"1", "2", "3"} {
 		own, peers, _ := strings.Cut(first, "peers =")
