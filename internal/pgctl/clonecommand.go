@@ -26,47 +26,49 @@ type CloneCommand struct {
 	// sign. A program without a directory is searched among PostgreSQL's programs, and then in $PATH.
 	Args   []string
 	Source string // connection string of a server of the cluster, without a password
+	// Accept is called with the end of the primary's WAL before the copy replaces the server's files. The
+	// copy may be far behind that.
+	Accept func(primary wal.Position) error
 	// Fallback is called if the program fails or its result is not usable. If it returns true, the primary
 	// is copied.
 	Fallback func(why error) bool
 }
 
-// copyByCommand is like copySource, with opt.Command. It checks that the copy can follow the primary, and
-// returns the end of the primary's WAL.
-func (i *Instance) copyByCommand(ctx context.Context, opt RejoinOptions, p *clonePlan, was LocalData) (wal.LSN, error) {
+// copyByCommand is like copySource, with opt.Command. It checks that the copy can follow the primary.
+func (i *Instance) copyByCommand(ctx context.Context, opt RejoinOptions, p *clonePlan, was LocalData) error {
 	if p.spaces > 0 { // the program would write into the directories of the old tablespaces
-		return 0, errors.New("it cannot be used for a cluster with tablespaces")
+		return errors.New("it cannot be used for a cluster with tablespaces")
 	}
 	if err := i.prepareCopy(&p.replacement, p.apart); err != nil {
-		return 0, err
+		return err
 	}
 	copied := p.Swaps[0].New
 	if err := i.runCloneCommand(ctx, opt, p.programs, copied); err != nil {
-		return 0, err
+		return err
 	}
 	start, size, err := i.checkCopy(ctx, opt, p.programs, copied)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	conn, err := connectSource(ctx, opt)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // all answers have arrived
 	if err := i.cleanCopy(ctx, conn, copied); err != nil {
-		return 0, err
+		return err
 	}
 	if err := i.checkNextWAL(ctx, conn, opt, copied, firstMissing(copied, opt, start, size), size, was); err != nil {
-		return 0, err
+		return err
 	}
 	var end int64
 	if err := conn.QueryRow(ctx, "SELECT (pg_current_wal_flush_lsn() - '0/0')::int8").Scan(&end); err != nil {
-		return 0, fmt.Errorf("source: %w", err)
+		return fmt.Errorf("source: %w", err)
 	}
 	if err := errors.Join(i.moveWAL(copied, p.wal), syncTree(copied)); err != nil {
-		return 0, err
+		return err
 	}
-	return wal.LSN(end), nil
+	return opt.Command.Accept(wal.Position{Timeline: opt.Target, LSN: wal.LSN(end)})
 }
 
 func (i *Instance) runCloneCommand(ctx context.Context, opt RejoinOptions, programs Binaries, dir string) error {

@@ -1,10 +1,13 @@
 package pgctl
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/wal"
 )
 
 // A copy that cannot follow the primary never replaces the old data.
@@ -39,7 +42,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 		"not in the history":            copyOf(diverged),
 		"which the primary has removed": copyOf(early),
 	} {
-		opt.Command = &CloneCommand{Args: args, Fallback: func(error) bool { return false }}
+		opt.Command = &CloneCommand{Args: args, Accept: func(wal.Position) error { return errors.New("accepted") }, Fallback: func(error) bool { return false }}
 		if _, err := p.old.Rejoin(ctx, opt); err == nil || !strings.Contains(err.Error(), want) {
 			t.Fatalf("Rejoin with %q = %v, want an error with %q", args, err, want)
 		}
@@ -48,7 +51,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 		}
 	}
 	opt.Command.Fallback = func(error) bool { return true }
-	if done := p.rejoin(ctx, t, opt, Reclone); done.PrimaryLSN != 0 {
+	if done := p.rejoin(ctx, t, opt, Reclone); done.ByCommand {
 		t.Errorf("Rejoin = %+v, want a copy of the primary", done)
 	}
 }
@@ -68,16 +71,20 @@ func TestACloneCommandCopiesAReplica(t *testing.T) {
 	ok(t, i.user.Mkdir(i.Dir()))
 	ok(t, i.user.Mkdir(log))
 	ok(t, os.Symlink(log, i.WALDir()))
+	var primary wal.Position
 	done, err := i.Rejoin(ctx, RejoinOptions{
 		Source: p.old.ConnString(), Primary: p.old.ConnString(), SystemID: c.SystemID, Target: 1,
-		Command: &CloneCommand{Args: []string{"pg_basebackup", "-D", "%p", "-d", "%s", "-c", "fast"}, Source: p.now.ConnString(), Fallback: func(error) bool { return false }},
+		Command: &CloneCommand{
+			Args: []string{"pg_basebackup", "-D", "%p", "-d", "%s", "-c", "fast"}, Source: p.now.ConnString(),
+			Accept: func(at wal.Position) error { primary = at; return nil }, Fallback: func(error) bool { return false },
+		},
 	})
 	ok(t, err)
 	run(ctx, t, p.old, "INSERT INTO t VALUES (2)")
 	await(ctx, t, i, "SELECT count(*)::text FROM t", "2")
 	label, err := os.ReadFile(filepath.Join(i.Dir(), usedLabel))
 	ok(t, err)
-	if mem := ask(ctx, t, i, "SHOW work_mem"); mem != "7MB" || done.PrimaryLSN == 0 || resolved(i.WALDir()) != resolved(log) || !strings.Contains(string(label), "FROM: standby") {
+	if mem := ask(ctx, t, i, "SHOW work_mem"); mem != "7MB" || !done.ByCommand || primary.LSN == 0 || resolved(i.WALDir()) != resolved(log) || !strings.Contains(string(label), "FROM: standby") {
 		t.Errorf("Rejoin = %+v, work_mem = %s, WAL in %s, and the label\n%s", done, mem, resolved(i.WALDir()), label)
 	}
 }

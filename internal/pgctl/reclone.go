@@ -41,7 +41,8 @@ func (i *Instance) replaceByClone(ctx context.Context, opt RejoinOptions, s sour
 			return err
 		}
 		if opt.Command != nil {
-			if done.PrimaryLSN, err = i.copyByCommand(ctx, opt, p, done.Was); err == nil {
+			err = i.copyByCommand(ctx, opt, p, done.Was)
+			if done.ByCommand = err == nil; done.ByCommand {
 				return nil
 			}
 			if err = fmt.Errorf("clone_command: %w", err); ctx.Err() != nil || !opt.Command.Fallback(err) {

@@ -190,9 +190,8 @@ type Rejoined struct {
 	// Occupied are directories for tablespaces or WAL that a clone has left alone, because their files
 	// may be another server's. The copy is in a new directory on the same volume.
 	Occupied []string
-	// PrimaryLSN is the end of the primary's WAL when RejoinOptions.Command had made the clone; 0 if it has
-	// made none.
-	PrimaryLSN wal.LSN
+	// ByCommand means that RejoinOptions.Command has made the clone.
+	ByCommand bool
 
 	undoable *replacement // the clone, while the old files wait for the start of the server; otherwise nil
 }

@@ -3,7 +3,9 @@ package agent
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
@@ -15,14 +17,15 @@ import (
 // pass all checks and never catch up, for example because the archive has a gap. The same command would
 // then make the same copy for ever.
 func (a *Agent) cloneCommand(ctx context.Context, primary failover.Member) *pgctl.CloneCommand {
-	if len(a.cfg.CloneCommand) == 0 || !a.cfg.CloneCommandOnly && a.clones.isUnproven() && !a.promises.get().CloneWanted {
+	promised := a.promises.get()
+	if len(a.cfg.CloneCommand) == 0 || promised.CatchUp.LSN != 0 && !promised.CloneWanted && !a.cfg.CloneCommandOnly && a.HasData() {
 		return nil
 	}
 	source := primary
 	if a.cfg.Bulletin != nil {
 		source.Postgres = cmp.Or(replicaToCopy(a.cfg.Bulletin(), a.cfg.Self), primary.Postgres)
 	}
-	return &pgctl.CloneCommand{Args: a.cfg.CloneCommand, Source: a.serverConninfo(source), Fallback: func(why error) bool {
+	return &pgctl.CloneCommand{Args: a.cfg.CloneCommand, Source: a.serverConninfo(source), Accept: a.setCatchUp, Fallback: func(why error) bool {
 		if !a.cfg.CloneCommandOnly {
 			a.log.WarnContext(ctx, "clone_command has failed: copying the primary", "error", why)
 		}
@@ -48,25 +51,56 @@ func replicaToCopy(b *topology.Bulletin, self failover.Member) string {
 	return slices.MaxFunc(replicas, func(a, b topology.Reported) int { return cmp.Compare(a.ReplayLSN, b.ReplayLSN) }).Addr
 }
 
-// noteCommand records that clone_command has made a copy while the primary's WAL ended at lsn.
-func (c *cloneStatus) noteCommand(lsn wal.LSN) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.catchUp = lsn
-}
-
-// noteReplay records the position of a streaming replica.
-func (c *cloneStatus) noteReplay(lsn wal.LSN) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if lsn >= c.catchUp {
-		c.catchUp = 0
+// checkCaughtUp returns an error if the node is at p with a copy by clone_command that has not caught up.
+// It may have confirmed commits that the copy lacks, so its position must not count in an election.
+func (a *Agent) checkCaughtUp(p wal.Position) error {
+	if need := a.promises.get().CatchUp; p.Compare(need) < 0 {
+		return fmt.Errorf("its data is a copy by clone_command that has not reached %s yet", need)
 	}
+	return nil
 }
 
-// isUnproven reports whether the last copy by clone_command has never caught up.
-func (c *cloneStatus) isUnproven() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.catchUp != 0
+// noteCaughtUp forgets promise.CatchUp once the running server has reached it.
+func (a *Agent) noteCaughtUp() error {
+	a.mu.Lock()
+	known, at := a.process.known, a.facts.position()
+	a.mu.Unlock()
+	if !known || !a.pg.Running() || a.checkCaughtUp(at) != nil {
+		return nil
+	}
+	return a.setCatchUp(wal.Position{})
+}
+
+func (a *Agent) setCatchUp(at wal.Position) error {
+	return a.promises.change(func(p *promise) { p.CatchUp = at })
+}
+
+// A strand is a result of the relay's method Stranded.
+type strand struct {
+	at   wal.LSN
+	long time.Duration
+}
+
+// noteCloned forgets what was known about the data before a clone.
+func (a *Agent) noteCloned(ctx context.Context, done pgctl.Rejoined, old strand) {
+	if done.ByCommand {
+		a.log.InfoContext(ctx, "clone_command has made the copy")
+	} else {
+		a.setCatchUp(wal.Position{}) //nolint:errcheck // noteCaughtUp tries again
+	}
+	a.clones.mu.Lock()
+	defer a.clones.mu.Unlock()
+	a.clones.replaced = old
+}
+
+// stranded is the relay's method Stranded for the local standby. It ignores the requests of data that a
+// clone has replaced: the relay remembers them for a while, and the node would be cloned once more.
+func (a *Agent) stranded() (at wal.LSN, long time.Duration) {
+	at, long = a.relay.Stranded(a.cfg.Name)
+	a.clones.mu.Lock()
+	defer a.clones.mu.Unlock()
+	if a.clones.replaced == (strand{at, long}) {
+		return 0, 0
+	}
+	return at, long
 }

@@ -22,7 +22,7 @@ func (a *Agent) checkData(ctx context.Context) error {
 	a.clones.cancelling.Unlock()
 	// A failure must not prevent the step, which may have to stop a primary. A server whose replacement
 	// is incomplete does not start.
-	err := a.pg.Settle(ctx)
+	err := errors.Join(a.pg.Settle(ctx), a.noteCaughtUp())
 	_, statErr := os.Stat(filepath.Join(a.cfg.DataDir, "PG_VERSION"))
 	missing := errors.Is(statErr, fs.ErrNotExist)
 	a.mu.Lock()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/wal"
 )
 
 // A promise is the state of an agent that must survive a crash.
@@ -23,6 +24,9 @@ type promise struct {
 	ForeignWAL   bool           `json:"astray"`          // the data comes from a primary that never became ready, whatever WALEpoch says
 	CloneWanted  bool           `json:"clone,omitempty"` // an operator wants the data directory cloned again
 	CloneForced  bool           `json:"force,omitempty"` // the operator wants that even if the node is ahead of the primary
+
+	// CatchUp is the end of the primary's WAL when clone_command made a copy, until the copy has this WAL.
+	CatchUp wal.Position `json:"catch_up,omitzero"`
 }
 
 // newest returns the highest known epoch.

@@ -169,7 +169,7 @@ func (a *Agent) view() view {
 		v.standby, v.replaying, receives = a.facts.Recovery, a.facts.Replaying, a.facts.Receiver
 	}
 	if running {
-		_, long := a.relay.Stranded(a.cfg.Name)
+		_, long := a.stranded()
 		v.walRemoved = v.standby && !receives && long >= a.cfg.strandedFor
 	}
 	switch {

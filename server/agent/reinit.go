@@ -11,7 +11,6 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
-	"github.com/heliosdb/helios/wal"
 )
 
 // Reinit requests a new clone of the data directory from the primary. It returns an error if the clone
@@ -84,7 +83,7 @@ func (a *Agent) checkClone(ctx context.Context, primary failover.Member) error {
 // clone fails, an operator's order ends, so that the next steps start the server with its old data.
 func (a *Agent) reinit(ctx context.Context, as failover.Assignment) error {
 	order := a.promises.get()
-	if at, long := a.relay.Stranded(a.cfg.Name); !order.CloneWanted {
+	if at, long := a.stranded(); !order.CloneWanted {
 		if !a.clones.mayRepeat(a.clock()) {
 			return nil
 		}
@@ -140,12 +139,13 @@ func (a *Agent) rejoinFiles(ctx context.Context, opt pgctl.RejoinOptions) (pgctl
 			a.log.WarnContext(ctx, "the server cannot be rewound: cloning it again", "error", why)
 		}
 	}
+	var old strand
+	old.at, old.long = a.relay.Stranded(a.cfg.Name)
 	done, err := a.pg.Rejoin(ctx, opt)
-	if done.PrimaryLSN != 0 {
-		a.clones.noteCommand(done.PrimaryLSN)
-		a.log.InfoContext(ctx, "clone_command has made the copy")
-	}
 	if err == nil || errors.Is(err, pgctl.ErrStarting) {
+		if done.Rung == pgctl.Reclone {
+			a.noteCloned(ctx, done, old)
+		}
 		a.clones.isNewCause("")
 	}
 	for _, dir := range done.Occupied {
@@ -165,7 +165,7 @@ type cloneStatus struct {
 	failure  string        // why the last clone has failed; "" if it has not
 	failedAt time.Duration // when it has failed
 	cause    string        // why the last rewind gave way to a clone; "" after a success
-	catchUp  wal.LSN       // a copy by clone_command has yet to replay the WAL up to here; 0 if there is no such copy
+	replaced strand        // what the relay knew about the data that the last clone has replaced
 	tidiedAt time.Duration // when checkData has last tidied the directories; 0 for never
 }
 

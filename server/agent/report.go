@@ -23,7 +23,6 @@ func (a *Agent) Report() failover.Report {
 	a.addEvidence(&r, f)
 	if r.Streaming {
 		a.countRejoin()
-		a.clones.noteReplay(f.Replay)
 	}
 	return r
 }
@@ -105,7 +104,7 @@ func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
 			r.Streaming = status.Connected && r.Postgres == failover.ServerUp && follows == r.Epoch
 		}
 	}
-	if at, _ := a.relay.Stranded(a.cfg.Name); at != 0 && !r.Streaming && r.Reason == "" {
+	if at, _ := a.stranded(); at != 0 && !r.Streaming && r.Reason == "" {
 		r.Reason = fmt.Sprintf("it needs WAL from %s on, which was removed at %s", at, cmp.Or(a.assignment.Primary.Name, "the primary"))
 	}
 	if !r.Streaming && a.facts.Receiver && r.Postgres == failover.ServerUp && a.upstream.otherSince != 0 && follows == r.Epoch {

@@ -40,6 +40,9 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 	if err := a.readPosition(ctx, &answer.Sealed); err != nil {
 		answer.Sealed.Err = err.Error()
 	}
+	if err := a.checkCaughtUp(answer.Sealed.Position); err != nil {
+		answer.Sealed.Position, answer.Sealed.ReplayLSN, answer.Sealed.Err = wal.Position{}, 0, err.Error()
+	}
 	answer.Sealed.Began = a.files.began(answer.Sealed.Position.Timeline)
 	at := a.relay.Replicator().Position()
 	answer.Sealed.Relayed = at.Timeline == answer.Sealed.Position.Timeline && at.LSN >= answer.Sealed.Position.LSN
