@@ -3,6 +3,7 @@ package integration_test
 import (
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	osexec "os/exec"
@@ -14,6 +15,8 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/server"
+	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -90,6 +93,17 @@ func (s *backupSite) run(n *companions.Node, commands string) string {
 	return string(out)
 }
 
+// order runs commands of the manual as an operator.
+func (s *backupSite) order(c *companions.Cluster, commands string) {
+	s.t.Helper()
+	var addrs []string
+	for _, n := range c.Nodes {
+		addrs = append(addrs, n.Companion)
+	}
+	buildGo(s.t, filepath.Join(s.dir, "helios"), modulePath+"/cmd/helios")
+	s.t.Log(s.run(c.Nodes[0], "export HELIOS_COMPANION="+strings.Join(addrs, ",")+"\n"+commands))
+}
+
 // restore starts a new cluster whose first node has run a command.
 func (s *backupSite) restore(nodes int, command string) *companions.Cluster {
 	s.t.Helper()
@@ -120,8 +134,8 @@ func (l *companionLog) has(text string) bool {
 	return strings.Contains(l.text.String(), text)
 }
 
-// restartWith starts the companion of a node again with other flags, and returns its output.
-func restartWith(t *testing.T, n *companions.Node, env []string, flags ...string) *companionLog {
+// restartLogging starts the companion of a node again with other flags, and returns its output.
+func restartLogging(t *testing.T, n *companions.Node, env []string, flags ...string) *companionLog {
 	t.Helper()
 	log := &companionLog{}
 	if n.Running() {
@@ -145,24 +159,16 @@ const systemIDSQL = "SELECT system_identifier::text FROM pg_control_system()"
 // The manual's pages about backups work with the real pgBackRest, also across a failover at which the old
 // primary has WAL that is not archived.
 func TestDocsBackup(t *testing.T) {
+	if secure, _ := pgtest.TLSWanted(); secure {
+		t.Skip("the operator of this test has no certificate")
+	}
 	page := examplesOf(t, "backup.md")
 	s := newBackupSite(t, page.example("ini"))
-	c := &archivingCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--lease=4s"}, Place: s.install})}
-	n1 := c.Nodes[0]
-	s.run(n1, page.example("sh"))
-	archiving := page.example("ini")
-	for _, n := range []*companions.Node{c.Nodes[2], c.Nodes[1], n1} {
-		_, err := operator(t, c.Nodes...).Pause(pgtest.Context(t))
-		pgtest.OK(t, err)
-		path := filepath.Join(n.Dir, "postgresql.conf")
-		text, err := os.ReadFile(path)
-		pgtest.OK(t, err)
-		pgtest.OK(t, pgctl.WriteFile(path, string(text)+archiving))
-		pgtest.OK(t, n.StopPostgres(pgtest.Context(t), pgctl.Fast))
-		c.awaitHealthy()
-	}
-	_, err := operator(t, c.Nodes...).Resume(pgtest.Context(t))
-	pgtest.OK(t, err)
+	flags := []string{"--lease=4s", "--allow_parameters=" + strings.Split(page.example("ini"), "'")[1]}
+	c := &archivingCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: flags, Place: s.install})}
+	s.run(primaryOf(t, c.Cluster), page.example("sh"))
+	s.order(c.Cluster, page.example("sh"))
+	c.awaitHealthy()
 	first := primaryOf(t, c.Cluster)
 	s.run(first, page.example("sh"))
 	execOn(t, first, "CREATE TABLE t (i int)")
@@ -186,7 +192,7 @@ func TestDocsBackup(t *testing.T) {
 
 	// The old primary has lost its disk, and returns from the backup.
 	pgtest.OK(t, first.EmptyDisk())
-	log := restartWith(t, first, s.environment(first), cloneCommandOf(examplesOf(t, "clones.md")), "--clone_command_only", "--join="+second.Companion)
+	log := restartLogging(t, first, s.environment(first), cloneCommandOf(examplesOf(t, "clones.md")), "--clone_command_only", "--join="+second.Companion)
 	c.awaitHealthy()
 	c.awaitReplay(second, first)
 	if rows := valueOn(t, first, "SELECT count(*)::text FROM t"); rows != fmt.Sprint(c.rows) || !log.has("clone_command has made the copy") {
@@ -259,5 +265,63 @@ func wantOwnIdentity(t *testing.T, n *companions.Node, source string) {
 		if got := valueOn(t, n, "SHOW "+name); got != want {
 			t.Errorf("%s has %s = %q, want %q", n.Name, name, got, want)
 		}
+	}
+}
+
+// The backup of a replica in a cluster without certificates starts a cluster with certificates. A backup with
+// a recovery target never joins its source.
+func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
+	source := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{"--lease=4s"}})
+	primary, replica := primaryOf(t, source), standbyOf(t, source)
+	pgtest.OK(t, setParameters(t, operator(t, source.Nodes...), "work_mem=7MB"))
+	awaitParameter(t, "work_mem", "7MB", replica)
+	backUp := func(dir string) {
+		host, port, err := net.SplitHostPort(replica.Postgres)
+		pgtest.OK(t, err)
+		c := archivingCluster{t: t, dir: "/"}
+		c.binaries, err = pgctl.FindBinaries()
+		pgtest.OK(t, err)
+		c.program("", "pg_basebackup", "-h", host, "-p", port, "-U", pgctl.Superuser, "-D", dir, "-c", "fast", "-N")
+	}
+	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 2, Peers: true, Flags: []string{"--lease=4s"}, Place: func(n *companions.Node) error {
+		if n.Name == "n2" {
+			backUp(n.Dir)
+		}
+		return nil
+	}}))
+	const passwordSQL = "SELECT rolpassword FROM pg_authid WHERE rolname = current_user"
+	for _, n := range c.Nodes {
+		wantOwnIdentity(t, n, valueOn(t, primary, systemIDSQL))
+		if key := valueOn(t, n, "SHOW ssl_key_file"); key != filepath.Join(strings.TrimPrefix(n.Flags[0], "--tls="), "node.key") {
+			t.Errorf("%s uses the key %s", n.Name, key)
+		}
+		if valueOn(t, n, passwordSQL) == valueOn(t, primary, passwordSQL) || valueOn(t, n, "SHOW work_mem") != "4MB" {
+			t.Errorf("%s has the password or the parameters of the source", n.Name)
+		}
+	}
+
+	cfg := config.Default()
+	cfg.Name, cfg.PGData, cfg.Join = "n3", filepath.Join(tempDirOfServers(t), "n3"), []string{primary.Companion}
+	cfg.State, cfg.Postgres = cfg.PGData+".helios", "127.0.0.1:1"
+	backUp(cfg.PGData)
+	pgtest.OK(t, pgctl.WriteFile(filepath.Join(cfg.PGData, "recovery.signal"), ""))
+	pgtest.OK(t, pgctl.WriteFile(filepath.Join(cfg.PGData, "postgresql.auto.conf"), "recovery_target_name = 'before'\n"))
+	for _, joins := range []bool{true, false} {
+		p, err := server.Check(pgtest.Context(t), cfg, slog.New(slog.DiscardHandler))
+		if err != nil || len(p.Problems) == 0 || p.Problems[0].Fatal != joins || !strings.Contains(p.Problems[0].What, "up to recovery_target_name = 'before'") {
+			t.Errorf("Check with join = %v: %+v, %v", cfg.Join, p, err)
+		}
+		cfg.Join = nil
+	}
+	n3, err := source.Add(pgtest.Context(t), "n3", false, "--pgdata="+cfg.PGData)
+	pgtest.OK(t, err)
+	await(t, "the companion to end", func() bool { return !n3.Running() })
+	log := restartLogging(t, n3, nil, n3.Flags...)
+	await(t, "the companion to end again", func() bool { return !n3.Running() })
+	if !log.has("would be a member of an existing cluster") {
+		t.Error("the companion has not said why it refuses the backup")
+	}
+	if b := awaitBulletin(t, source, "there is a primary", companions.NewPrimary("")); len(b.Nodes) != 2 || !isThere(filepath.Join(cfg.PGData, "backup_label")) {
+		t.Errorf("the source has %d members, or the backup was started", len(b.Nodes))
 	}
 }

@@ -80,38 +80,42 @@ type confSetting struct {
 // source's, or those of a recovery.
 func readBackupConfig(dir string) backupConfig {
 	c := backupConfig{dir: dir}
-	c.read(filepath.Join(dir, "postgresql.conf"), maxIncludes, false)
-	c.read(filepath.Join(dir, autoConf), maxIncludes, false)
+	c.read(filepath.Join(dir, "postgresql.conf"), maxIncludes)
+	c.read(filepath.Join(dir, autoConf), maxIncludes)
 	return c
 }
 
-func (c *backupConfig) read(path string, depth int, managed bool) {
+func (c *backupConfig) read(path string, depth int) {
 	content, err := os.ReadFile(path)
 	if err != nil || depth < 0 {
 		return // the server reports it
 	}
-	managed = managed || filepath.Base(path) == settingsFile
 	for line := range strings.Lines(string(content)) {
 		name, value := parseSetting(line)
 		target := value
 		if !filepath.IsAbs(target) {
 			target = filepath.Join(filepath.Dir(path), target)
-		} else if filepath.Base(target) == settingsFile { // the path is the source's
-			target = filepath.Join(c.dir, settingsFile)
+		} else if isManaged(target) { // the path is the source's
+			target = filepath.Join(c.dir, filepath.Base(target))
 		}
 		switch name {
 		case "":
 		case "include", "include_if_exists":
-			c.read(target, depth-1, managed)
+			c.read(target, depth-1)
 		case "include_dir":
 			for _, file := range confFilesIn(target) {
-				c.read(file, depth-1, managed)
+				c.read(file, depth-1)
 			}
 		default:
-			c.lines = append(c.lines, confSetting{path, name, value, managed})
+			c.lines = append(c.lines, confSetting{path, name, value, isManaged(path)})
 		}
 	}
 }
+
+// managedFiles are the configuration files that a companion writes.
+var managedFiles = []string{SharedFile, settingsFile, gateFile}
+
+func isManaged(path string) bool { return slices.Contains(managedFiles, filepath.Base(path)) }
 
 // parseSetting returns the name in lower case and the value of a line of postgresql.conf. The name is ""
 // if the line sets nothing.
@@ -229,16 +233,13 @@ func (c backupConfig) problems() []Problem {
 func (i *Instance) dropSource() error {
 	c := readBackupConfig(i.cfg.Dir)
 	values, needed := c.values(), map[string]string{}
-	files := map[string]bool{filepath.Join(c.dir, settingsFile): true, filepath.Join(c.dir, gateFile): true}
 	for _, l := range c.lines {
 		if l.managed && slices.Contains(neededSettings, l.name) {
 			needed[l.name] = values[l.name]
 		}
-		if l.managed && c.isInside(l.file) {
-			files[l.file] = true
-		}
 	}
 	err := i.editFile(filepath.Join(c.dir, "postgresql.conf"), func(text string) string {
+		text = withoutLines(text, func(line string) bool { return includesFile(line, SharedFile) })
 		if text = withoutInclude(text); len(needed) > 0 {
 			text += "\n# Settings of the cluster whose backup this was.\n" + confText(needed)
 		}
@@ -247,10 +248,14 @@ func (i *Instance) dropSource() error {
 	if err != nil {
 		return err
 	}
-	for _, file := range slices.Sorted(maps.Keys(files)) {
-		err = errors.Join(err, ignoreGone(os.Remove(file)))
+	for _, name := range managedFiles {
+		err = errors.Join(err, ignoreGone(os.Remove(filepath.Join(c.dir, name))))
 	}
 	return errors.Join(err, i.dropLines(sourceSettings))
+}
+
+func withoutLines(text string, unwanted func(line string) bool) string {
+	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(text)), unwanted), "")
 }
 
 // dropLines removes settings from the configuration files of a backup. It leaves no comment, because a
@@ -261,10 +266,10 @@ func (i *Instance) dropLines(names []string) error {
 			continue
 		}
 		err := i.editFile(l.file, func(text string) string {
-			return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(text)), func(line string) bool {
+			return withoutLines(text, func(line string) bool {
 				name, _ := parseSetting(line)
 				return name == l.name
-			}), "")
+			})
 		})
 		if err != nil {
 			return err

@@ -21,9 +21,10 @@ import (
 
 // A Renewal is what a restored backup gets in place of the identity of its source.
 type Renewal struct {
-	Settings   map[string]string   // as for Configure; they must name a socket directory, unless the Config does
-	Lines      map[string][]string // lines that files in the data directory get at their beginning, by name
-	Statements []string            // run in the database postgres; they must be repeatable, and contain no line break
+	Settings   map[string]string // as for Configure; they must name a socket directory, unless the Config does
+	Statements []string          // run in the database postgres; they must be repeatable, and contain no line break
+	// Edits change the text of files in the data directory, by name. They must be repeatable.
+	Edits map[string]func(text string) string
 	// Progress is called during a long recovery, with the last line of the server's log. It may be nil.
 	Progress func(line string)
 }
@@ -71,8 +72,8 @@ func (i *Instance) renew(ctx context.Context, r Renewal) (done Renewed, err erro
 	if err := i.renewSystemID(ctx); err != nil {
 		return done, err
 	}
-	for name, lines := range r.Lines {
-		if err := i.prependLines(name, lines); err != nil {
+	for name, edit := range r.Edits {
+		if err := i.editFile(filepath.Join(i.cfg.Dir, name), edit); err != nil {
 			return done, err
 		}
 	}
@@ -253,18 +254,6 @@ func (i *Instance) explainRecovery(log string) error {
 		what = fmt.Sprintf("%s is before the end of the backup, or before WAL that was replayed already; restore an earlier backup", target)
 	}
 	return fmt.Errorf("%s; %s ends with:\n%s", what, i.cfg.Log, lastLines(log, 12))
-}
-
-// prependLines adds the lines that a file in the data directory lacks to its beginning.
-func (i *Instance) prependLines(name string, lines []string) error {
-	return i.editFile(filepath.Join(i.cfg.Dir, name), func(text string) string {
-		for _, line := range slices.Backward(lines) {
-			if !slices.Contains(strings.Split(text, "\n"), line) {
-				text = line + "\n" + text
-			}
-		}
-		return text
-	})
 }
 
 // resetSettingsTo forgets all that was read from the data directory, and writes these settings.

@@ -25,7 +25,9 @@ func newArchivedSource(ctx context.Context, t *testing.T) archivedSource {
 	ok(t, s.user.Mkdir(s.archive))
 	initialise(ctx, t, s.Instance)
 	addConf(t, s.Instance, "archive_mode = on\narchive_command = 'cp %p "+s.archive+"/%f'\nrecovery_end_command = 'rm "+s.archive+"/*'\nwork_mem = 7MB\n")
-	ok(t, s.Configure(map[string]string{"max_prepared_transactions": "2", "cluster_name": "live"}))
+	ok(t, s.Configure(map[string]string{"cluster_name": "live"}))
+	_, err := s.WriteShared(map[string]string{"max_prepared_transactions": "2", "archive_timeout": "1h"})
+	ok(t, err)
 	ok(t, s.Start(ctx))
 	run(ctx, t, s.Instance, "CREATE TABLE t(x int); INSERT INTO t VALUES (1)")
 	run(ctx, t, s.Instance, "CREATE SUBSCRIPTION feed CONNECTION 'host="+s.archive+"' PUBLICATION p WITH (connect = false); ALTER SUBSCRIPTION feed ENABLE")
@@ -60,8 +62,8 @@ func (s archivedSource) wantRenewed(ctx context.Context, t *testing.T, i *Instan
 	t.Helper()
 	_, err := i.Renew(ctx, Renewal{})
 	ok(t, err)
-	if IsBackup(i.Dir()) {
-		t.Error("IsBackup = true after Renew")
+	if IsBackup(i.Dir()) || hasEntry(i.Dir(), SharedFile) {
+		t.Error("after Renew, the directory is a backup or has the parameters of its source")
 	}
 	ok(t, i.Start(ctx))
 	const id = "SELECT system_identifier::text FROM pg_control_system()"
@@ -130,7 +132,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 			t.Fatalf("Renew = %v, want it cancelled", err)
 		}
 		// The last steps fail too, after the new system identifier was written.
-		if _, err := i.Renew(ctx, Renewal{Lines: map[string][]string{"missing": nil}}); !errors.Is(err, os.ErrNotExist) {
+		if _, err := i.Renew(ctx, Renewal{Edits: map[string]func(string) string{"missing": nil}}); !errors.Is(err, os.ErrNotExist) {
 			t.Fatalf("Renew = %v, want a missing file", err)
 		}
 		s.wantRenewed(ctx, t, i, "1 2")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
 // renewBackup recovers a restored backup, and gives it the identity of a new cluster. The server is
@@ -40,34 +40,46 @@ func (a *Agent) renewBackup(ctx context.Context) error {
 
 // renewal returns what a restored backup needs to run on this node, as far as a new server would get it.
 func (a *Agent) renewal() (pgctl.Renewal, error) {
-	r := pgctl.Renewal{Settings: a.ownSettings(), Lines: map[string][]string{}}
+	r := pgctl.Renewal{Settings: a.ownSettings(), Edits: map[string]func(string) string{"pg_hba.conf": a.renewRules}}
 	if a.cfg.Password != "" && a.cfg.RenewPassword {
 		verifier, err := replication.NewVerifier(a.cfg.Password) // PostgreSQL never sees the password, so it cannot log it
 		if err != nil {
 			return r, err
 		}
 		r.Statements = []string{fmt.Sprintf("ALTER ROLE %s PASSWORD '%s'", pgx.Identifier{a.cfg.Superuser}.Sanitize(), verifier)}
-		r.Lines["pg_ident.conf"] = a.cfg.Ident
+		r.Edits["pg_ident.conf"] = func(text string) string { return prepend(a.cfg.Ident, text) }
 	}
 	if role := a.cfg.Role; role != "" { // the source may have had no certificates
 		seed := a.seed().Statements
 		r.Statements = append(r.Statements, fmt.Sprintf("DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '%s') THEN %s; END IF; END $$",
 			strings.ReplaceAll(role, "'", "''"), seed[0]))
 		r.Statements = append(r.Statements, seed[1:]...)
-		rules, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "pg_hba.conf"))
-		if err == nil && !slices.ContainsFunc(strings.Split(string(rules), "\n"), namesRole(role)) {
-			r.Lines["pg_hba.conf"] = slices.DeleteFunc(slices.Clone(a.cfg.HBA), func(rule string) bool { return !namesRole(role)(rule) })
-		}
 	}
 	return r, nil
 }
 
-// namesRole returns a function that reports whether a line of pg_hba.conf is a rule for the role.
-func namesRole(role string) func(rule string) bool {
-	return func(rule string) bool {
+// renewRules returns pg_hba.conf for a restored backup. The rules of its cluster become the node's own,
+// because the file could admit more without them. Other nodes get a way to log in if they have none.
+func (a *Agent) renewRules(text string) string {
+	text = pgconfig.WithoutMarks(text)
+	forOthers := func(rule string) bool {
 		words := strings.Fields(rule)
-		return len(words) > 3 && strings.HasPrefix(words[0], "host") && words[2] == role
+		return len(words) < 4 || !strings.HasPrefix(words[0], "host") || words[2] != a.cfg.Role
 	}
+	if len(slices.DeleteFunc(strings.Split(text, "\n"), forOthers)) > 0 {
+		return text
+	}
+	return prepend(slices.DeleteFunc(slices.Clone(a.cfg.HBA), forOthers), text)
+}
+
+// prepend adds the lines that a text lacks to its beginning.
+func prepend(lines []string, text string) string {
+	for _, line := range slices.Backward(lines) {
+		if !slices.Contains(strings.Split(text, "\n"), line) {
+			text = line + "\n" + text
+		}
+	}
+	return text
 }
 
 // previewBackup adds what renewBackup and the first start would do to p.

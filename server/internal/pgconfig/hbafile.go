@@ -14,6 +14,11 @@ const (
 	endMark   = "# END rules of the cluster."
 )
 
+// WithoutMarks returns the text of a pg_hba.conf in which the cluster's rules are the node's own.
+func WithoutMarks(text string) string {
+	return strings.NewReplacer(beginMark+"\n", "", endMark+"\n", "").Replace(text)
+}
+
 // A Login is a way in which companions connect to a server by TCP: to the database postgres, and for
 // replication.
 type Login struct {
