@@ -168,6 +168,9 @@ func (r *restartRun) conclude(w io.Writer, o *api.Overview, took time.Duration) 
 	default:
 		err = writeDone(w, &api.Done{Order: "restart", Epoch: o.Epoch, Phase: o.Phase, Primary: o.Primary, Paused: o.Paused}, took)
 	}
+	if o.Restart.Status == failover.RestartCancelled {
+		return cli.Failed(errors.New("restart: "+o.Restart.Reason), "")
+	}
 	if o.Restart.Status != failover.RestartDone {
 		return cli.Failed(errors.New("restart: "+o.Restart.Reason), "no further server is stopped; helios doctor shows what is wrong, and the order can be repeated")
 	}

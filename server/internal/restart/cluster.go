@@ -2,8 +2,10 @@ package restart
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -35,9 +37,13 @@ func (c Cluster) primary() failover.Report { return c.Reports[c.State.Primary] }
 
 // absent returns why a node's server is not known to be up, or nil.
 func (c Cluster) absent(node string) *Refusal {
-	switch r, ok := c.Reports[node]; {
+	r, ok := c.Reports[node]
+	ended := slices.IndexFunc(r.Problems, func(p topology.Problem) bool { return p.Code == "postgres_ended" })
+	switch {
 	case !ok:
 		return refuse(hintRepair, "the companion of %s does not answer", node)
+	case r.Postgres != failover.ServerUp && ended >= 0: // Reason lacks the cause during each new attempt to start
+		return refuse(hintRepair, "%s is not up: %s", node, r.Problems[ended].What)
 	case r.Postgres != failover.ServerUp && r.Reason != "":
 		return refuse(hintRepair, "PostgreSQL of %s is %s: %s", node, r.Postgres, r.Reason)
 	case r.Postgres != failover.ServerUp:

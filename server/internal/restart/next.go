@@ -199,9 +199,14 @@ func (t *turn) notStopped() Decision {
 func (t *turn) finish() Decision {
 	for _, step := range t.order.Steps {
 		left := slices.DeleteFunc(Pending(t.Reports[step.Node], t.primary()), func(name string) bool { return !slices.Contains(step.Settings, name) })
-		if len(left) > 0 && !t.delayed(step.Node) {
-			return t.fail(fmt.Sprintf("%s was restarted, but still waits for a restart: %s", step.Node, strings.Join(left, ", ")))
+		if len(left) == 0 || t.delayed(step.Node) {
+			continue
 		}
+		why := fmt.Sprintf("%s was restarted, but still waits for a restart: %s", step.Node, strings.Join(left, ", "))
+		if step.Node == t.State.Primary && lowers(t.primary(), left) {
+			why += "; a primary keeps its limits if it has prepared transactions, or was not shut down cleanly"
+		}
+		return t.fail(why)
 	}
 	t.order.Status = failover.RestartDone
 	return t.commit()

@@ -41,16 +41,33 @@ func (c Cluster) obstacle(o failover.Restart, step failover.RestartStep, by stan
 	case failover.RestartInPlace:
 		return nil
 	case failover.RestartSwitchover:
-		if n, others := c.count(step.Node, c.canTakeOver, by.takesOver); n == 0 {
-			return refuse("repair a replica, or add --in-place", "no replica can take over from %s%s", step.Node, others)
-		}
-		return nil
+		return c.handOver(o, by)
 	case failover.RestartReplica:
 	}
 	if o.Force {
 		return nil
 	}
 	return c.needed(step.Node, by)
+}
+
+// handOver returns why the primary must not restart by a switchover, or nil. One replica becomes the
+// primary, and the others must be enough until the old primary is back.
+func (c Cluster) handOver(o failover.Restart, by standard) *Refusal {
+	const hint = "repair or add a replica, or add --in-place"
+	node, settings := c.State.Primary, c.State.Settings
+	successors, unfit := c.count(node, c.canTakeOver, by.takesOver)
+	confirming, idle := c.count(node, c.canConfirm, by.confirms)
+	switch {
+	case successors == 0:
+		return refuse(hint, "no replica can take over from %s%s", node, unfit)
+	case o.Force:
+		return nil
+	case settings.Mode == failover.Semisync && settings.MinReplicas > 0 && confirming <= settings.MinReplicas:
+		return refuse(hint+" or --force", "commits would wait while %s restarts: after a switchover too few replicas are left%s", node, idle)
+	case successors == 1:
+		return refuse(hint+" or --force", "no failover would be possible while %s restarts: after a switchover no replica can take over%s", node, unfit)
+	}
+	return nil
 }
 
 // needed returns why the cluster cannot do without a replica for a moment, or nil.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/topology"
 )
 
 const (
@@ -219,13 +220,20 @@ func TestRefusals(t *testing.T) {
 		"no failover would be possible while n2 restarts":                                                                  {2, func(*world) {}, all},
 		"take over (the companion of n3 does not answer)":                                                                  {3, func(w *world) { delete(w.Reports, "n3") }, replica},
 		"no replica can take over from n1":                                                                                 {3, func(w *world) { w.down("n2 n3") }, primary},
-		"PostgreSQL of n4 is down":                                                                                         {4, func(w *world) { w.down("n4") }, onlyPending},
-		"n3 is not stopped: a wrong line":                                                                                  {3, func(w *world) { w.Objections["n3"] = "a wrong line" }, failover.Restart{Force: true}},
-		"a restart would resume it":                                                                                        {3, func(w *world) { w.edit("n2", func(r *failover.Report) { r.Paused = true }) }, replica},
-		"the configuration of the replica n3 has 100":                                                                      {3, func(w *world) { w.configure("n1 n2", connections, 200) }, onlyPending},
-		"the replica n2 still runs with 100":                                                                               {3, func(w *world) { w.configure("n1 n2 n3", connections, 200) }, primary},
-		"the primary is changing":                                                                                          {3, func(w *world) { w.State.Phase = failover.PhaseFenced }, all},
-		"n2 is not a member with a PostgreSQL server":                                                                      {3, func(w *world) { w.State.Members[1].Witness = true }, replica},
+		"commits would wait while n1 restarts":                                                                             {3, func(w *world) { w.semisync("n2"); w.down("n3") }, primary},
+		"no failover would be possible while n1 restarts":                                                                  {2, func(*world) {}, primary},
+		"n2 is not up: no memory": {3, func(w *world) {
+			w.edit("n2", func(r *failover.Report) {
+				r.Postgres, r.Problems = failover.ServerStarting, []topology.Problem{{Code: "postgres_ended", What: "no memory"}}
+			})
+		}, replica},
+		"PostgreSQL of n4 is down":                    {4, func(w *world) { w.down("n4") }, onlyPending},
+		"n3 is not stopped: a wrong line":             {3, func(w *world) { w.Objections["n3"] = "a wrong line" }, failover.Restart{Force: true}},
+		"a restart would resume it":                   {3, func(w *world) { w.edit("n2", func(r *failover.Report) { r.Paused = true }) }, replica},
+		"the configuration of the replica n3 has 100": {3, func(w *world) { w.configure("n1 n2", connections, 200) }, onlyPending},
+		"the replica n2 still runs with 100":          {3, func(w *world) { w.configure("n1 n2 n3", connections, 200) }, primary},
+		"the primary is changing":                     {3, func(w *world) { w.State.Phase = failover.PhaseFenced }, all},
+		"n2 is not a member with a PostgreSQL server": {3, func(w *world) { w.State.Members[1].Witness = true }, replica},
 	} {
 		w := newWorld(t, tt.nodes)
 		tt.given(w)
