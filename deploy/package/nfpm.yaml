@@ -26,6 +26,7 @@ contents:
   - {src: root/*.md, dst: /usr/share/doc/helios/}
   - {src: root/docs, dst: /usr/share/doc/helios/docs, type: tree}
   - {src: root/deploy, dst: /usr/share/doc/helios/deploy, type: tree}
+  - {src: root/server, dst: /usr/share/doc/helios/server, type: tree}
   - {src: root/THIRD-PARTY, dst: /usr/share/doc/helios/THIRD-PARTY}
   - {src: root/NOTICE, dst: /usr/share/doc/helios/NOTICE}
   - {src: root/LICENSE, dst: /usr/share/licenses/helios/LICENSE, type: license, packager: rpm}
