@@ -56,9 +56,9 @@ func (u Upgrade) Retired() uint64 {
 		return u.OldSystemID
 	case UpgradeRolledBack:
 		return u.NewSystemID
-	default:
-		return 0
+	case UpgradeConverting, UpgradeSwitching:
 	}
+	return 0
 }
 
 // An UpgradeStep moves an upgrade to its next stage. UpgradeConverting begins one.

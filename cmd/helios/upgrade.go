@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
@@ -170,10 +171,7 @@ func stageLine(u failover.Upgrade) string {
 }
 
 func writeUpgrade(w io.Writer, p upgradeProgress) error {
-	text := stageLine(p.Upgrade) + "\n"
-	for _, line := range p.Waiting {
-		text += line + "\n"
-	}
+	text := strings.Join(append([]string{stageLine(p.Upgrade)}, p.Waiting...), "\n") + "\n"
 	if p.Primary != "" {
 		text += p.Primary + " is the primary\n"
 	}

@@ -205,17 +205,17 @@ func (i *Instance) oldServerOptions() (string, error) {
 	if filepath.Dir(file) != i.cfg.Dir {
 		places["config_file"] = file
 	}
-	options := "-c synchronous_standby_names= -c default_transaction_read_only=off"
+	options := []string{"-c synchronous_standby_names=", "-c default_transaction_read_only=off"}
 	for _, name := range []string{"config_file", "hba_file", "ident_file"} {
 		switch path := places[name]; {
 		case path == "":
 		case !plainPath.MatchString(path):
 			return "", fmt.Errorf("pg_upgrade cannot pass the path %q of %s to the server; use a path of letters, digits and ./_-", path, name)
 		default:
-			options += " -c " + name + "=" + path
+			options = append(options, "-c "+name+"="+path)
 		}
 	}
-	return options, nil
+	return strings.Join(options, " "), nil
 }
 
 var plainPath = regexp.MustCompile(`^[\w./@+-]+$`)
@@ -248,7 +248,7 @@ func upgradeComplaint(printed, work, made string) string {
 		text = passwordOnward.ReplaceAllString(text, "$1 …")
 		return strings.ToValidUTF8(strings.Join(strings.Fields(text[max(0, len(text)-complaintLimit):]), " "), "")
 	}
-	complaint := tail(printed)
+	complaint := []string{tail(printed)}
 	for _, pattern := range []string{work + "/*", made + "/pg_upgrade_output.d/*/*", made + "/pg_upgrade_output.d/*/log/*"} {
 		files, _ := filepath.Glob(pattern) // a path that is no valid pattern has no reports
 		for _, file := range files {
@@ -256,9 +256,9 @@ func upgradeComplaint(printed, work, made string) string {
 				continue
 			}
 			if text, err := os.ReadFile(file); err == nil {
-				complaint += fmt.Sprintf(" [%s: %s]", filepath.Base(file), tail(string(text)))
+				complaint = append(complaint, fmt.Sprintf("[%s: %s]", filepath.Base(file), tail(string(text))))
 			}
 		}
 	}
-	return complaint
+	return strings.Join(complaint, " ")
 }

@@ -60,6 +60,11 @@ func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
 		refused(tt.want)
 		ok(t, WriteFile(path, string(text)))
 	}
+	ok(t, errors.Join(i.Configure(map[string]string{"archive_mode": "on", "restore_command": "false"}), i.Reload(ctx)))
+	await(ctx, t, i, "SELECT count(*)::text FROM pg_settings WHERE pending_restart", "1")
+	if f, err := i.askRunning(ctx); err != nil || len(f.Archive) != 2 {
+		t.Errorf("uses of an archive: %q, %v; want restore_command, and the archiving that begins at the next start", f.Archive, err)
+	}
 	if exists(filepath.Join(i.cfg.State, "upgrade-check")) {
 		t.Error("a check has left its server")
 	}

@@ -29,7 +29,7 @@ type upgradeFacts struct {
 	Slots         string            `json:"slots"`     // names of the logical slots
 	Subscriptions string            `json:"subscriptions"`
 	HBA           string            `json:"hba"`      // path of pg_hba.conf
-	Archive       []string          `json:"archive"`  // the commands and libraries that write or read the archive
+	Archive       []string          `json:"archive"`  // the commands and libraries that write or read the archive; "off" if archiving begins at the next start
 	Settings      map[string]string `json:"settings"` // that the new server needs while the schema is restored
 }
 
@@ -41,7 +41,7 @@ var upgradeFactsSQL = strings.ReplaceAll(`SELECT encode(convert_to(json_build_ob
  'subscriptions', (SELECT string_agg(subname, ', ') FROM pg_subscription), 'hba', current_setting('hba_file'),
  'archive', ARRAY(SELECT setting FROM pg_settings WHERE setting <> ''
    AND (name = 'restore_command' OR name IN ('archive_command', 'archive_library') AND current_setting('archive_mode') <> 'off')
-   AND setting <> '(disabled)'),
+   AND setting <> '(disabled)' OR name = 'archive_mode' AND setting = 'off' AND pending_restart),
  'settings', (SELECT json_object_agg(name, setting) FROM pg_settings
    WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_worker_processes'))
  )::text, 'UTF8'), 'hex') AS answer FROM pg_database d WHERE datname = 'template0'`, "\n", " ")

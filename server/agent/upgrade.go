@@ -133,9 +133,10 @@ func (a *Agent) doUpgradePart(ctx context.Context, u failover.Upgrade) error {
 		return a.setAside(ctx, u)
 	case failover.UpgradeRolledBack:
 		return a.rollBack(ctx, u)
-	default:
+	case failover.UpgradeFinished:
 		return a.pg.DropFormer()
 	}
+	return fmt.Errorf("agent: this release does not know the stage %q of an upgrade", u.Stage)
 }
 
 // convert stops the primary and runs pg_upgrade.
