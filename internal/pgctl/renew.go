@@ -58,7 +58,9 @@ func (i *Instance) Renew(ctx context.Context, r Renewal) (Renewed, error) {
 
 func (i *Instance) renew(ctx context.Context, r Renewal) (done Renewed, err error) {
 	mark := filepath.Join(i.cfg.Dir, renewalFile)
-	if stage, _ := os.ReadFile(mark); string(stage) != recovered || i.Running() { // the file is missing at the first attempt
+	stage, _ := os.ReadFile(mark) // the file is missing at the first attempt
+	// Since the last attempt, an operator may have started the server or restored it again.
+	if string(stage) != recovered || i.Running() || hasEntry(i.cfg.Dir, backupLabel) {
 		if err := i.writeDurably(renewalFile, ""); err != nil {
 			return done, err
 		}

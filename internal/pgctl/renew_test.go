@@ -36,7 +36,7 @@ func newArchivedSource(ctx context.Context, t *testing.T) archivedSource {
 	for _, sql := range []string{"INSERT INTO t VALUES (2)", "SELECT pg_create_restore_point('two')", "INSERT INTO t VALUES (3)"} {
 		run(ctx, t, s.Instance, sql)
 	}
-	last := ask(ctx, t, s.Instance, "SELECT pg_walfile_name(pg_switch_wal() - 1)")
+	last := ask(ctx, t, s.Instance, "SELECT pg_walfile_name(pg_switch_wal())")
 	await(ctx, t, s.Instance, "SELECT (coalesce(last_archived_wal, '') >= '"+last+"')::text FROM pg_stat_archiver", "true")
 	return s
 }
@@ -100,6 +100,13 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { s.wantRenewed(ctx, t, s.restore(ctx, t, tt.signal, tt.conf), tt.rows) })
 	}
+	t.Run("a snapshot with a signal", func(t *testing.T) {
+		i := newDetached(t, "snapshot")
+		ok(t, s.Freeze())
+		_, err := i.user.Output(ctx, "cp", "-a", s.Dir(), i.Dir())
+		ok(t, errors.Join(err, s.Thaw(), i.writeData(recoverySignal, "")))
+		s.wantRenewed(ctx, t, i, "1 2 3")
+	})
 	t.Run("paused at its target", func(t *testing.T) {
 		i := s.restore(ctx, t, recoverySignal, toTwo+"max_prepared_transactions = 2\n")
 		ok(t, i.Start(ctx))

@@ -38,7 +38,7 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 			a.previewBackup(&p)
 			return p, nil
 		}
-		p.Problems = []pgctl.Problem{{What: "this is a restored backup: the node would be a replica of its cluster, and may be cloned again"}}
+		p.Problems = []pgctl.Problem{{What: "this is a restored backup: the node would be a member of an existing cluster, and may be cloned again"}}
 		if err := pgctl.CheckJoinable(cfg.DataDir, cfg.StateDir); err != nil {
 			p.Problems = []pgctl.Problem{{What: err.Error(), Fatal: true}}
 			return p, nil
