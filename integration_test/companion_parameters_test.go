@@ -80,7 +80,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	const secret = "/bin/true key-4711"
 	c := startCompanions(t, companions.Options{Nodes: 3, Place: func(n *companions.Node) error {
 		if n.Name != "late" {
-			n.Flags = append(n.Flags, "--allow_parameters=archive_cleanup_command,shared_preload_libraries", "--allow_hba")
+			n.Flags = append(n.Flags, "--allow_parameters=archive_cleanup_command,session_preload_libraries", "--allow_hba")
 		}
 		return nil
 	}})
@@ -92,7 +92,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	for wrong, want := range map[string]string{
 		"work_mem=lots":                      `invalid value for parameter "work_mem"`,
 		"superuser_reserved_connections=500": "must be less than",
-		"shared_preload_libraries=key-4711":  "could not access file (hidden)",
+		"session_preload_libraries=key-4711":  "(hidden)",
 		"restore_command=true":               "needs the consent of the node",
 		"synchronous_standby_names=x":        "the companion manages it",
 	} {
@@ -146,6 +146,33 @@ func TestParametersReachEveryNode(t *testing.T) {
 	}
 	awaitDoctor(t, away, "parameter_overridden", away.Name+": jit is on instead of the cluster's off: overridden by ALTER SYSTEM")
 	awaitDoctor(t, away, "parameter_differs", "'1.5' on "+away.Name)
+}
+
+// Restarts apply a higher limit, and then its removal, which lowers it.
+func TestStoredLimitsGoUpAndDownUnderLoad(t *testing.T) {
+	c := newRestartCluster(t)
+	finish := c.load()
+	before := c.show(c.Nodes[0], "current_setting('max_connections')")
+	for _, step := range []struct {
+		patch api.ParametersPatch
+		want  string
+	}{
+		{api.ParametersPatch{Set: map[string]string{"max_connections": "150"}}, "150"},
+		{api.ParametersPatch{Reset: []string{"max_connections"}}, before},
+	} {
+		pgtest.OK(t, changeParameters(t, c.op, step.patch))
+		awaitPending := func(nodes int) {
+			await(t, fmt.Sprintf("a restart to be pending on %d nodes", nodes), func() bool {
+				shown, err := c.op.Parameters(pgtest.Context(t))
+				return err == nil && len(shown.Pending) == nodes && len(shown.Unknown) == 0
+			})
+		}
+		awaitPending(3)
+		c.await(c.begin(api.Restart{Pending: true}))
+		c.want("max_connections", step.want)
+		awaitPending(0)
+	}
+	finish()
 }
 
 // The broadest rule locks out all clients, but no companion.

@@ -56,9 +56,9 @@ func whyNotInEffect(stored failover.PostgresConfig, name string, v nodeconfig.Vi
 		return "not applied: " + v.Left[name], false
 	case s.Source == nodeconfig.SourceCommandLine && s.Value != wanted:
 		return "overridden on " + s.Source, false
-	case s.Written == wanted && s.Pending:
+	case s.Pending && (s.Written == wanted || s.Source == companionFile && pgctl.FollowsPrimary(name)):
 		return "waits for a restart", true
-	case s.Written == wanted && v.Failure == "":
+	case s.Written == wanted && v.Failure == "", s.Source == companionFile && s.Value == wanted:
 		return "", false
 	case v.Failure != "":
 		return "perhaps not applied: " + v.Failure, false
@@ -66,8 +66,6 @@ func whyNotInEffect(stored failover.PostgresConfig, name string, v nodeconfig.Vi
 		return notAppliedYet, false
 	case s.Source == "postgresql.auto.conf":
 		return "overridden by ALTER SYSTEM", false
-	case s.Source == companionFile && pgctl.FollowsPrimary(name):
-		return "waits for a restart, after that of the primary", true
 	case s.Source == companionFile:
 		return "overridden by the companion, which needs this value", false
 	}

@@ -93,12 +93,29 @@ func parametersOrder(base cli.Command, parse func([]string) (api.ParametersPatch
 			if *dryRun {
 				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanParameters(ctx, patch) })
 			}
+			if len(patch.Reset) > 0 {
+				warnOfUnstored(ctx, c, s.Err, patch.Reset)
+			}
 			if err := c.repeatOrder(ctx, s.Err, func() (*api.Done, error) { return c.client.ChangeParameters(ctx, patch) }); err != nil {
 				return err
 			}
 			return show(c, c.client.Parameters, writeParameters)(ctx, s, nil)
 		}
 	})
+}
+
+// warnOfUnstored warns of names that the cluster does not store. They are no error, so that a reset can
+// be repeated.
+func warnOfUnstored(ctx context.Context, c *companion, w io.Writer, names []string) {
+	stored, err := c.client.Parameters(ctx)
+	if err != nil {
+		return // the order reports it
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(stored.Parameters, func(p api.Parameter) bool { return strings.EqualFold(p.Name, name) }) {
+			fmt.Fprintf(w, "warning: the cluster does not store %q, so there is nothing to reset\n", name)
+		}
+	}
 }
 
 // maxInput limits the arguments on the standard input. The API accepts no larger order.

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
@@ -50,7 +50,7 @@ const settingsSQL = `
 SELECT coalesce(lower(s.name), f.name),
        CASE WHEN s.source IN ('default', 'configuration file', 'command line', 'environment variable', 'override')
             THEN current_setting(s.name) ELSE coalesce(f.setting, s.boot_val, '') END,
-       coalesce(f.setting, ''), coalesce(f.sourcefile, ''), coalesce(s.source = 'command line', false), coalesce(s.pending_restart, false)
+       coalesce(f.setting, ''), coalesce(f.sourcefile, ''), coalesce(s.source = 'command line', false)
   FROM pg_settings s FULL JOIN (SELECT DISTINCT ON (1) lower(name) AS name, setting, sourcefile FROM pg_file_settings
                                  WHERE name IS NOT NULL ORDER BY 1, seqno DESC) f ON f.name = lower(s.name)`
 
@@ -106,8 +106,8 @@ func (k *Keeper) readSettings(ctx context.Context) (map[string]Setting, error) {
 		return nil, err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // all answers have arrived
-	// This also updates pending_restart in the session.
-	if _, err := pgctl.ConfigErrors(ctx, conn); err != nil {
+	next, err := k.cfg.Server.NextStart(ctx, conn)
+	if err != nil {
 		return nil, err
 	}
 	rows, err := conn.Query(ctx, settingsSQL)
@@ -116,9 +116,10 @@ func (k *Keeper) readSettings(ctx context.Context) (map[string]Setting, error) {
 	}
 	settings := map[string]Setting{}
 	var name, value, written, file string
-	var commandLine, pending bool
-	_, err = pgx.ForEachRow(rows, []any{&name, &value, &written, &file, &commandLine, &pending}, func() error {
-		s := Setting{Value: Comparable(name, value), Written: Comparable(name, written), Pending: pending}
+	var commandLine bool
+	_, err = pgx.ForEachRow(rows, []any{&name, &value, &written, &file, &commandLine}, func() error {
+		s := Setting{Value: Comparable(name, value), Written: Comparable(name, written)}
+		s.Pending = slices.Contains(next.Pending, name) || next.Limits[name].Running != next.Limits[name].Configured
 		if commandLine {
 			s.Source = SourceCommandLine
 		} else if file != "" {

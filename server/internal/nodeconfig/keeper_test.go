@@ -32,14 +32,14 @@ func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
 	}
 	var wanted failover.PostgresConfig
 	k := New(Config{
-		Server: server, Superuser: "postgres", Policy: pgconfig.Policy{Parameters: []string{"shared_preload_libraries"}, HBA: true},
+		Server: server, Superuser: "postgres", Policy: pgconfig.Policy{Parameters: []string{"session_preload_libraries"}, HBA: true},
 		Wanted: func() (failover.PostgresConfig, bool) { return wanted, true }, Log: slog.New(slog.DiscardHandler),
 	})
 	const rule = "host shop app all reject"
 	wanted = failover.PostgresConfig{Revision: 1, Parameters: map[string]string{"work_mem": "8MB", "geqo": "off"}, HBA: []string{rule}}
 	k.BeforeStart(t.Context())
 	wanted = failover.PostgresConfig{Revision: 2, HBA: []string{"host all all all reject"}, Parameters: map[string]string{
-		"work_mem": "lots", "jit": "off", "archive_command": "s3cret", "shared_preload_libraries": "s3cret", "include": "s3cret",
+		"work_mem": "lots", "jit": "off", "archive_command": "s3cret", "session_preload_libraries": "s3cret", "include": "s3cret",
 		"max_connections": "300", "superuser_reserved_connections": "200",
 	}}
 	k.BeforeStart(t.Context())
@@ -53,7 +53,7 @@ func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
 	for _, p := range k.Problems() {
 		told += p.What + "\n"
 	}
-	for _, part := range []string{"work_mem: invalid value", "archive_command: not in allow_parameters", "shared_preload_libraries: ", "include: ", "could lock out"} {
+	for _, part := range []string{"work_mem: invalid value", "archive_command: not in allow_parameters", "session_preload_libraries: ", "include: ", "could lock out"} {
 		if !strings.Contains(told, part) || strings.Contains(told, "s3cret") {
 			t.Errorf("problems: %swant %q and no secret", told, part)
 		}

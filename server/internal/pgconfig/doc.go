@@ -5,6 +5,6 @@
 // # Invariants
 //
 //   - A parameter that this package does not list needs the consent of each node, and its value is
-//     never shown.
+//     hidden.
 //   - No accepted rule changes the way in which a companion logs in.
 package pgconfig

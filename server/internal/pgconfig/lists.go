@@ -95,6 +95,38 @@ func refusal(name string) string {
 	return ""
 }
 
-// floors are the lowest values of some parameters. The companion needs sessions, and raises the other
-// two limits to 32 anyway.
-var floors = map[string]int64{"max_connections": 20, "max_wal_senders": 32, "max_replication_slots": 32}
+// public are the parameters that need the consent of the nodes, but whose values are no secrets.
+var public = names(`
+archive_mode shared_preload_libraries search_path fsync full_page_writes synchronous_commit row_security password_encryption
+ssl_min_protocol_version ssl_max_protocol_version default_transaction_isolation default_text_search_config client_min_messages
+logging_collector log_destination log_min_messages log_statement log_min_duration_statement log_min_duration_sample
+log_statement_sample_rate log_min_error_statement log_error_verbosity lc_messages`)
+
+// publicPrefixes begin the parameters of PostgreSQL's own modules that have only numbers and switches.
+var publicPrefixes = []string{"pg_stat_statements.", "auto_explain."}
+
+// A floor is the lowest value of a parameter with which the companions work.
+type floor struct {
+	least string             // as the error shows it
+	base  float64            // least, in the parameter's own unit
+	off   string             // the value that switches the limit off; "" if there is none
+	units map[string]float64 // besides the parameter's own (memory_unit_conversion_table and time_unit_conversion_table in guc.c)
+}
+
+var (
+	milliseconds = map[string]float64{"us": 1e-3, "ms": 1, "s": 1e3, "min": 6e4, "h": 36e5, "d": 864e5}
+	kilobytes    = map[string]float64{"B": 1.0 / (1 << 10), "kB": 1, "MB": 1 << 10, "GB": 1 << 20, "TB": 1 << 30}
+)
+
+// floors protect the companion's sessions. It needs free connections and some temporary files, and it
+// can switch the two timeouts off only after a session has begun. It raises the other two limits to 32
+// anyway.
+var floors = map[string]floor{
+	"max_connections":                {least: "20", base: 20},
+	"superuser_reserved_connections": {least: "3", base: 3},
+	"max_wal_senders":                {least: "32", base: 32},
+	"max_replication_slots":          {least: "32", base: 32},
+	"idle_session_timeout":           {least: "10s", base: 10e3, off: "0", units: milliseconds},
+	"transaction_timeout":            {least: "1s", base: 1e3, off: "0", units: milliseconds},
+	"temp_file_limit":                {least: "16MB", base: 16 << 10, off: "-1", units: kilobytes},
+}

@@ -37,8 +37,7 @@ func Name(name string) (string, error) {
 	return lower, nil
 }
 
-// IsOpen reports whether a parameter needs no consent of the nodes. Only the values of such
-// parameters are shown.
+// IsOpen reports whether a parameter needs no consent of the nodes.
 func IsOpen(name string) bool { return open[name] }
 
 // IsPerNode reports whether no order may set a parameter. Its value may differ between nodes.
@@ -46,7 +45,8 @@ func IsPerNode(name string) bool { return refusal(name) != "" }
 
 // Shown returns a value as clients and logs may see it.
 func Shown(name, value string) string {
-	if IsOpen(name) || value == "" {
+	if IsOpen(name) || public[name] || value == "" ||
+		slices.ContainsFunc(publicPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 		return value
 	}
 	return Hidden
@@ -75,13 +75,28 @@ func CheckParameter(name, value string) error {
 	if err := checkText(value); err != nil {
 		return fmt.Errorf("the value of %s %w", name, err)
 	}
-	if least, ok := floors[name]; ok {
-		// PostgreSQL would read a leading 0 as octal, and the companion compares these values as decimals.
-		if n, err := strconv.ParseInt(value, 10, 32); err != nil || n < least || strconv.FormatInt(n, 10) != value {
-			return fmt.Errorf("%s must be a decimal number of at least %d, which the companions need", name, least)
+	if f, ok := floors[name]; ok && !f.permits(value) {
+		if f.off != "" {
+			return fmt.Errorf("%s must be %s, or a whole number of at least %s, which the companions need", name, f.off, f.least)
 		}
+		return fmt.Errorf("%s must be a whole number of at least %s, which the companions need", name, f.least)
 	}
 	return nil
+}
+
+// quantity matches a decimal number with an optional unit. PostgreSQL would read a leading 0 as octal.
+var quantity = regexp.MustCompile(`^([1-9][0-9]*) ?([A-Za-z]*)$`)
+
+func (f floor) permits(value string) bool {
+	m := quantity.FindStringSubmatch(value)
+	if m == nil {
+		return f.off != "" && value == f.off
+	}
+	n, err := strconv.ParseFloat(m[1], 64)
+	if m[2] != "" {
+		n *= f.units[m[2]]
+	}
+	return err == nil && n >= f.base
 }
 
 // A Policy is what the configuration of one node allows beyond the open parameters.
@@ -123,27 +138,31 @@ func Suggest(name string) string {
 	return best
 }
 
-// quoted matches what PostgreSQL's messages put in quotes.
-var quoted = regexp.MustCompile(`"[^"]*"`)
-
 // Scrub removes the hidden values of parameters from a message of PostgreSQL. A message may also
-// quote a part of a value, such as one library of a list.
+// quote one element of a list.
 func Scrub(message string, parameters map[string]string) string {
 	for name, value := range parameters {
-		if Shown(name, value) != Hidden {
-			continue
-		}
-		if len(value) >= 4 { // shorter ones, such as "on", are parts of other words
-			message = strings.ReplaceAll(message, value, Hidden)
-		}
-		message = quoted.ReplaceAllStringFunc(message, func(text string) string {
-			if part := strings.Trim(text, `"`); part != "" && strings.Contains(value, part) {
-				return Hidden
+		if Shown(name, value) == Hidden {
+			message = hide(message, value)
+			for element := range strings.SplitSeq(value, ",") {
+				message = hide(message, strings.Trim(element, ` "`))
 			}
-			return text
-		})
+		}
 	}
 	return message
+}
+
+// hide replaces a secret in a message, except inside longer words. A short secret would garble
+// the message otherwise, and reveal itself that way.
+func hide(message, secret string) string {
+	if secret == "" {
+		return message
+	}
+	whole := regexp.MustCompile(`(^|\W)` + regexp.QuoteMeta(strings.ToValidUTF8(secret, "")) + `($|\W)`)
+	for range 2 { // two occurrences may share the character between them
+		message = whole.ReplaceAllString(message, "${1}\x00${2}")
+	}
+	return strings.ReplaceAll(message, "\x00", Hidden)
 }
 
 // ChangeParameters returns a copy of stored with some parameters set and others removed. Names may be

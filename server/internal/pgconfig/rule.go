@@ -129,8 +129,8 @@ func ScrubRule(message, line string) string {
 		if _, after, isOption := strings.Cut(value, "="); isOption {
 			value = after
 		}
-		if value != "" && !strings.Contains(shown, token) {
-			message = strings.ReplaceAll(message, value, Hidden)
+		if !slices.Contains(strings.Fields(shown), token) {
+			message = hide(message, value)
 		}
 	}
 	return message
