@@ -126,9 +126,7 @@ func (c *frameCache) get(h frameHead, data []byte) *frame {
 	c.mu.Unlock()
 	f.buf = appendFrame((*framePool.Get().(*[]byte))[:0], h, data)
 	close(f.ready)
-	c.stats.frames.Add(1)
-	c.stats.raw.Add(int64(len(data)))
-	c.stats.sent.Add(int64(len(f.buf)))
+	c.stats.add(1, len(data), len(f.buf))
 	return f
 }
 
@@ -147,14 +145,7 @@ var compressors = sync.Pool{New: func() any { return new(lz4.Compressor) }}
 // appendFrame appends a frame as a complete CopyData message.
 func appendFrame(dst []byte, h frameHead, data []byte) []byte {
 	first := len(dst)
-	dst = append(dst, 'd', 0, 0, 0, 0, kindFrame, 0)
-	dst = binary.BigEndian.AppendUint32(dst, uint32(h.timeline))
-	dst = binary.BigEndian.AppendUint64(dst, h.epoch)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(h.start))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(h.end))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(time.Since(epoch2000).Microseconds())) //nolint:gosec // read back as an int64
-	dst = binary.BigEndian.AppendUint32(dst, uint32(len(data)))                            //nolint:gosec // at most maxFrame
-	dst = append(dst, 0, 0, 0, 0)
+	dst = appendFrameHead(dst, h, len(data))
 	packed, flags := 0, byte(frameLZ4)
 	if h.zstd != nil {
 		dst, packed = appendZstd(h.zstd, dst, data)
@@ -167,10 +158,28 @@ func appendFrame(dst []byte, h frameHead, data []byte) []byte {
 	} else {
 		dst[first+copyHeader+1] = flags
 	}
-	head := dst[first+copyHeader+1:]
-	binary.BigEndian.PutUint32(head[frameSum:], checksum(head, data))
-	binary.BigEndian.PutUint32(dst[first+1:], uint32(len(dst)-first-1)) //nolint:gosec // bounded by maxFrame
+	finishFrame(dst[first:], data, len(dst)-first-copyHeader-1-frameHeader)
 	return dst
+}
+
+// appendFrameHead appends the headers of a message with n bytes of WAL. finishFrame completes them.
+func appendFrameHead(dst []byte, h frameHead, n int) []byte {
+	dst = append(dst, 'd', 0, 0, 0, 0, kindFrame, 0)
+	dst = binary.BigEndian.AppendUint32(dst, uint32(h.timeline))
+	dst = binary.BigEndian.AppendUint64(dst, h.epoch)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.start))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.end))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(time.Since(epoch2000).Microseconds())) //nolint:gosec // read back as an int64
+	dst = binary.BigEndian.AppendUint32(dst, uint32(n))                                    //nolint:gosec // at most maxFrame
+	return append(dst, 0, 0, 0, 0)
+}
+
+// finishFrame sets the length and the checksum in the headers at the beginning of message. The WAL is
+// data, and takes packed bytes after the headers.
+func finishFrame(message, data []byte, packed int) {
+	head := message[copyHeader+1:]
+	binary.BigEndian.PutUint32(head[frameSum:], checksum(head, data))
+	binary.BigEndian.PutUint32(message[1:], uint32(copyHeader+frameHeader+packed)) //nolint:gosec // bounded by maxFrame
 }
 
 // checksum returns the checksum of a frame with this header and this WAL.

@@ -44,6 +44,13 @@ type Replicator struct {
 // A counter counts frames and their bytes.
 type counter struct{ frames, raw, sent, reused atomic.Int64 }
 
+// add counts new frames that have raw bytes of WAL in sent bytes.
+func (c *counter) add(frames, raw, sent int) {
+	c.frames.Add(int64(frames))
+	c.raw.Add(int64(raw))
+	c.sent.Add(int64(sent))
+}
+
 // NewReplicator returns a Replicator for b. t is the timeline of the WAL; 0 if it is not known
 // yet.
 func NewReplicator(b *Buffer, t wal.Timeline, p Policy) *Replicator {

@@ -263,10 +263,7 @@ func (st *stream) deliver(from wal.LSN, data []byte, state string) error {
 func (st *stream) split(from wal.LSN, data []byte, head wal.LSN) {
 	st.header, st.parts = st.header[:0], st.parts[:0]
 	for now := time.Now(); len(data) > 0; {
-		n, start := len(data), len(st.header)
-		if n > maxMessage {
-			n = maxMessage - int(from%pageSize)
-		}
+		n, start := fitting(from, data, maxMessage), len(st.header)
 		st.header = replication.AppendDataHeader(st.header, from, head, now, n)
 		st.parts = append(st.parts, st.header[start:], data[:n])
 		from, data = from+wal.LSN(n), data[n:] //nolint:gosec // positive
@@ -279,6 +276,13 @@ func (st *stream) deliverFrame(from wal.LSN, data []byte, head wal.LSN, state st
 	began := time.Now()
 	compress := st.lz4 && st.chooser.compress(from.Behind(head), began)
 	h := frameHead{timeline: st.t, epoch: st.reader.epoch, start: from, end: head, lz4: compress}
+	if st.lz4 && !compress {
+		return st.deliverPlain(h, data, state)
+	}
+	if st.size != st.r.cfg.BatchSize { // data was read for deliverPlain
+		st.size = st.r.cfg.BatchSize
+		data = data[:fitting(from, data, st.size)]
+	}
 	if compress && st.budget.allows(len(data)) {
 		h.zstd = st.zstd
 	}
@@ -300,6 +304,48 @@ func (st *stream) deliverFrame(from wal.LSN, data []byte, head wal.LSN, state st
 	st.chooser.note(n, len(f.buf), encoding)
 	st.reader.seek(f.end)
 	return nil
+}
+
+// deliverPlain sends data to a relay that catches up faster without compression. The processor is the
+// limit then, so it sends several frames in one write, and does not copy their WAL.
+func (st *stream) deliverPlain(h frameHead, data []byte, state string) error {
+	n, to := len(data), h.start+wal.LSN(len(data))
+	st.size = max(chunkSize, st.r.cfg.BatchSize)
+	st.splitPlain(h, data)
+	st.s.sub.Sent(to, state)
+	began := time.Now()
+	if err := st.write(st.parts...); err != nil {
+		return err
+	}
+	frames, size := len(st.parts)/2, len(st.header)+n
+	clear(st.parts)
+	st.s.sub.count(frames, size, n)
+	st.r.replicator.compressed.add(frames, n, size)
+	st.budget.earn(n, size, time.Since(began))
+	st.chooser.note(n, size, 0)
+	st.reader.seek(to)
+	return nil
+}
+
+// splitPlain is like split, for frames without compression.
+func (st *stream) splitPlain(h frameHead, data []byte) {
+	st.header, st.parts = st.header[:0], st.parts[:0]
+	for len(data) > 0 {
+		part, start := data[:fitting(h.start, data, st.r.cfg.BatchSize)], len(st.header)
+		st.header = appendFrameHead(st.header, h, len(part))
+		finishFrame(st.header[start:], part, len(part))
+		st.parts = append(st.parts, st.header[start:], part)
+		h.start, data = h.start+wal.LSN(len(part)), data[len(part):]
+	}
+}
+
+// fitting returns how much of data, which begins at from, fits into a message of at most most bytes. A
+// message that is cut ends at a page boundary. most is at least a page.
+func fitting(from wal.LSN, data []byte, most int) int {
+	if len(data) <= most {
+		return len(data)
+	}
+	return int((from+wal.LSN(most))&^(pageSize-1) - from) //nolint:gosec // at most maxFrame
 }
 
 // wait waits until there may be something to send or to do.
