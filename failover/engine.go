@@ -40,6 +40,8 @@ type Report struct {
 	Unfit      string        `json:"unfit,omitempty"`       // why a standby must not take over in a switchover; a failover ignores it
 	ApplyDelay string        `json:"apply_delay,omitempty"` // recovery_min_apply_delay of a standby, with its unit; "" if it is 0
 	ReplayAge  time.Duration `json:"replay_age,omitempty"`  // age of the last commit that a standby has replayed, by its own clock
+	// TransactionRate is the number of transactions per second in the last seconds; nil if it is not known.
+	TransactionRate *float64 `json:"tps,omitempty"`
 	// Problems are the faults that the companion has found on its node, for operators.
 	Problems []topology.Problem `json:"problems,omitempty"`
 	// Compared contains the values that should be equal on all nodes: limits such as max_connections

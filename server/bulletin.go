@@ -174,6 +174,9 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		n.Problems = e.problemsOf(s, r.Report)
 		n.PendingRestart = restart.Pending(r.Report, e.reports[s.Primary].Report)
 	}
+	if n.Age <= silentAfter {
+		n.TransactionRate = r.TransactionRate
+	}
 	if m.Maintenance && n.Age <= silentAfter {
 		n.State = "maintenance"
 	}

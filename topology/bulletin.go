@@ -60,6 +60,10 @@ type Reported struct {
 	// Archive is what the node knows about the WAL archive; nil if it has not reported that.
 	Archive *wal.Archive `json:"archive,omitempty"`
 
+	// TransactionRate is the number of transactions per second in the last seconds, including the checks of
+	// the companion; nil if it is not known.
+	TransactionRate *float64 `json:"tps,omitempty"`
+
 	// Ahead means that the node has WAL or data that the primary lacks, and that may contain acknowledged
 	// commits. Reason says what to do.
 	Ahead bool `json:"ahead,omitempty"`

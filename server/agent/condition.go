@@ -16,6 +16,7 @@ import (
 // Agent.mu guards it. Its slices and maps are replaced and never changed, because reports share them.
 type condition struct {
 	admission admission
+	activity  activity
 	disks     diskCondition
 	logins    []topology.Problem
 	config    configCondition
@@ -66,6 +67,7 @@ func (a *Agent) addAnsweringLocked(r *failover.Report) {
 	c := &a.condition
 	r.Problems, r.Compared = append(r.Problems, c.logins...), c.config.compared
 	r.NextStart = a.process.next
+	r.TransactionRate = c.activity.rate
 	if why := c.admission.denial; why != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "no_session", What: "PostgreSQL refuses new sessions of its companion: " + why,

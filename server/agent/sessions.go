@@ -87,7 +87,8 @@ func (a *Agent) testSession(parent context.Context) {
 	conn, err := a.openSession(ctx)
 	switch {
 	case err == nil:
-		conn.Close(ctx) //nolint:errcheck // nothing was sent
+		a.measureActivity(ctx, conn)
+		conn.Close(ctx) //nolint:errcheck // it was only queried
 	case !showsLife(err) && parent.Err() == nil:
 		a.noteAdmission(admission{began: began, refusal: "no answer within " + limit.String()})
 	}

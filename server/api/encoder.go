@@ -101,7 +101,7 @@ func withoutPositions(b *topology.Bulletin) *topology.Bulletin {
 	for i := range rest.Nodes {
 		n := &rest.Nodes[i]
 		n.CurrentLSN, n.ReceiveLSN, n.ReplayLSN, n.Lag, n.Behind, n.Age = 0, 0, 0, 0, 0, 0
-		n.Archive = nil
+		n.Archive, n.TransactionRate = nil, nil
 	}
 	return &rest
 }

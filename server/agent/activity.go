@@ -1,0 +1,41 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// An activity measures the transactions per second of a server. Agent.mu guards it.
+type activity struct {
+	count int64         // at the last reading
+	at    time.Duration // of the last reading; 0 before the first
+	rate  *float64      // between the last two readings; nil if it is not known. Reports share it
+}
+
+// activitySQL counts the transactions of all databases. Before PostgreSQL 15 it waits for the statistics
+// collector (backend_read_statsfile in pgstat.c), so it must not be part of a health check.
+const activitySQL = `SELECT sum(pg_stat_get_db_xact_commit(oid) + pg_stat_get_db_xact_rollback(oid))::bigint FROM pg_database`
+
+// add records a reading. The count sinks after a crash, a reset of the statistics and DROP DATABASE.
+func (m *activity) add(count int64, at time.Duration) {
+	m.rate = nil
+	if span := at - m.at; m.at != 0 && count >= m.count && span > 0 && span < 4*sessionInterval {
+		m.rate = new(float64(count-m.count) / span.Seconds())
+	}
+	m.count, m.at = count, at
+}
+
+// measureActivity reads the number of transactions.
+func (a *Agent) measureActivity(ctx context.Context, conn *pgx.Conn) {
+	var count int64
+	err := conn.QueryRow(ctx, activitySQL).Scan(&count)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err != nil {
+		a.condition.activity = activity{}
+		return
+	}
+	a.condition.activity.add(count, a.clock())
+}
