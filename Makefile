@@ -95,7 +95,7 @@ campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with P
 		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*|^\|.*'
 
 .PHONY: check
-check: fmt-check tidy lint house released pins ## check format, go.mod files, lint, the project's own rules and released interfaces; change no file
+check: fmt-check tidy lint page house released pins ## check format, go.mod files, lint, the page's JavaScript, the project's own rules and released interfaces; change no file
 
 .PHONY: ci
 ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test-containers and test-package; continue after a failure
@@ -111,6 +111,14 @@ bench-zones: ## run twenty replicas in two zones, and print the bytes between th
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_ZONES=yes \
 		go test -short -count=1 -v -timeout=30m -run='^TestTwoZones$$' ./integration_test 2>&1 | \
 		tee zones.out | grep --line-buffered -E '^(--- |FAIL|\|)'
+
+.PHONY: screenshots
+screenshots: ## take pictures of the page in several states of a cluster, into bin/screenshots, and renew docs/page.png (RUN=)
+	@scripts/setup
+	@INSTALL=yes scripts/get-browser
+	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_SCREENSHOTS="$(CURDIR)/bin/screenshots" \
+		go test -count=1 -timeout=30m -run='^TestScreenshots.*$(RUN)' ./integration_test
+	cp bin/screenshots/healthy.png docs/page.png
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME (30s)
@@ -140,6 +148,10 @@ fmt-check:
 .PHONY: tidy
 tidy:
 	@scripts/tidy-check
+
+.PHONY: page
+page:
+	@scripts/check-page
 
 .PHONY: pins
 pins:

@@ -141,6 +141,8 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 	c.guard = w.guarding
 	c.server = New(Config{
 		hook:      w.hook(),
+		ui:        cfg.UI,
+		identity:  w.identity,
 		passwords: w.passwords, password: w.newPassword, peerToken: w.peerToken, stateDir: cfg.State, dataDir: cfg.PGData, election: timings.Election,
 		Self: cfg.Member(), Join: cfg.Join, Peers: cfg.Peers, Settings: cfg.Settings, Interval: cfg.LagMonitorInterval, CheckLease: cfg.CheckLease,
 		TLS: w.serve, PeerTLS: w.dial, DialTLS: w.dialTLS, Insecure: cfg.Insecure, Token: w.token, ReadToken: w.readToken, LagThreshold: cfg.LagThreshold, Metrics: w.metrics, Log: w.log,

@@ -16,10 +16,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/certs"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/hook"
+	"github.com/heliosdb/helios/server/internal/page"
 )
 
 // A Config describes a companion. The [Server] owns everything in it after the call of
@@ -47,7 +49,9 @@ type Config struct {
 	password  string     // of the superuser of a server that this node creates
 	peerToken *peerToken // follows the file of Token; nil: Token does not change, and Raft does not need it
 
-	hook *hook.Runner // nil for none
+	hook     *hook.Runner    // nil for none
+	identity *certs.Identity // nil without TLS
+	ui       bool            // whether the page is served
 
 	stateDir, dataDir string        // "" if the node has no such directory
 	election          time.Duration // time without a leader after which companions call each other
@@ -82,6 +86,7 @@ type Server struct {
 	lag        *stats.Monitor
 	api        *api.Handler
 	logger     *slog.Logger
+	page       *page.Page // nil if it is switched off
 
 	founding *founding
 	admitted chan struct{} // closed when the node may follow the leader; see [Server.admit]
@@ -151,6 +156,7 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 		Cluster: s, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,
 		LagThreshold: cfg.LagThreshold, Metrics: cfg.Metrics, Log: cfg.Log,
 	})
+	s.page = newPage(s)
 	edit := &bulletinWriter{s: s}
 	s.conductor = &conductor{
 		self: cfg.Self.Name, log: log, local: node, peers: s.peers, dial: cfg.Dial, logger: cfg.Log, onStep: edit.update,
@@ -205,6 +211,12 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.yieldToClaim(ctx) })
 	group.Go(func() error { return s.recheckSubscribers(ctx) })
 	group.Go(func() error { return s.recordFormats(ctx) })
+	if s.cfg.Metrics != nil {
+		group.Go(func() error { return s.measureMachine(ctx) })
+	}
+	if s.page != nil {
+		group.Go(func() error { return s.page.Run(ctx) })
+	}
 	err := group.Wait()
 	s.work.Wait()
 	s.peers.close()
@@ -304,7 +316,7 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+pathHello, handle(s.handleHello))
 	s.configurer.register(peers)
 	peers.HandleFunc("GET "+pathPark, handlePark(s.closing))
-	all := http.NewServeMux()
+	all, clients := http.NewServeMux(), s.clientHandler()
 	all.Handle("/peer/", s.peersOnly(peers))
 	all.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if !proved(r.Context(), classClient) {
@@ -312,7 +324,7 @@ func (s *Server) handler() http.Handler {
 			writeError(w, &api.Error{Code: api.CodeBusy, Message: "there are too many connections", Hint: "use another companion, or raise the companion's limit of open files"})
 			return
 		}
-		s.api.ServeHTTP(w, r)
+		clients.ServeHTTP(w, r)
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.TLS = tlsOf(r.Context())

@@ -3,6 +3,7 @@ package api
 import (
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -51,6 +52,7 @@ var (
 	appliedFigure   = gauge("helios_raft_applied_index", "Index of the last log entry that this companion has applied.")
 	contactFigure   = gauge("helios_raft_last_contact_seconds", "Time since the last contact with the leader; 0 at the leader.")
 
+	memberInfoFigure   = gauge("helios_member_info", "Always 1. The labels describe the member; address is that of its PostgreSQL.", "member", "address", "zone", "vote")
 	memberUpFigure     = gauge("helios_member_up", "1 if the PostgreSQL of the member answers, by the newest bulletin.", "member")
 	memberLagFigure    = gauge("helios_member_lag_seconds", "Age of the data that queries on the replica see, by the newest bulletin.", "member")
 	memberDelayFigure  = gauge("helios_member_apply_delay_seconds", "Lag that a delayed replica is meant to have, by the newest bulletin.", "member")
@@ -109,6 +111,9 @@ func (g gauges) state(put put) {
 	put(pausedFigure, boolValue(s.Paused))
 	put(restartFigure, boolValue(s.Restart.Running()))
 	put(membersFigure, float64(len(s.Members)))
+	for _, m := range s.Members {
+		put(memberInfoFigure, 1, m.Name, m.Postgres, strings.ToValidUTF8(m.Zone, "?"), strconv.FormatBool(!m.NonVoter))
+	}
 	put(syncFigure, float64(len(s.SyncSet.Members)))
 	put(syncKFigure, float64(s.SyncSet.K))
 	for _, last := range slices.Backward(s.History) {

@@ -90,6 +90,12 @@ func New(cfg Config) *Handler {
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.mux.ServeHTTP(w, r) }
 
+// Permits returns why the client of r may not query, and why it may not give orders; nil if it may. Both are
+// of the type *[Error].
+func (h *Handler) Permits(r *http.Request) (queries, orders error) {
+	return h.guard.check(r, accessRead), h.guard.check(r, accessOrder)
+}
+
 // Close ends the watch streams and refuses new ones. Other requests are still served. It
 // does not wait; http.Server.Shutdown does. Pass Close to RegisterOnShutdown of the
 // server.

@@ -19,6 +19,8 @@ type Metrics struct {
 	gate   prometheus.Histogram
 	rejoin *prometheus.HistogramVec
 	orders *prometheus.CounterVec
+
+	diskFree, diskSize, certificate *prometheus.GaugeVec
 }
 
 // NewMetrics returns new metrics.
@@ -35,6 +37,15 @@ func NewMetrics() *Metrics {
 		orders: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "helios_orders_total", Help: "Orders given through this companion, by outcome.",
 		}, []string{"order", "outcome"}),
+		diskFree: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "helios_disk_free_bytes", Help: "Free space for a directory of this node: data, wal or state.",
+		}, []string{"directory"}),
+		diskSize: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "helios_disk_size_bytes", Help: "Size of the file system of this directory.",
+		}, []string{"directory"}),
+		certificate: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "helios_certificate_expiry_timestamp_seconds", Help: "With TLS: when the certificate of this node ends.",
+		}, nil),
 	}
 }
 
@@ -47,12 +58,23 @@ func (m *Metrics) Rejoined(method string, d time.Duration) {
 	m.rejoin.WithLabelValues(method).Observe(d.Seconds())
 }
 
+// DiskMeasured records the space for a directory, in bytes. The parameter directory is data, wal or state.
+func (m *Metrics) DiskMeasured(directory string, free, size uint64) {
+	m.diskFree.WithLabelValues(directory).Set(float64(free))
+	m.diskSize.WithLabelValues(directory).Set(float64(size))
+}
+
+// CertificateEnds records until when the node's certificate is valid.
+func (m *Metrics) CertificateEnds(at time.Time) {
+	m.certificate.WithLabelValues().Set(float64(at.Unix()))
+}
+
 // metricsHandler returns the handler of /metrics. It has its own registry.
 func (h *Handler) metricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	node := prometheus.WrapRegistererWith(prometheus.Labels{"node": h.cfg.Cluster.Local().Node}, registry)
 	m := h.cfg.Metrics
-	node.MustRegister(m.gate, m.rejoin, m.orders, newTransitions(h.cfg.Cluster, time.Now()), gauges{h})
+	node.MustRegister(m.gate, m.rejoin, m.orders, m.diskFree, m.diskSize, m.certificate, newTransitions(h.cfg.Cluster, time.Now()), gauges{h})
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 }
@@ -79,6 +101,9 @@ func newTransitions(c Cluster, now time.Time) *transitions {
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "helios_failovers_total", Help: "Changes of the primary: reason is failure, planned or forced; outcome is done or aborted.",
 		}, []string{"reason", "outcome"}),
+	}
+	for _, phase := range []string{"detect", "fence", "seal", "elect", "promote"} {
+		t.seconds.WithLabelValues(phase) // as below
 	}
 	for _, reason := range []string{"failure", "planned", "forced"} {
 		for _, outcome := range []string{"done", "aborted"} {

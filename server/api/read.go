@@ -25,19 +25,24 @@ func (h *Handler) openapi(w http.ResponseWriter, r *http.Request) error {
 
 // cluster answers GET /v1/cluster.
 func (h *Handler) cluster(w http.ResponseWriter, r *http.Request) error {
+	writeJSON(w, r, http.StatusOK, h.Overview())
+	return nil
+}
+
+// Overview returns the answer to GET /v1/cluster.
+func (h *Handler) Overview() *Overview {
 	s := h.cfg.Cluster.State()
 	b, _ := h.cfg.Cluster.Bulletin()
 	b = withNodes(b)
 	name, addr := h.cfg.Cluster.Leader()
-	writeJSON(w, r, http.StatusOK, Overview{
+	return &Overview{
 		Companion: h.cfg.Cluster.Local().Node, Leader: Leader{Name: name, Address: addr},
 		SystemID: s.SystemID, Epoch: s.Epoch, Phase: phaseOf(s), Primary: s.Primary,
 		Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Paused: s.Paused, Settings: SettingsOf(settingsOf(s)),
 		SyncSet: syncSetOf(s), Members: append([]failover.Member{}, s.Members...), Switchover: s.Switchover, Bulletin: b,
 		Upgrade: s.Upgrade,
 		Restart: s.Restart,
-	})
-	return nil
+	}
 }
 
 // phaseOf returns the phase. The zero State has none, and counts as forming.

@@ -35,6 +35,7 @@ type Config struct {
 	TokenFile     string  // file with the token for orders; "": none
 	ReadTokenFile string  // file with the token for queries; "": no token needed
 	Insecure      bool    // true: accept connections without TLS from other machines
+	UI            bool    // true: serve the web page at /ui/
 	Network       Network // latency between the companions
 
 	AllowParameters []string // parameters of PostgreSQL that orders may set besides the harmless ones; a final * matches any rest
@@ -104,7 +105,7 @@ const (
 func Default() Config {
 	wal := relay.DefaultConfig()
 	return Config{
-		Listen: "127.0.0.1:7101", Network: NetworkLAN,
+		Listen: "127.0.0.1:7101", Network: NetworkLAN, UI: true,
 		Superuser: "postgres", Fencing: FencingStrict, HardStopGrace: 3 * time.Second,
 		HookTimeout:         10 * time.Second,
 		HealthCheckInterval: 200 * time.Millisecond, HealthCheckTimeout: time.Second,
@@ -166,6 +167,7 @@ func (c *Config) nodeKeys() []key {
 		{"insecure", (*boolean)(&c.Insecure), "accept connections from other machines without TLS and authentication; only for a trusted network", "", ScopeNode},
 		{"allow_parameters", (*list)(&c.AllowParameters), "parameters of PostgreSQL that orders may set here although they name programs, libraries or files, or concern security", "archive_command,pg_stat_statements.*", ScopeNode},
 		{"allow_hba", (*boolean)(&c.AllowHBA), "let orders add rules to pg_hba.conf here, and so decide who can log in", "", ScopeNode},
+		{"ui", (*boolean)(&c.UI), "serve the web page at /ui/", "", ScopeNode},
 		{"network", choice(&c.Network, NetworkLAN, NetworkLANFast, NetworkWAN), "latency between companions; it determines how soon they replace a leader that does not respond", "lan | lan-fast | wan", ScopeNode},
 		{"pg_bin", (*text)(&c.PGBin), "directory of PostgreSQL's programs, or one for each major version, with colons between them; by default they are searched for", "/usr/lib/postgresql/15/bin", ScopeNode},
 		{"superuser", (*text)(&c.Superuser), "PostgreSQL role with which the companion connects to its own server", "", ScopeNode},

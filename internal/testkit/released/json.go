@@ -16,6 +16,9 @@ import (
 func JSONFields(packages []Package, goNames Entries) Entries {
 	all, moved := Entries{}, movedTypes(packages, goNames)
 	for _, p := range packages {
+		if short(p.Types.Path()) == "server/internal/page" { // only the page of the same binary reads its JSON
+			continue
+		}
 		for _, o := range p.Info.Defs {
 			name, ok := o.(*types.TypeName)
 			if !ok || name.IsAlias() {

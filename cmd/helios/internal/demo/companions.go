@@ -160,6 +160,7 @@ func (s *companionScene) ready(ctx context.Context) error {
 	s.demo.screen.say("commits  are %s; %s is the primary (epoch %d, timeline %s), and the companion of %s leads",
 		told.Settings.Mode, told.Primary, told.Epoch, told.Timeline, told.Leader.Name)
 	primary := s.cluster.Node(told.Primary)
+	s.namePage(primary)
 	if _, err := s.demo.db.ExecContext(ctx, outsideTableSQL); err != nil {
 		return err
 	}
@@ -168,6 +169,17 @@ func (s *companionScene) ready(ctx context.Context) error {
 	}}
 	s.outsider.start(ctx)
 	return nil
+}
+
+// namePage prints the address of the page at a node that the fault will spare. No browser reaches the
+// namespaces of a partition.
+func (s *companionScene) namePage(primary *companions.Node) {
+	for _, n := range s.cluster.Nodes {
+		if n != primary && s.network == nil {
+			s.demo.screen.say("page     http://%s/ui/ shows the cluster; --duration 2m leaves more time to watch", n.Companion)
+			return
+		}
+	}
 }
 
 // connect opens a connection to a node's PostgreSQL. The parameter from names the network namespace

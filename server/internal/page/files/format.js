@@ -1,0 +1,34 @@
+// Numbers and times as text.
+
+/** @param {number} n */
+export function number(n) {
+  return n >= 100 ? Math.round(n).toLocaleString("en") : String(Number(n.toPrecision(2)));
+}
+
+/** @param {number} ms */
+export function duration(ms) {
+  if (ms < 1000) return `${number(ms)} ms`;
+  if (ms < 120_000) return `${number(ms / 1000)} s`;
+  return ms < 7_200_000 ? `${number(ms / 60_000)} min` : `${number(ms / 3_600_000)} h`;
+}
+
+/** @param {number} n */
+export function bytes(n) {
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(n, 1)) / 3));
+  return `${number(n / 1000 ** power)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
+}
+
+/**
+ * Returns a time in the browser's time zone, with its date unless that is today.
+ * @param {string | number} at
+ */
+export function time(at) {
+  const t = new Date(at);
+  const clock = t.toLocaleTimeString("en-GB");
+  return t.toDateString() === new Date().toDateString() ? clock : `${t.toLocaleDateString("sv-SE")} ${clock}`; // 2026-12-31
+}
+
+/** @param {string} text */
+export function capital(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}

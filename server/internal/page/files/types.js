@@ -1,0 +1,86 @@
+// The JSON of the companion, as far as the page uses it. Only the type checker reads this file.
+
+/**
+ * @typedef {object} Member
+ * @property {string} name
+ * @property {string} companion
+ * @property {string} postgres
+ * @property {string} [zone]
+ * @property {boolean} [witness]
+ * @property {boolean} [nonvoter]
+ * @property {boolean} [nocandidate]
+ * @property {boolean} [maintenance]
+ */
+
+/**
+ * @typedef {object} Reported
+ * @property {string} name
+ * @property {string} role
+ * @property {string} state
+ * @property {string} [reason]
+ * @property {number} [timeline]
+ * @property {boolean} [streaming]
+ * @property {string} [via]
+ * @property {number} lag_ns
+ * @property {number} behind
+ * @property {number} [tps]
+ * @property {string} started_at
+ * @property {string} [apply_delay]
+ * @property {string[]} [pending_restart]
+ */
+
+/**
+ * @typedef {object} Restart
+ * @property {string} id
+ * @property {string} status
+ * @property {string} [reason]
+ * @property {{node: string, method: string, status: string}[]} steps
+ */
+
+/**
+ * @typedef {object} Overview
+ * @property {string} companion
+ * @property {{name: string}} leader
+ * @property {number} epoch
+ * @property {string} phase
+ * @property {string} primary
+ * @property {Member[]} members
+ * @property {{primary?: string, nodes: Reported[]}} [bulletin]
+ * @property {Restart} [restart]
+ */
+
+/** @typedef {"good" | "neutral" | "warning" | "bad"} Level */
+/** @typedef {{level: Level, text: string, detail?: string, at?: string}} Judgment */
+/** @typedef {{code: string, severity: string, node?: string, what: string, why: string, fix: string}} Finding */
+
+/**
+ * @typedef {object} State
+ * @property {string} now
+ * @property {Overview} cluster
+ * @property {boolean} current
+ * @property {string[]} silent
+ * @property {{writes: Judgment, survives: Judgment, loss: Judgment, archive: Judgment}} verdict
+ * @property {Finding[]} findings
+ */
+
+/** @typedef {{end: number, wal?: number, lag: Record<string, number>, tps: Record<string, number>}} Step */
+/** @typedef {{samples: number, p50_ms: number, p95_ms: number, p99_ms: number}} Quantiles */
+/** @typedef {{replicas: {name: string, "1h": Quantiles}[] | null}} LagReport */
+/** @typedef {{code: string, message: string, hint?: string}} Refusal */
+
+/**
+ * @typedef {object} Transition
+ * @property {number} epoch
+ * @property {string} [from]
+ * @property {string} [to]
+ * @property {string} reason
+ * @property {boolean} [planned]
+ * @property {boolean} [forced]
+ * @property {boolean} [lossless]
+ * @property {string} [aborted]
+ * @property {number} [timeline]
+ * @property {string} at
+ * @property {Record<string, number>} timing
+ */
+
+export {};

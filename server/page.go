@@ -1,0 +1,48 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/page"
+)
+
+// newPage returns the web page of s; nil if it is switched off.
+func newPage(s *Server) *page.Page {
+	if !s.cfg.ui {
+		return nil
+	}
+	return page.New(page.Config{API: s.api, Bulletin: s.board.read, Silent: s.silentMembers})
+}
+
+// clientHandler returns the handler for operators and drivers: the API and the page.
+func (s *Server) clientHandler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", s.api)
+	if s.page != nil {
+		mux.Handle(page.Path, s.page)
+	} else {
+		mux.HandleFunc(page.Path, func(w http.ResponseWriter, _ *http.Request) {
+			writeError(w, &api.Error{Code: api.CodeNotFound, Message: "the page is switched off", Hint: "set ui = on, and restart the companion"})
+		})
+	}
+	return mux
+}
+
+// silentMembers returns why the companions of members do not answer, by name.
+func (s *Server) silentMembers(ctx context.Context) map[string]error {
+	silent := map[string]error{}
+	members := s.log.State().Members
+	if len(members) == 0 {
+		return silent
+	}
+	for _, a := range s.askAll(ctx, s.describe(), nil) {
+		for _, m := range members {
+			if m.Companion == a.addr && a.err != nil && !a.isOlder() {
+				silent[m.Name] = a.err
+			}
+		}
+	}
+	return silent
+}
