@@ -12,6 +12,7 @@ import (
 	osexec "os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -44,14 +45,28 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 	awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name))
 	awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(3))
 
-	for _, query := range dashboardQueries(t) {
-		p.awaitValue(query)
+	queries, panels := dashboardQueries(t)
+	for _, query := range queries {
+		if !strings.Contains(query, "helios_certificate_") { // the cluster has no TLS
+			p.awaitValue(query)
+		}
+	}
+	for title, want := range map[string]string{
+		"Primary": "[1]", "Leader": "[1]", "Spare votes": "[1]", "Members that are not up": "[0]", "Changes of the primary": "[1]",
+		"Roles": "[2 2 3]", "Nodes in use": "[1 1 1]",
+	} {
+		await(t, title+" to show "+want, func() bool { return fmt.Sprint(slices.Sorted(slices.Values(p.query(panels[title])))) == want })
+	}
+	if named := p.query(`count(count by (name) (` + panels["Nodes in use"] + `) and on (name) label_replace(helios_epoch, "name", "$1", "node", "(.*)"))`); !slices.Equal(named, []string{"3"}) {
+		t.Errorf("%v nodes have the same name in the panels of the driver and of the companions, want 3", named)
 	}
 	runbook, err := os.ReadFile("../docs/runbook.md")
 	pgtest.OK(t, err)
 	for _, alert := range p.alerts() {
 		for _, name := range regexp.MustCompile(`\b(helios_\w+|up)\b`).FindAllString(alert.Query, -1) {
-			p.awaitValue("count(" + name + ")")
+			if name != "helios_member_apply_delay_seconds" { // the cluster has no delayed member
+				p.awaitValue("count(" + name + ")")
+			}
 		}
 		await(t, alert.Name+" to be silent", func() bool { return len(p.query(alert.Query)) == 0 })
 		_, anchor, _ := strings.Cut(alert.Annotations["runbook_url"], "/docs/runbook.md#")
@@ -223,19 +238,31 @@ func (p *prometheusServer) alerts() (all []alertRule) {
 	return all
 }
 
-// dashboardQueries returns the queries of all panels and variables of the dashboard.
-func dashboardQueries(t *testing.T) (queries []string) {
+// dashboardQueries returns the queries of all panels and variables of the dashboard, and the first query of each
+// panel by its title.
+func dashboardQueries(t *testing.T) (queries []string, panels map[string]string) {
 	t.Helper()
 	text, err := os.ReadFile("../deploy/dashboard.json")
 	pgtest.OK(t, err)
 	var dashboard struct {
-		Panels     []struct{ Targets []struct{ Expr string } }
+		Panels []struct {
+			Title, Type string
+			Targets     []struct {
+				Expr    string
+				Instant bool
+			}
+		}
 		Templating struct{ List []struct{ Definition string } }
 	}
 	pgtest.OK(t, json.Unmarshal(text, &dashboard))
+	chosen := strings.NewReplacer("$__rate_interval", "10m", "$cluster", ".*", "$instance", ".*", "$database", ".*")
+	panels = map[string]string{}
 	for _, panel := range dashboard.Panels {
-		for _, target := range panel.Targets {
-			queries = append(queries, target.Expr)
+		for _, target := range slices.Backward(panel.Targets) {
+			queries, panels[panel.Title] = append(queries, target.Expr), chosen.Replace(target.Expr)
+			if (panel.Type == "stat" || panel.Type == "table") && !target.Instant {
+				t.Errorf("the query of %q is not instant, so it would show old values as current", panel.Title)
+			}
 		}
 	}
 	labelValues := regexp.MustCompile(`^label_values\((.+), (\w+)\)$`)
@@ -247,9 +274,8 @@ func dashboardQueries(t *testing.T) (queries []string) {
 	if len(queries) < 20 {
 		t.Fatalf("the dashboard has %d queries, want at least 20", len(queries))
 	}
-	chosen := strings.NewReplacer("$__rate_interval", "10s", "$cluster", ".*", "$instance", ".*", "$database", ".*")
 	for i := range queries {
 		queries[i] = chosen.Replace(queries[i])
 	}
-	return queries
+	return queries, panels
 }
