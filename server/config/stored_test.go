@@ -27,7 +27,7 @@ func TestFilesOfEarlierReleasesAreReadTheSame(t *testing.T) {
 			SealBudget: 200 * time.Millisecond, PromoteBudget: 20 * time.Second, StopBudget: time.Minute,
 		},
 		LogLevel: slog.LevelDebug, LogFormat: LogJSON,
-		HookTimeout: Default().HookTimeout,
+		HookTimeout: Default().HookTimeout, UI: Default().UI,
 	}
 	stored.Each(t, func(t *testing.T, files string) {
 		fs := flag.NewFlagSet("test", flag.ContinueOnError)

@@ -66,6 +66,7 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 		{"the primary is down", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].State = "down" }, "bad No node takes writes; neutral"},
 		{"commits wait", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].Reason = "commits wait" }, "bad n1 acknowledges no writes"},
 		{"failover", 3, func(o *api.Overview) { o.Phase, o.Bulletin.Primary = failover.PhaseFenced, "" }, "bad Failover under way"},
+		{"upgrade", 3, func(o *api.Overview) { o.Upgrade.Stage, o.Bulletin.Primary = failover.UpgradeConverting, "" }, "bad Major upgrade under way"},
 		{"no leader", 3, func(o *api.Overview) { o.Leader = api.Leader{} }, "bad No leader: writes wait; bad No failover"},
 		{"a gap", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Missing: []string{"X"}}), "bad The archive has gaps"},
 		{"archiving fails", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Problem: "exit 1"}), "bad Archive complete up to 1:0/9"},

@@ -85,6 +85,10 @@ func writes(o *api.Overview) judgment {
 	switch {
 	case o.Phase == failover.PhaseForming:
 		return judgment{Level: levelWarning, Text: "The cluster is being created", Detail: "There is no primary yet."}
+	case b.Primary == "" && o.Upgrade.Offline():
+		return judgment{Level: levelBad, Text: "Major upgrade under way: writes wait", Detail: "helios upgrade status shows its progress."}
+	case b.Primary == "" && o.Switchover != nil && o.Switchover.To == o.Primary && o.Restart.Running():
+		return judgment{Level: levelBad, Text: o.Primary + " restarts: writes wait", Detail: outlook}
 	case o.Phase == failover.PhaseFenced:
 		return judgment{Level: levelBad, Text: change + " under way: writes wait", Detail: fmt.Sprintf("A successor of %s is being chosen. %s", o.Primary, outlook)}
 	case b.Primary == "":

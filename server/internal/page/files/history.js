@@ -43,10 +43,11 @@ function row(t, longest) {
   const segments = parts.map(
     ({ name, ms }, i) => ms > 0 && h("span", { class: `step ${name}`, style: `flex-grow: ${ms}` }, ms > longest / 50 && String(i + 1)),
   );
-  const kind = t.planned ? "Switchover" : t.forced ? "Forced failover" : "Failover";
+  const planned = t.in_place ? "Restart" : t.to === t.from ? "Planned stop" : "Switchover";
+  const kind = t.planned ? planned : t.forced ? "Forced failover" : "Failover";
   let outcome = t.timeline ? duration(total) : "under way";
   if (t.aborted) outcome = `aborted: ${t.aborted}`;
-  else if (t.timeline && (t.lossless || t.planned)) outcome += ", no commit lost";
+  else if (t.timeline && t.lossless) outcome += ", no commit lost";
   const times = parts.filter(({ ms }) => ms > 0).map(({ name, ms }) => `${name} ${duration(ms)}`);
   return h(
     "li",

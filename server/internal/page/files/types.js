@@ -75,6 +75,7 @@
  * @property {string} [to]
  * @property {string} reason
  * @property {boolean} [planned]
+ * @property {boolean} [in_place]
  * @property {boolean} [forced]
  * @property {boolean} [lossless]
  * @property {string} [aborted]
