@@ -21,7 +21,7 @@ type Restart struct {
 	Node    string        `json:"node,omitempty"`     // the only node; "" for all nodes
 	Pending bool          `json:"pending,omitempty"`  // only the nodes on which a restart changes something
 	InPlace bool          `json:"in_place,omitempty"` // the primary keeps its role
-	Force   bool          `json:"force,omitempty"`    // a replica may stop although commits or a failover need it
+	Force   bool          `json:"force,omitempty"`    // a server may stop although commits or a failover need it
 	Limit   time.Duration `json:"limit_ns"`           // how long a step may wait for its turn, and for its node
 
 	Status RestartStatus `json:"status"`
@@ -34,6 +34,11 @@ type Restart struct {
 
 // Running reports whether the order is being carried out. r may be nil.
 func (r *Restart) Running() bool { return r != nil && r.Status == RestartRunning }
+
+// Current returns the index of the step that runs or is next; -1 if none is left.
+func (r *Restart) Current() int {
+	return slices.IndexFunc(r.Steps, func(s RestartStep) bool { return s.Status == RestartPlanned || s.Status == RestartRunning })
+}
 
 // A RestartStatus is the progress of a [Restart] or of a [RestartStep].
 type RestartStatus string

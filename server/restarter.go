@@ -81,7 +81,7 @@ func (r *restarter) advance(ctx context.Context, state *failover.State) time.Dur
 
 // waited returns for how long the order has been in its present stage.
 func (r *restarter) waited(o *failover.Restart) time.Duration {
-	now := stage{term: r.s.log.Term(), id: o.ID, step: restart.Current(o)}
+	now := stage{term: r.s.log.Term(), id: o.ID, step: o.Current()}
 	if now.step >= 0 {
 		now.status = o.Steps[now.step].Status
 	}
@@ -96,7 +96,7 @@ func (r *restarter) waited(o *failover.Restart) time.Duration {
 // take long.
 func (r *restarter) stop(ctx context.Context, decided *failover.State, step *failover.RestartStep) error {
 	if r.s.log.Verify(ctx) != nil || r.s.log.State() != decided {
-		return nil //nolint:nilerr // the next decision is based on the new state
+		return nil // the next decision is based on the new state
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -120,7 +120,7 @@ func (r *restarter) commit(ctx context.Context, decided *failover.State, change 
 		r.s.logger.DebugContext(ctx, "the progress of a restart could not be committed", "error", err)
 		return false
 	}
-	switch o, at := &change.Restart, restart.Current(&change.Restart); {
+	switch o, at := &change.Restart, change.Restart.Current(); {
 	case o.Status == failover.RestartFailed:
 		r.s.logger.WarnContext(ctx, "the restart has failed", "because", o.Reason)
 	case o.Status == failover.RestartDone:

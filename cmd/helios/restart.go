@@ -200,11 +200,8 @@ func restartLines(o *failover.Restart) []string {
 		return nil
 	}
 	line := "restart under way"
-	for i, step := range o.Steps {
-		if step.Status == failover.RestartPlanned || step.Status == failover.RestartRunning {
-			line += fmt.Sprintf(": %d/%d %s", i+1, len(o.Steps), step)
-			break
-		}
+	if i := o.Current(); i >= 0 {
+		line += fmt.Sprintf(": %d/%d %s", i+1, len(o.Steps), o.Steps[i])
 	}
 	if o.Reason != "" {
 		line += "; waiting: " + o.Reason

@@ -16,7 +16,7 @@ type Restart struct {
 	Pending bool   `json:"pending,omitempty"` // the nodes on which a restart changes something
 
 	InPlace bool     `json:"in_place,omitempty"` // the primary keeps its role
-	Force   bool     `json:"force,omitempty"`    // a replica may stop although commits or a failover need it
+	Force   bool     `json:"force,omitempty"`    // a server may stop although commits or a failover need it
 	Limit   Duration `json:"limit,omitempty"`    // how long a step may wait for its turn, and for its node; 5 minutes if 0
 	// ID identifies the order in the Overview. An order with the ID of the last one does nothing. If ID is
 	// "", the leader chooses one.

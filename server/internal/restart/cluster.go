@@ -24,9 +24,6 @@ type Refusal struct {
 	Hint string // what to do about it
 }
 
-// Error implements error.
-func (r *Refusal) Error() string { return r.Why }
-
 func refuse(hint, format string, args ...any) *Refusal {
 	return &Refusal{Why: fmt.Sprintf(format, args...), Hint: hint}
 }

@@ -25,17 +25,10 @@ type Decision struct {
 // only a checkpoint, and a node that is slow for a moment is enough to cause it.
 const maxAttempts = 3
 
-// Current returns the index of the step that runs or is next; -1 if none is left.
-func Current(o *failover.Restart) int {
-	return slices.IndexFunc(o.Steps, func(s failover.RestartStep) bool {
-		return s.Status == failover.RestartPlanned || s.Status == failover.RestartRunning
-	})
-}
-
 // Next decides how the running order of c.State continues. waited is the time since a step has last
 // begun or ended, or since this leader has first seen the order.
 func Next(c Cluster, waited time.Duration) Decision {
-	t := turn{Cluster: c, order: successor(c.State.Restart), at: Current(c.State.Restart), waited: waited}
+	t := turn{Cluster: c, order: successor(c.State.Restart), at: c.State.Restart.Current(), waited: waited}
 	switch {
 	case c.State.Phase != failover.PhaseReady || c.State.Switchover != nil:
 		return t.wait("the primary is changing")
@@ -53,7 +46,7 @@ func Next(c Cluster, waited time.Duration) Decision {
 func Cancel(o *failover.Restart, by string) *failover.RestartChange {
 	next := successor(o)
 	next.Status, next.Reason = failover.RestartCancelled, "cancelled by "+cmp.Or(by, "an operator")
-	if at := Current(o); at >= 0 && next.Steps[at].Status == failover.RestartRunning {
+	if at := o.Current(); at >= 0 && next.Steps[at].Status == failover.RestartRunning {
 		next.Steps[at].Status = failover.RestartCancelled
 	}
 	return &failover.RestartChange{Restart: next}
