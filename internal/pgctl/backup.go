@@ -293,13 +293,10 @@ func (i *Instance) editFile(path string, change func(text string) string) error 
 }
 
 // ReplaceOwnSettings replaces the addresses and certificates that the companion of a backup's source has
-// written by those in own. The files change with the next Configure or Start.
+// written by those in own. A clone that has never started is such a backup too. The files change with the next Configure or Start.
 func (i *Instance) ReplaceOwnSettings(own func() map[string]string) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if !lacksGateFile(i.cfg.Dir) {
-		return nil
-	}
 	if err := i.loadSettingsLocked(); err != nil || i.settings["listen_addresses"] == "" { // an adopted server has none
 		return i.failed(err)
 	}

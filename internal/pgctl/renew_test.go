@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -180,4 +181,32 @@ func FuzzSetSystemID(f *testing.F) {
 			t.Errorf("setSystemID has changed %x to %x", control, changed)
 		}
 	})
+}
+
+// A clone keeps its backup_label until its first start, which fails if the address is in use.
+func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
+	dir, err := MakeTempDir("helios-clone-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	open := func() *Instance {
+		i, err := New(Config{Dir: dir, Detached: true})
+		if err != nil {
+			t.Skip(err)
+		}
+		return i
+	}
+	err = errors.Join(WriteFile(filepath.Join(dir, versionFile), strconv.Itoa(open().Binaries().Major())+"\n"),
+		WriteFile(filepath.Join(dir, "postgresql.conf"), ""), WriteFile(filepath.Join(dir, backupLabel), ""))
+	if err := errors.Join(err, open().Configure(map[string]string{"listen_addresses": "*"})); err != nil {
+		t.Fatal(err)
+	}
+	i := open()
+	if err := i.ReplaceOwnSettings(func() map[string]string { return map[string]string{"listen_addresses": "127.0.0.2"} }); err != nil {
+		t.Fatal(err)
+	}
+	if settings, err := i.Settings(); err != nil || settings["listen_addresses"] != "127.0.0.2" {
+		t.Errorf("listen_addresses = %q, %v, want 127.0.0.2", settings["listen_addresses"], err)
+	}
 }
