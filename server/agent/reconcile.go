@@ -308,13 +308,16 @@ func (a *Agent) noteStartResult(err error) error {
 		}
 		return err
 	}
+	exists := a.HasData() // otherwise a clone has failed, and no server has run
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.state, a.reason = failover.ServerDown, "PostgreSQL could not be started"
 	if err != nil {
 		a.reason = err.Error()
 	}
-	a.noteStartFailureLocked()
+	if exists {
+		a.noteStartFailureLocked()
+	}
 	a.notifyLeaderLocked()
 	return err
 }
