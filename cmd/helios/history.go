@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/pglog"
@@ -45,6 +46,8 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 		kind = "forced"
 	case tr.InPlace:
 		kind = "restart"
+	case tr.Planned && strings.HasPrefix(tr.Reason, "upgrade from "):
+		kind = "upgrade"
 	case tr.Planned:
 		kind = "switchover"
 	}
@@ -52,7 +55,7 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 	switch {
 	case tr.Aborted != "":
 		to.Shade, why = cli.Bad, why+"; aborted: "+tr.Aborted
-	case tr.Planned && tr.To == tr.From && !tr.InPlace: // the reason says why it was given up
+	case kind == "switchover" && tr.To == tr.From: // the reason says why it was given up
 		to.Shade = cli.Bad
 	}
 	row := []cli.Cell{

@@ -176,7 +176,8 @@ func writeUpgrade(w io.Writer, p upgradeProgress) error {
 		text += p.Primary + " is the primary\n"
 	}
 	if p.Upgrade.Stage == failover.UpgradeTrial {
-		text += "next: run vacuumdb --all --analyze-in-stages, test your applications, and then helios upgrade finish or helios upgrade rollback\n"
+		text += "next: run vacuumdb --all --analyze-in-stages; with pgBackRest, run its stanza-upgrade and a full backup, because it archives nothing before\n" +
+			"then: test your applications, and run helios upgrade finish or helios upgrade rollback\n"
 	}
 	_, err := io.WriteString(cli.PlainText(w), text)
 	return err
