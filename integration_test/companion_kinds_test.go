@@ -115,9 +115,13 @@ func TestADelayedReplicaIsPromotedOnlyByForce(t *testing.T) {
 	refusesSwitchover(t, c, delayed.Name, "delayed by 1h")
 	execOn(t, old, "CREATE TABLE late AS SELECT 1 AS n")
 	awaitReceived(t, c, old, delayed)
-	pgtest.OK(t, old.Kill())
 	pgtest.OK(t, delayed.Kill())
 	pgtest.OK(t, delayed.Start())
+	awaitBulletin(t, c, "the replica is back", companions.Healthy(3))
+	execOn(t, old, "INSERT INTO late VALUES (2)") // on the page that the replay has read already
+	awaitReceived(t, c, old, delayed)
+	pgtest.OK(t, old.Kill())
+	restartWithFlags(t, delayed, "")
 	awaitBulletin(t, c, "the election says why it waits", func(b *topology.Bulletin) bool {
 		if b.Primary == delayed.Name {
 			t.Fatal("the delayed replica was promoted without force")
@@ -128,7 +132,10 @@ func TestADelayedReplicaIsPromotedOnlyByForce(t *testing.T) {
 		t.Error("a failover to the delayed replica was done without force")
 	}
 	forceFailover(t, c, old, delayed)
-	execOn(t, delayed, "INSERT INTO late VALUES (2)")
+	execOn(t, delayed, "INSERT INTO late VALUES (3)")
+	if got := valueOn(t, delayed, "SELECT string_agg(n::text, '' ORDER BY n) FROM late"); got != "123" {
+		t.Errorf("the promoted replica has the rows %s, want 123", got)
+	}
 }
 
 // A delay is added to a member and removed again, by the configuration of its companion.

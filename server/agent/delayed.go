@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -65,6 +63,8 @@ var errDelayed = errors.New("its replay is delayed, so only helios failover --fo
 type standIn struct {
 	end wal.Position // end of the WAL in the files; zero if it is not known
 	err string       // why the last attempt to receive WAL has failed; "" if it has not
+
+	reread bool // the server was started for its promotion, and the files have not changed since
 }
 
 // extend adds the WAL in the files to the facts of a standby.
@@ -187,24 +187,27 @@ func (a *Agent) changeWAL(ctx context.Context, run time.Duration, end wal.Positi
 	return nil
 }
 
-// restartOnNewestTimeline restarts a standby that has not noticed the newest timeline in its files. A
-// standby looks for timelines at its start and when streaming fails, but not during a promotion
-// (WaitForWALToBecomeAvailable in xlogrecovery.c). It would be promoted without the WAL of that timeline.
-func (a *Agent) restartOnNewestTimeline(ctx context.Context, p failover.Promote) error {
+// rereadWAL restarts a delayed standby before its promotion, which would otherwise end before the WAL of
+// the stand-in. The startup process keeps the page that it has read last, even if that was incomplete, and
+// it looks for timelines only at its start and when streaming fails. During a promotion, the first invalid
+// record ends the recovery (WaitForWALToBecomeAvailable in xlogrecovery.c).
+func (a *Agent) rereadWAL(ctx context.Context, p failover.Promote) error {
 	a.mu.Lock()
-	f := a.facts
+	f, done := a.facts, a.process.standIn.reread
 	a.mu.Unlock()
-	history, err := os.Stat(filepath.Join(a.files.dir(), f.Timeline.HistoryFile()))
-	if !f.Unnoticed || err != nil || history.ModTime().Before(f.StartedAt) {
-		return nil //nolint:nilerr // the first timeline has no history file
+	if done || f.Delay == "" && !f.Unnoticed {
+		return nil
 	}
-	a.log.InfoContext(ctx, "restarting the delayed replica, so that its promotion includes the newest timeline", "at", f.position())
+	a.log.InfoContext(ctx, "restarting the delayed replica, so that its promotion includes all of its WAL", "at", f.position())
 	if err := a.pg.Stop(ctx, pgctl.Fast); err != nil {
 		return err
 	}
 	if err := a.startForPromotion(ctx, p); err != nil {
 		return err
 	}
-	_, err = a.inRecovery(ctx)
+	a.mu.Lock()
+	a.process.standIn.reread = true // the order is repeated if the replay takes long
+	a.mu.Unlock()
+	_, err := a.inRecovery(ctx)
 	return err
 }

@@ -48,7 +48,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 		return pgctl.Promotion{}, err
 	}
 	if recovery {
-		if err := a.restartOnNewestTimeline(ctx, p); err != nil {
+		if err := a.rereadWAL(ctx, p); err != nil {
 			return pgctl.Promotion{}, err
 		}
 		defer a.unblockReplay(ctx)()
