@@ -78,8 +78,8 @@ type confSetting struct {
 
 // readBackupConfig reads the configuration in a data directory. Command lines do not count: they are the
 // source's, or those of a recovery.
-func readBackupConfig(dir string) backupConfig {
-	c := backupConfig{dir: dir}
+func readBackupConfig(dir string) *backupConfig {
+	c := &backupConfig{dir: dir}
 	c.read(filepath.Join(dir, "postgresql.conf"), maxIncludes)
 	c.read(filepath.Join(dir, autoConf), maxIncludes)
 	return c
@@ -128,7 +128,7 @@ func parseSetting(line string) (name, value string) {
 }
 
 // values returns the value of each setting.
-func (c backupConfig) values() map[string]string {
+func (c *backupConfig) values() map[string]string {
 	set := map[string]string{}
 	for _, l := range c.lines {
 		set[l.name] = l.value
@@ -137,7 +137,7 @@ func (c backupConfig) values() map[string]string {
 }
 
 // target returns the recovery target as a setting, or "".
-func (c backupConfig) target() string {
+func (c *backupConfig) target() string {
 	set := c.values()
 	for _, name := range targetSettings {
 		if set[name] != "" {
@@ -148,7 +148,7 @@ func (c backupConfig) target() string {
 }
 
 // isInside reports whether a file belongs to the backup. Any other file may be in use by its source.
-func (c backupConfig) isInside(file string) bool { return isBelow(resolved(file), resolved(c.dir)) }
+func (c *backupConfig) isInside(file string) bool { return isBelow(resolved(file), resolved(c.dir)) }
 
 // neededSettings are kept from the files of the source's companion, because the recovery or the data
 // may depend on them.
@@ -194,11 +194,11 @@ func (i *Instance) Backup() Backup {
 }
 
 // recovers reports whether the server is in archive recovery, or begins one at its next start.
-func (c backupConfig) recovers() bool {
+func (c *backupConfig) recovers() bool {
 	return hasEntry(c.dir, recoverySignal) || hasEntry(c.dir, standbySignal)
 }
 
-func (c backupConfig) recovery() string {
+func (c *backupConfig) recovery() string {
 	switch target := c.target(); {
 	case c.recovers() && target != "":
 		return "up to " + target
@@ -209,7 +209,7 @@ func (c backupConfig) recovery() string {
 }
 
 // problems returns the reasons why the backup cannot become a new cluster.
-func (c backupConfig) problems() []Problem {
+func (c *backupConfig) problems() []Problem {
 	var found []Problem
 	add := func(what, hint string) { found = append(found, Problem{What: what, Hint: hint, Fatal: true}) }
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {

@@ -65,7 +65,7 @@ func (a *Agent) noteCaughtUp() error {
 	a.mu.Lock()
 	known, at := a.process.known, a.facts.position()
 	a.mu.Unlock()
-	if !known || !a.pg.Running() || a.checkCaughtUp(at) != nil {
+	if !known || !a.pg.Running() || at.Compare(a.promises.get().CatchUp) < 0 {
 		return nil
 	}
 	return a.setCatchUp(wal.Position{})
