@@ -10,7 +10,7 @@ import (
 	"github.com/heliosdb/helios/server/api"
 )
 
-// ErrHalt, as the cause of the end of the context of [Run], ends the whole node, because its machine
+// ErrHalt is the cause for the context of [Run] that ends the whole node, because its machine
 // or container stops. A primary first hands over its role. Then PostgreSQL is shut down.
 var ErrHalt = agent.ErrHalt
 
