@@ -92,7 +92,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	for wrong, want := range map[string]string{
 		"work_mem=lots":                      `invalid value for parameter "work_mem"`,
 		"superuser_reserved_connections=500": "must be less than",
-		"session_preload_libraries=key-4711":  "(hidden)",
+		"session_preload_libraries=key-4711": "(hidden)",
 		"restore_command=true":               "needs the consent of the node",
 		"synchronous_standby_names=x":        "the companion manages it",
 	} {

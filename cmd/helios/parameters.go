@@ -162,8 +162,6 @@ func (c *companion) repeatOrder(ctx context.Context, progress io.Writer, do func
 		_, err := do()
 		told, answered := errors.AsType[*api.Error](err)
 		switch {
-		case answered && told.Code == api.CodeNotFound:
-			return &api.Error{Code: api.CodeRefused, Message: "the companion is of an earlier release, which does not know this order", Hint: "upgrade helios on all nodes first"}
 		case answered && told.Code == api.CodeNoLeader:
 		case !errors.Is(err, client.ErrUnanswered) && (!answered || !isTemporary(told.Code)):
 			return err

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/heliosdb/helios/server/api"
@@ -9,13 +10,13 @@ import (
 
 // Parameters returns the parameters of PostgreSQL that the cluster stores, and where nodes differ.
 func (c *Client) Parameters(ctx context.Context) (*api.Parameters, error) {
-	return get[api.Parameters](ctx, c, "/v1/parameters", nil)
+	return ofNewRelease(get[api.Parameters](ctx, c, "/v1/parameters", nil))
 }
 
 // ChangeParameters changes parameters of PostgreSQL on all nodes. It returns when the running servers
 // have read them. It is safe to repeat.
 func (c *Client) ChangeParameters(ctx context.Context, p api.ParametersPatch) (*api.Done, error) {
-	return c.order(ctx, http.MethodPatch, "/v1/parameters", p)
+	return ofNewRelease(c.order(ctx, http.MethodPatch, "/v1/parameters", p))
 }
 
 // PlanParameters is the dry run of [Client.ChangeParameters].
@@ -25,16 +26,24 @@ func (c *Client) PlanParameters(ctx context.Context, p api.ParametersPatch) (*ap
 
 // HBA returns the rules of pg_hba.conf that the cluster stores.
 func (c *Client) HBA(ctx context.Context) (*api.HBA, error) {
-	return get[api.HBA](ctx, c, "/v1/hba", nil)
+	return ofNewRelease(get[api.HBA](ctx, c, "/v1/hba", nil))
 }
 
 // ChangeHBA changes the cluster's rules in pg_hba.conf of all nodes. It returns when the running
 // servers have read them. It is safe to repeat.
 func (c *Client) ChangeHBA(ctx context.Context, p api.HBAPatch) (*api.Done, error) {
-	return c.order(ctx, http.MethodPatch, "/v1/hba", p)
+	return ofNewRelease(c.order(ctx, http.MethodPatch, "/v1/hba", p))
 }
 
 // PlanHBA is the dry run of [Client.ChangeHBA].
 func (c *Client) PlanHBA(ctx context.Context, p api.HBAPatch) (*api.Plan, error) {
 	return c.dryRun(ctx, http.MethodPatch, "/v1/hba", p)
+}
+
+// ofNewRelease explains the error of a companion that does not know a route.
+func ofNewRelease[T any](answer *T, err error) (*T, error) {
+	if errors.Is(err, &api.Error{Code: api.CodeNotFound}) {
+		return nil, &api.Error{Code: api.CodeNotFound, Message: "the companion is of an earlier release, which stores no configuration for PostgreSQL", Hint: "upgrade helios on all nodes first"}
+	}
+	return answer, err
 }

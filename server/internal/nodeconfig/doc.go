@@ -6,6 +6,6 @@
 //
 //   - The node writes only what its own configuration allows, whatever the log or a clone contains.
 //   - The node's PostgreSQL has accepted a value before the node writes it.
-//   - Until the cluster has stored something, the node's files stay as they are.
+//   - Until the log has a configuration, the node keeps all that it allows in its files.
 //   - No problem, log line or error contains a hidden value.
 package nodeconfig

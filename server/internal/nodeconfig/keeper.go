@@ -111,6 +111,29 @@ func (k *Keeper) BeforeStart(ctx context.Context) {
 	})
 	k.updatePlan(context.WithoutCancel(ctx)) // ctx limits only the wait for the server
 	k.write(ctx, true)
+	k.mu.Lock()
+	planned := k.plan != nil
+	k.mu.Unlock()
+	if !planned {
+		if err := k.dropUnallowed(); err != nil {
+			k.cfg.Log.WarnContext(ctx, "a step failed and will be repeated", "step", "parameters", "error", err)
+		}
+	}
+}
+
+// dropUnallowed removes from the files what the node does not allow. A clone may have copied it from
+// another node before the log has arrived here.
+func (k *Keeper) dropUnallowed() error {
+	parameters, _, err := k.cfg.Server.Shared()
+	all := len(parameters)
+	maps.DeleteFunc(parameters, func(name, value string) bool { return k.allows(name, value) != nil })
+	if err == nil && len(parameters) < all {
+		_, err = k.cfg.Server.WriteShared(parameters)
+	}
+	if err == nil && !k.cfg.Policy.HBA {
+		_, _ = k.writeRules(&plan{}, false) // the server reports a file that cannot be read
+	}
+	return err
 }
 
 // Apply writes the newest plan, and makes a running server read it. It is cheap if nothing has changed.

@@ -58,4 +58,15 @@ func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
 			t.Errorf("problems: %swant %q and no secret", told, part)
 		}
 	}
+
+	// These are now the files of a clone, on a node without consent whose log is still empty.
+	if _, err := server.WriteShared(map[string]string{"jit": "off", "archive_command": "s3cret"}); err != nil {
+		t.Fatal(err)
+	}
+	wanted = failover.PostgresConfig{}
+	strict := New(Config{Server: server, Superuser: "postgres", Wanted: k.cfg.Wanted, Log: k.cfg.Log})
+	strict.BeforeStart(t.Context())
+	if written, err := strict.Written(); err != nil || !maps.Equal(written.Parameters, map[string]string{"jit": "off"}) || len(written.HBA) > 0 {
+		t.Errorf("written without consent: %+v, %v; want only jit", written, err)
+	}
 }
