@@ -188,7 +188,7 @@ func (c *configurer) check(ctx context.Context, o api.Order) (change configChang
 		return change, err
 	}
 	if change.to, err = patchConfig(change.from, o); err != nil {
-		return change, refused("", "%v", err)
+		return change, &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
 	}
 	if change.isEmpty() {
 		return change, nil

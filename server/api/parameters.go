@@ -3,8 +3,6 @@ package api
 import (
 	"context"
 	"net/http"
-
-	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
 // Parameters are the parameters of PostgreSQL that the cluster stores, and what the nodes make of them.
@@ -94,9 +92,6 @@ func readParameters(o *Order, b ParametersPatch) error {
 	if len(b.Set)+len(b.Reset) == 0 {
 		return &Error{Code: CodeBadRequest, Message: "the request contains no parameter", Hint: `example: {"set": {"work_mem": "16MB"}}`}
 	}
-	if _, err := pgconfig.ChangeParameters(nil, b.Set, b.Reset); err != nil {
-		return &Error{Code: CodeBadRequest, Message: err.Error()}
-	}
 	o.Parameters = &b
 	return nil
 }
@@ -104,9 +99,6 @@ func readParameters(o *Order, b ParametersPatch) error {
 func readHBA(o *Order, b HBAPatch) error {
 	if len(b.Add)+len(b.Remove) == 0 {
 		return &Error{Code: CodeBadRequest, Message: "the request contains no rule", Hint: `example: {"add": ["hostssl shop app 10.0.0.0/8 scram-sha-256"]}`}
-	}
-	if _, err := pgconfig.ChangeRules(nil, b.Add, b.Remove, b.First); err != nil {
-		return &Error{Code: CodeBadRequest, Message: err.Error()}
 	}
 	o.HBA = &b
 	return nil
