@@ -94,8 +94,13 @@ func TestACertificateWithoutVerificationIsNone(t *testing.T) {
 
 func TestOnlyANodeOfARemoteZonePassesOnThePositionsOfThatZone(t *testing.T) {
 	state := &failover.State{Primary: "a1", Members: []failover.Member{
-		{Name: "a1", Zone: "a"}, {Name: "a2", Zone: "a"}, {Name: "b1", Zone: "b"}, {Name: "b2", Zone: "b"},
-		{Name: "bw", Zone: "b", Witness: true}, {Name: "x1"}, {Name: "x2"},
+		{Name: "a1", Zone: "a"},
+		{Name: "a2", Zone: "a"},
+		{Name: "b1", Zone: "b"},
+		{Name: "b2", Zone: "b"},
+		{Name: "bw", Zone: "b", Witness: true},
+		{Name: "x1"},
+		{Name: "x2"},
 	}}
 	a := access{func() *failover.State { return state }}
 	for _, tt := range []struct {
