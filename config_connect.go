@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/dsn"
+	"github.com/heliosdb/helios/internal/pgfiles"
 )
 
 // ConnConfig returns the configuration with which pgx connects to h. Its Fallbacks are
@@ -40,7 +41,9 @@ func (c *Config) connConfig(h Host) (*pgx.ConnConfig, error) {
 		{Key: "port", Value: strconv.Itoa(int(h.Port))},
 		{Key: sessionAttrsKey, Value: TargetAny.String()},
 	}))
-	conf, err := pgx.ParseConfigWithOptions(text, pgx.ParseConfigOptions{ParseConfigOptions: c.secrets()})
+	conf, err := pgfiles.Parse(text, func(text string) (*pgx.ConnConfig, error) {
+		return pgx.ParseConfigWithOptions(text, pgx.ParseConfigOptions{ParseConfigOptions: c.secrets()})
+	})
 	if err != nil {
 		return nil, fmt.Errorf("node %s: %w", h, withoutDSN(err))
 	}
@@ -110,7 +113,7 @@ func (c *Config) discover(pairs dsn.Pairs) error {
 		all = append(all, dsn.Pair{Key: key}) // empty, so that pgx does not read these files yet
 	}
 	all = append(all, dsn.Pair{Key: "sslmode", Value: "disable"}) // other modes may give two entries for each host
-	conf, err := pgconn.ParseConfig(dsn.FormatKeywords(all))
+	conf, err := pgfiles.Parse(dsn.FormatKeywords(all), pgconn.ParseConfig)
 	if err != nil {
 		return withoutDSN(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/pgfiles"
 )
 
 // Config returns the settings of the pool in the form of pgxpool. The numbers of connections apply to each node.
@@ -30,7 +31,7 @@ const forever = 1<<63 - 1
 // poolConfig returns the settings of a cluster in the form of pgxpool, without its hooks. Times that the DSN
 // does not limit have the defaults of pgxpool.
 func poolConfig(own *engine.Config) (*pgxpool.Config, error) {
-	config, err := pgxpool.ParseConfig(own.ConnString())
+	config, err := pgfiles.Parse(own.ConnString(), pgxpool.ParseConfig)
 	if err != nil {
 		return nil, fmt.Errorf("helios: %w", err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/wal/relay"
@@ -72,7 +73,11 @@ func readPassword(path string) (string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
+	if obstacle := textfile.Obstacle(text); obstacle != "" {
+		return "", fmt.Errorf("%s %s, and PostgreSQL reads it too; save it as UTF-8 without a byte order mark", path, obstacle)
+	}
 	line, _, _ := strings.Cut(string(text), "\n")
+	line = strings.TrimRight(line, "\r") // as libpq does
 	return line[strings.LastIndexByte(line, ':')+1:], err
 }
 

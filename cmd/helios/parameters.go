@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
@@ -125,6 +126,10 @@ const maxInput = 64 << 10
 // skips empty lines and comments.
 func (c *companion) argumentsOrLines(in io.Reader, args []string, want string) ([]string, error) {
 	if slices.Equal(args, []string{"-"}) {
+		in, err := textfile.NewReader(in)
+		if err != nil {
+			return nil, textfile.Named("standard input", err)
+		}
 		text, err := io.ReadAll(io.LimitReader(in, maxInput+1))
 		if err != nil {
 			return nil, err

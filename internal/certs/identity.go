@@ -16,6 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/heliosdb/helios/internal/textfile"
 )
 
 // checkEvery is the shortest interval between two checks for changed files.
@@ -72,11 +74,16 @@ func (i *Identity) Reload() error {
 	if info, err := os.Stat(key); err != nil || info.Mode().Perm()&0o007 != 0 {
 		return errors.Join(err, fmt.Errorf("all users can read %s; run chmod 600 on it", key))
 	}
-	pair, err := tls.LoadX509KeyPair(i.path(i.file+".crt"), key)
+	if i.file == nodeFile {
+		if err := checkForPostgres(i.path(AuthorityFile), i.path(i.file+".crt"), key); err != nil {
+			return err
+		}
+	}
+	pair, err := LoadPair(i.path(i.file+".crt"), key)
 	if err != nil {
 		return err
 	}
-	content, err := os.ReadFile(i.path(AuthorityFile))
+	content, err := textfile.ReadFile(i.path(AuthorityFile))
 	if err != nil {
 		return err
 	}

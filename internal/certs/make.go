@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/internal/textfile"
 )
 
 // Names of files in a directory of certificates.
@@ -227,7 +228,7 @@ type authority struct {
 
 // readAuthority reads the files that Init has written.
 func readAuthority(dir string) (*authority, error) {
-	content, err := os.ReadFile(filepath.Join(dir, AuthorityFile))
+	content, err := textfile.ReadFile(filepath.Join(dir, AuthorityFile))
 	if err != nil {
 		return nil, err
 	}
@@ -236,7 +237,7 @@ func readAuthority(dir string) (*authority, error) {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, AuthorityFile), err)
 	}
 	name := filepath.Join(dir, AuthorityKeyFile)
-	secret, err := os.ReadFile(name)
+	secret, err := textfile.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
@@ -312,7 +313,7 @@ func readLeaf(dir string) (file string, cert *x509.Certificate, err error) {
 	if err != nil {
 		return "", nil, err
 	}
-	content, err := os.ReadFile(filepath.Join(dir, file+".crt"))
+	content, err := textfile.ReadFile(filepath.Join(dir, file+".crt"))
 	if err != nil {
 		return "", nil, err
 	}

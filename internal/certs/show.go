@@ -1,7 +1,6 @@
 package certs
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -10,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/heliosdb/helios/internal/textfile"
 )
 
 // Kinds of certificates.
@@ -34,7 +35,7 @@ type Info struct {
 // client if there is one.
 func Show(dir string, now time.Time) ([]Info, error) {
 	name := filepath.Join(dir, AuthorityFile)
-	content, err := os.ReadFile(name)
+	content, err := textfile.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +104,12 @@ func problem(dir, file string, cert *x509.Certificate, roots *x509.CertPool, now
 	case info.Mode().Perm()&0o007 != 0:
 		return "all users can read " + key
 	}
-	if _, err := tls.LoadX509KeyPair(filepath.Join(dir, file+".crt"), key); err != nil {
+	if file == nodeFile {
+		if err := checkForPostgres(filepath.Join(dir, AuthorityFile), filepath.Join(dir, file+".crt"), key); err != nil {
+			return err.Error()
+		}
+	}
+	if _, err := LoadPair(filepath.Join(dir, file+".crt"), key); err != nil {
 		return err.Error()
 	}
 	return ""

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/topology/watch"
 )
@@ -46,7 +46,7 @@ func (c *companions) token(string) (string, error) {
 	if file == "" {
 		return "", nil
 	}
-	text, err := os.ReadFile(file)
+	text, err := textfile.ReadFile(file)
 	if err != nil {
 		return "", fmt.Errorf("companion_token_file: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/pgfiles"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -175,7 +176,7 @@ func (c Config) check() error {
 // the relay prefers the primary, then the first in the list. It connects like a walreceiver: the
 // user needs the REPLICATION attribute, and the database does not matter.
 func ParseSource(conninfo string) ([]*pgconn.Config, error) {
-	parsed, err := pgconn.ParseConfig(conninfo)
+	parsed, err := pgfiles.Parse(conninfo, pgconn.ParseConfig)
 	if err != nil {
 		return nil, errors.New("relay: source: " + withoutConninfo(err))
 	}

@@ -22,6 +22,8 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/zstd"
 	"github.com/heliosdb/helios/wal/relay"
@@ -158,7 +160,7 @@ func (w *walRelay) reloadOn(ctx context.Context, signals <-chan os.Signal, r *re
 
 func (w *walRelay) reload(r *relay.Relay) error {
 	if w.cert != "" {
-		pair, err := tls.LoadX509KeyPair(w.cert, w.key)
+		pair, err := certs.LoadPair(w.cert, w.key)
 		if err != nil {
 			return err
 		}
@@ -243,7 +245,7 @@ func (w *walRelay) configureTLS() error {
 	case w.cert == "" || w.key == "":
 		return errors.New("TLS needs both --tls_cert and --tls_key")
 	}
-	pair, err := tls.LoadX509KeyPair(w.cert, w.key)
+	pair, err := certs.LoadPair(w.cert, w.key)
 	if err != nil {
 		return err
 	}
@@ -255,7 +257,7 @@ func (w *walRelay) configureTLS() error {
 	if w.clientCA == "" {
 		return nil
 	}
-	pem, err := os.ReadFile(w.clientCA)
+	pem, err := textfile.ReadFile(w.clientCA)
 	if err != nil {
 		return err
 	}
@@ -270,19 +272,19 @@ func (w *walRelay) configureTLS() error {
 // readUsers reads a file whose lines have a user and a password or verifier. Both may be in
 // quotes, as in pgbouncer's userlist.txt.
 func readUsers(name string) (map[string]relay.Verifier, error) {
-	f, err := os.Open(name)
+	text, err := textfile.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() //nolint:errcheck // only read
 	users := make(map[string]relay.Verifier)
-	in := bufio.NewScanner(f)
+	in := bufio.NewScanner(strings.NewReader(string(text)))
 	for n := 1; in.Scan(); n++ {
 		line := strings.TrimSpace(in.Text())
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
-		user, secret, _ := strings.Cut(line, " ")
+		end := max(0, strings.IndexAny(line, " \t"))
+		user, secret := line[:end], line[end:]
 		user, secret = strings.Trim(user, `"`), strings.Trim(strings.TrimSpace(secret), `"`)
 		if user == "" || secret == "" {
 			return nil, fmt.Errorf("%s: line %d: want a user and a password or verifier", name, n)
