@@ -34,7 +34,7 @@ type Obstacle struct {
 // asks only that server.
 func Check(ctx context.Context, cfg config.Config, log *slog.Logger) (Preview, error) {
 	w := wiring{cfg: cfg, log: log, metrics: api.NewMetrics()}
-	if err := w.secrets(); err != nil || cfg.Witness {
+	if err := w.check(ctx); err != nil || cfg.Witness {
 		return Preview{}, err
 	}
 	of, err := w.agentConfig(nil, nil)

@@ -102,10 +102,7 @@ func (c *companion) close() error {
 // assemble creates a companion. It starts only the Raft node.
 func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*companion, error) {
 	w := wiring{cfg: cfg, log: log.With("node", cfg.Name), metrics: api.NewMetrics()}
-	if err := w.secrets(); err != nil {
-		return nil, err
-	}
-	if err := checkUnclaimed(cfg); err != nil {
+	if err := w.check(ctx); err != nil {
 		return nil, err
 	}
 	timings, err := consensus.TimingsOf(string(cfg.Network))

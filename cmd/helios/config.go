@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 )
 
@@ -26,7 +27,7 @@ running one.`,
 			asJSON := fs.Bool("json", false, "print a JSON array")
 			sample := fs.Bool("sample", false, "print a helios.conf that explains all settings, and read no configuration")
 			loader := config.Register(fs)
-			return func(_ context.Context, s cli.Streams, args []string) error {
+			return func(ctx context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
 					return cli.UsageError(fmt.Sprintf("config: unexpected argument %q", args[0]), "helios help config")
 				}
@@ -36,20 +37,23 @@ running one.`,
 				if *sample {
 					return writeSample(s.Out)
 				}
-				return printConfig(s, loader, *asJSON)
+				return printConfig(ctx, s, loader, *asJSON)
 			}
 		},
 	}
 }
 
 // printConfig prints the settings, even if they are invalid.
-func printConfig(s cli.Streams, loader *config.Loader, asJSON bool) error {
+func printConfig(ctx context.Context, s cli.Streams, loader *config.Loader, asJSON bool) error {
 	effective, err := loader.Load(os.Environ())
 	if effective != nil {
 		if err := writeConfig(s.Out, effective.Settings, asJSON); err != nil {
 			return err
 		}
 		warn(s.Err, effective.Warnings)
+	}
+	if err == nil {
+		err = server.CheckConfig(ctx, effective.Config)
 	}
 	if err != nil {
 		return cli.Failed(fmt.Errorf("config: %w", err), "")

@@ -117,16 +117,6 @@ var managedFiles = []string{SharedFile, settingsFile, gateFile}
 
 func isManaged(path string) bool { return slices.Contains(managedFiles, filepath.Base(path)) }
 
-// parseSetting returns the name in lower case and the value of a line of postgresql.conf. The name is ""
-// if the line sets nothing.
-func parseSetting(line string) (name, value string) {
-	m := confLine.FindStringSubmatch(line)
-	if m == nil {
-		return "", ""
-	}
-	return strings.ToLower(m[1]), m[3] + unquoteConf.Replace(m[2])
-}
-
 // values returns the value of each setting.
 func (c *backupConfig) values() map[string]string {
 	set := map[string]string{}

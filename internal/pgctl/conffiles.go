@@ -4,7 +4,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -41,10 +40,6 @@ func (i *Instance) Elsewhere(name string) (string, error) {
 	return set[name], i.failed(err)
 }
 
-// confLine matches a line of postgresql.conf that sets something (guc-file.l): a name, an optional
-// equals sign, and a value, which may be quoted.
-var confLine = regexp.MustCompile(`^\s*([A-Za-z_][A-Za-z0-9_.$]*)\s*=?\s*(?:'((?:[^'\\]|''|\\.)*)'|([^\s#']+))`)
-
 // readConfFile reads a configuration file and the files that it includes, except those of this
 // package and those with a base name in skip. It adds their settings to the map set.
 func readConfFile(path string, depth int, set map[string]string, skip ...string) {
@@ -53,19 +48,13 @@ func readConfFile(path string, depth int, set map[string]string, skip ...string)
 		return
 	}
 	for line := range strings.Lines(string(content)) {
-		m := confLine.FindStringSubmatch(line)
-		if m == nil {
-			continue
-		}
-		name, value := strings.ToLower(m[1]), m[3]
-		if value == "" {
-			value = unquoteConf.Replace(m[2])
-		}
+		name, value := parseSetting(line)
 		target := value
 		if !filepath.IsAbs(target) {
 			target = filepath.Join(filepath.Dir(path), target)
 		}
 		switch name {
+		case "":
 		case "include", "include_if_exists":
 			readConfFile(target, depth-1, set, skip...)
 		case "include_dir":

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/internal/confline"
 	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
@@ -141,31 +142,23 @@ func parseArgs(args []string) serverArgs {
 	return a
 }
 
-// parseConf parses the lines "name = 'value'" of a file written by a program, such as
-// postgresql.auto.conf and our own. The last line for a name counts.
+// parseConf returns the settings in the text of a configuration file. The last line for a name counts.
 func parseConf(text string) map[string]string {
 	settings := map[string]string{}
 	for line := range strings.Lines(text) {
-		if name, value, ok := parseConfLine(line); ok {
+		if name, value := parseSetting(line); name != "" {
 			settings[name] = value
 		}
 	}
 	return settings
 }
 
-// parseConfLine parses one line. It returns false if the line sets nothing.
-func parseConfLine(line string) (name, value string, ok bool) {
-	name, value, ok = strings.Cut(strings.TrimSpace(line), "=")
-	name = strings.TrimSpace(name)
-	if !ok || name == "" || strings.HasPrefix(name, "#") {
-		return "", "", false
+// parseSetting returns the name in lower case and the value of a line of postgresql.conf. The name is ""
+// if the line sets nothing. That includes a line with a syntax error, which the server reports.
+func parseSetting(line string) (name, value string) {
+	name, value, err := confline.Parse(line)
+	if err != nil {
+		return "", ""
 	}
-	value = strings.TrimSpace(value)
-	if quoted, isQuoted := strings.CutPrefix(value, "'"); isQuoted {
-		value = unquoteConf.Replace(strings.TrimSuffix(quoted, "'"))
-	}
-	return name, value, true
+	return name, value
 }
-
-// unquoteConf is the inverse of quoteConf.
-var unquoteConf = strings.NewReplacer("''", "'", `\\`, `\`, `\'`, "'")

@@ -124,7 +124,7 @@ func (i *Instance) dropFromAutoConf(entries []Override) error {
 	}
 	var kept strings.Builder
 	for line := range strings.Lines(string(text)) {
-		name, _, _ := parseConfLine(line)
+		name, _ := parseSetting(line)
 		if !slices.ContainsFunc(entries, func(o Override) bool { return o.Name == name }) {
 			kept.WriteString(line)
 		}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/heliosdb/helios/internal/confline"
 	"github.com/heliosdb/helios/internal/pgctl/postmaster"
 )
 
@@ -168,7 +169,7 @@ func (i *Instance) copyConfiguration(copied string, s source, was LocalData) err
 	var conf strings.Builder
 	conf.WriteString("# The source had no postgresql.conf in its data directory.\n")
 	for _, name := range slices.Sorted(maps.Keys(s.settings)) {
-		fmt.Fprintf(&conf, "%s = '%s'\n", name, quoteConf.Replace(s.settings[name]))
+		fmt.Fprintf(&conf, "%s = %s\n", name, confline.Quote(s.settings[name]))
 	}
 	return errors.Join(
 		i.writeIfMissing(filepath.Join(copied, "postgresql.conf"), conf.String()),

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/confline"
 	"github.com/heliosdb/helios/internal/wait"
 
 	"github.com/heliosdb/helios/internal/pgctl/postmaster"
@@ -187,7 +188,7 @@ func (i *Instance) settingsTextLocked() (map[string]string, error) {
 func confText(settings map[string]string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		fmt.Fprintf(&b, "%s = '%s'\n", name, quoteConf.Replace(settings[name]))
+		fmt.Fprintf(&b, "%s = %s\n", name, confline.Quote(settings[name]))
 	}
 	return b.String()
 }
@@ -239,9 +240,9 @@ func (i *Instance) includeSettingsLocked() error {
 	if err != nil {
 		return err
 	}
-	include := "include_if_exists '" + quoteConf.Replace(ours) + "'\n"
+	include := "include_if_exists " + confline.Quote(ours) + "\n"
 	if exists(filepath.Join(i.cfg.Dir, SharedFile)) {
-		include = "include_if_exists '" + quoteConf.Replace(filepath.Join(filepath.Dir(ours), SharedFile)) + "'\n" + include
+		include = "include_if_exists " + confline.Quote(filepath.Join(filepath.Dir(ours), SharedFile)) + "\n" + include
 	}
 	if strings.HasSuffix(string(conf), "\n"+include) {
 		return nil
@@ -273,10 +274,6 @@ func includesFile(line, name string) bool {
 	file, ok := strings.CutPrefix(strings.TrimSpace(line), "include_if_exists '")
 	return ok && filepath.Base(strings.TrimSuffix(file, "'")) == name
 }
-
-// quoteConf escapes a value for the quotes in postgresql.conf, which supports backslash
-// sequences (GUC_scanstr in guc-file.l).
-var quoteConf = strings.NewReplacer("'", "''", `\`, `\\`)
 
 // SetStandby makes the server a replica of the one at primaryConninfo from its next start
 // on. If it already is a replica, it changes to the new primary after [Instance.Reload].

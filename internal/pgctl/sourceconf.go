@@ -71,7 +71,7 @@ func (c *sourceConfig) text() string {
 		return isPath && filepath.IsAbs(value) && !exists(value)
 	}
 	for line := range strings.Lines(confText(c.settings)) {
-		name, _, _ := parseConfLine(line)
+		name, _ := parseSetting(line)
 		if missing(name) || name == "ssl" && (missing("ssl_cert_file") || missing("ssl_key_file") || missing("ssl_ca_file")) {
 			b.WriteString("# not on this machine: ")
 		}

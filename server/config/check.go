@@ -14,6 +14,7 @@ import (
 
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
+	"github.com/heliosdb/helios/wal/relay"
 )
 
 // Limits of the settings.
@@ -22,7 +23,6 @@ const (
 	checksPerLease     = 4           // health checks in a lease, to notice a hung PostgreSQL
 	heartbeatsPerLease = 4           // heartbeats in a lease, to replace a lost leader
 	electionsPerLease  = 2           // elections in a lease; a shorter lease expires when the leader changes
-	smallestBuffer     = 1 << 20
 	smallestBatch      = 8 << 10
 	largestBatch       = 1 << 20
 	largestPriority    = 1000
@@ -215,8 +215,8 @@ func (c *Config) checkTuning() error {
 		return fmt.Errorf("hook_timeout: is %s; must be 100ms or more", formatDuration(c.HookTimeout))
 	case c.LagThreshold < 0:
 		return errors.New("lag_threshold: must not be negative")
-	case c.WALBufferSize < smallestBuffer:
-		return errors.New("wal_buffer_size: must be 1MB or more")
+	case c.WALBufferSize < relay.MinBufferSize && !c.Witness: // a witness has no relay
+		return fmt.Errorf("wal_buffer_size: must be %dMB or more", relay.MinBufferSize>>20)
 	case c.WALBatchSize < smallestBatch || c.WALBatchSize > largestBatch:
 		return errors.New("wal_batch_size: must be from 8kB to 1MB")
 	case int64(c.WALBatchSize) > c.WALBufferSize:

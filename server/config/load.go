@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/failover/consensus"
+	"github.com/heliosdb/helios/internal/confline"
 	"github.com/heliosdb/helios/internal/spelling"
+	"github.com/heliosdb/helios/internal/textfile"
 )
 
 // envPrefix is the prefix of all environment variables for settings.
@@ -35,7 +37,7 @@ type Setting struct {
 }
 
 // Line returns the setting as a line of the file.
-func (s *Setting) Line() string { return s.Name + " = " + quote(s.Value) }
+func (s *Setting) Line() string { return s.Name + " = " + confline.QuoteIfNeeded(s.Value) }
 
 // An Effective is a configuration with the sources of its values.
 type Effective struct {
@@ -88,7 +90,7 @@ func (g *flagValue) String() string {
 
 // Set implements [flag.Value].
 func (g *flagValue) Set(s string) error {
-	if err := g.Value.Set(s); err != nil {
+	if _, err := g.key.set(s); err != nil {
 		return err
 	}
 	g.loader.given[g.key.name] = s
@@ -132,8 +134,12 @@ func (l *Loader) Load(environ []string) (*Effective, error) {
 	keys := e.Config.keys()
 	for _, k := range keys {
 		s := Setting{Name: k.name, Default: k.value.String(), From: FromDefault, Scope: k.scope, Help: k.help}
-		if err := s.set(k, file, env, l.given); err != nil {
+		warning, err := s.set(k, file, env, l.given)
+		if err != nil {
 			return nil, err
+		}
+		if warning != "" {
+			e.Warnings = append(e.Warnings, fmt.Sprintf("%s: %s: %s", s.Where, k.name, warning))
 		}
 		sources[k.name] = s
 	}
@@ -143,12 +149,12 @@ func (l *Loader) Load(environ []string) (*Effective, error) {
 		s.Value = k.value.String()
 		e.Settings = append(e.Settings, s)
 	}
-	e.Warnings = append(misspelledVariables(env), e.warnings()...)
+	e.Warnings = slices.Concat(e.Warnings, misspelledVariables(env), e.warnings())
 	return e, e.Config.Check()
 }
 
 // set sets k from the source with the highest precedence.
-func (s *Setting) set(k key, file map[string]fileValue, env, flags map[string]string) error {
+func (s *Setting) set(k key, file map[string]fileValue, env, flags map[string]string) (warning string, err error) {
 	text, found := flags[k.name]
 	variable := strings.ToUpper(k.name)
 	switch {
@@ -159,12 +165,12 @@ func (s *Setting) set(k key, file map[string]fileValue, env, flags map[string]st
 	case file[k.name].where != "":
 		s.From, s.Where, text = FromFile, file[k.name].where, file[k.name].value
 	default:
-		return nil
+		return "", nil
 	}
-	if err := k.value.Set(text); err != nil {
-		return fmt.Errorf("%s: %s: %w", s.Where, k.name, err)
+	if warning, err = k.set(text); err != nil {
+		return "", fmt.Errorf("%s: %s: %w", s.Where, k.name, err)
 	}
-	return nil
+	return warning, nil
 }
 
 // environment returns the HELIOS_ variables that have a value. The names in the map lack this
@@ -189,11 +195,11 @@ func readFile(name string) (map[string]fileValue, error) {
 	if name == "" {
 		return nil, nil
 	}
-	content, err := readText(name)
+	content, err := textfile.ReadFile(name)
 	if err != nil {
 		return nil, fmt.Errorf("configuration file: %w", err)
 	}
-	entries, err := parseFile(content)
+	entries, err := parseFile(string(content))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
@@ -287,11 +293,11 @@ func ReadToken(file string) (string, error) {
 	if info.Mode().Perm()&0o007 != 0 {
 		return "", fmt.Errorf("token: all users can read %s; run chmod 600 on it", file)
 	}
-	content, err := readText(file)
+	content, err := textfile.ReadFile(file)
 	if err != nil {
 		return "", fmt.Errorf("token: %w", err)
 	}
-	token := strings.TrimSpace(content)
+	token := strings.TrimSpace(string(content))
 	if token == "" || strings.ContainsAny(token, " \t\r\n") {
 		return "", fmt.Errorf("token: %s does not contain exactly one word; create a token with openssl rand -hex 32", file)
 	}

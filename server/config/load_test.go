@@ -159,6 +159,7 @@ func TestFileMayBeginWithAByteOrderMark(t *testing.T) {
 	for name, file := range map[string]string{
 		"a setting": "\ufeffzone = eu\r\n",
 		"a comment": "\ufeff# helios\nzone = eu\n",
+		"UTF-16":    "\xff\xfez\x00o\x00n\x00e\x00=\x00e\x00u\x00",
 		"nothing":   "\ufeff\nzone = eu\n",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -168,8 +169,8 @@ func TestFileMayBeginWithAByteOrderMark(t *testing.T) {
 			}
 		})
 	}
-	if _, err := load(t, "--name n1 --pgdata /x", nil, "\xff\xfez\x00o\x00"); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
-		t.Errorf("a file in UTF-16: %v, want an error that names the encoding", err)
+	if _, err := load(t, "--name n1 --pgdata /x", nil, "# a file in UTF-8\nz\x00o\x00"); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
+		t.Errorf("a file with a part in UTF-16: %v, want an error that names the encoding", err)
 	}
 }
 
@@ -217,7 +218,7 @@ func TestTokenFileHasOneWordAndIsNotPublic(t *testing.T) {
 	}{
 		"a token":   {"secret\n", 0o600, ""},
 		"a mark":    {"\ufeffsecret\r\n", 0o600, ""},
-		"UTF-16":    {"\xff\xfes\x00e\x00", 0o600, "save it as UTF-8"},
+		"UTF-16":    {"\xff\xfes\x00e\x00c\x00r\x00e\x00t\x00", 0o600, ""},
 		"a group's": {"secret\n", 0o640, ""},
 		"open":      {"secret\n", 0o644, "all users can read"},
 		"empty":     {"\n", 0o600, "does not contain exactly one word"},
