@@ -1,7 +1,9 @@
 package advise
 
 import (
+	"errors"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -17,6 +19,7 @@ type routeCounts struct {
 	places     map[routeFinding]int // index of each finding in findings; the keys have Count 0
 	open       map[string]*openTx   // by session
 	unfollowed bool                 // a transaction began in an unknown session
+	summed     bool                 // pg_stat_statements has counted transactions
 }
 
 // A routeFinding is a statement that replicas do not answer.
@@ -46,6 +49,26 @@ func (w *routeCounts) add(session, name, sql string) {
 	for part := range router.Split(sql) {
 		w.control(session, router.Classify(part))
 	}
+}
+
+// addCalls counts the executions of a statement according to pg_stat_statements, which does not show
+// transactions.
+func (w *routeCounts) addCalls(sql string, calls int) error {
+	stmt := router.Classify(sql)
+	w.summed = w.summed || stmt.TxControl
+	if stmt.TxControl || stmt.Count == 0 {
+		return nil
+	}
+	if calls > math.MaxInt/100-w.statements { // the report has a percentage
+		return errors.New("the sum of calls is too large")
+	}
+	w.statements += calls
+	if route := routeOf(stmt); route.Route == "replica" {
+		w.replica += calls
+	} else {
+		w.find(routeFinding{SQL: router.Normalize(sql), Reason: route.Reason, Remedy: remedyFor(stmt, false)}, calls)
+	}
+	return nil
 }
 
 // count counts a text as one statement, unless the text is empty. The caller excludes single

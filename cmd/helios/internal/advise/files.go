@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -27,7 +28,7 @@ func reportLogs(s cli.Streams, names []string, asJSON bool) error {
 	}
 	if w.empty() {
 		return cli.Failed(fmt.Errorf("route: no statements in %s", strings.Join(names, ", ")),
-			"set log_statement = 'all' and lc_messages = 'C' on the server, reload its configuration, and use the application for a while")
+			"set log_statement = 'all' and lc_messages = 'C' on the server, reload its configuration, and use the application for a while; or export query and calls from pg_stat_statements, with a header")
 	}
 	return w.report(s.Out, asJSON)
 }
@@ -36,21 +37,19 @@ func reportLogs(s cli.Streams, names []string, asJSON bool) error {
 // instead of a file.
 func (w *routeCounts) addLogFile(in io.Reader, name string) error {
 	if name == "-" {
-		if err := w.addLog(in); err != nil {
-			return fmt.Errorf("standard input: %w", err)
-		}
-		return nil
+		return textfile.Named("standard input", w.addLog(in))
 	}
+	return withFile(name, w.addLog)
+}
+
+// withFile calls read with an open file. Errors name the file.
+func withFile(name string, read func(io.Reader) error) error {
 	file, err := os.Open(name)
 	if err != nil {
 		return err
 	}
 	defer file.Close() //nolint:errcheck // it was only read
-	err = w.addLog(file)
-	if _, named := errors.AsType[*fs.PathError](err); err == nil || named {
-		return err
-	}
-	return fmt.Errorf("%s: %w", name, err)
+	return textfile.Named(name, read(file))
 }
 
 // addLog adds the statements in a log.
@@ -62,26 +61,38 @@ func (w *routeCounts) addLog(log io.Reader) error {
 		if m.bounds() {
 			w.end(m.session)
 		}
-		if sql, ok := m.statement(); ok && !isFromTool(sql) {
+		switch sql, ok := m.statement(); {
+		case !ok || isFromTool(sql):
+		case m.calls > 0:
+			if err := w.addCalls(sql, m.calls); err != nil {
+				return err
+			}
+		default:
 			w.add(m.session, "", sql)
 		}
 	}
 	return nil
 }
 
-// areSQLFiles reports whether args are files with SQL. An argument that ends in .sql and contains
-// no white space counts as a file even if the file does not exist: no SQL statement looks like
-// that.
+var (
+	sqlName = regexp.MustCompile(`(?i)\.(?:p|pg)?sql(?:\.gz)?$`)
+	logName = regexp.MustCompile(`(?i)\.(?:log|csv|json)(?:[.-][\d_-]+)?(?:\.gz)?$`)
+	// pathLike matches a path with a directory or an extension. No statement looks like that.
+	pathLike = regexp.MustCompile(`^[\pL\d_~:-]*[./\\][\pL\d_~:./\\-]*$`)
+)
+
+// areSQLFiles reports whether args are files with SQL or directories. An argument that can only be a
+// path counts as one even if it does not exist.
 func areSQLFiles(args []string) (bool, error) {
 	files := 0
 	for _, arg := range args {
 		info, err := os.Stat(arg)
-		exists := err == nil && !info.IsDir()
-		switch {
-		case strings.HasSuffix(arg, ".sql") && (exists || !strings.ContainsAny(arg, " \t\r\n")):
-			files++
-		case exists && (strings.HasSuffix(arg, ".log") || strings.HasSuffix(arg, ".csv") || strings.HasSuffix(arg, ".json")):
+		switch exists := err == nil; {
+		case exists && !info.IsDir() && logName.MatchString(arg):
 			return false, cli.UsageError(fmt.Sprintf("route: %s is no SQL text", arg), "helios route --log "+arg+" reads a log of PostgreSQL")
+		case exists && (sqlName.MatchString(arg) || strings.ContainsAny(arg, "./") || isUnknown(arg)), // COMMIT remains a statement
+			pathLike.MatchString(arg) && arg[0] != '\\', sqlName.MatchString(arg) && !strings.ContainsAny(arg, " \t\r\n"):
+			files++
 		}
 	}
 	if files > 0 && files < len(args) {
@@ -90,15 +101,16 @@ func areSQLFiles(args []string) (bool, error) {
 	return files > 0, nil
 }
 
-// reportSQLFiles reports on the statements in files.
+// isUnknown reports whether a text does not begin like any statement.
+func isUnknown(sql string) bool { return router.Classify(sql).Reason == router.Classify("x").Reason }
+
+// reportSQLFiles reports on the statements in files and directories.
 func reportSQLFiles(s cli.Streams, names []string, asJSON bool) error {
 	w := newRouteCounts()
 	for _, name := range names {
-		text, err := os.ReadFile(name)
-		if err != nil {
+		if err := w.addSQLPath(name); err != nil {
 			return cli.Failed(fmt.Errorf("route: %w", err), "")
 		}
-		w.addSQLFile(name, string(text))
 	}
 	if w.empty() {
 		return cli.Failed(fmt.Errorf("route: no statements in %s", strings.Join(names, ", ")), "the files must contain SQL, with semicolons between the statements")
@@ -106,44 +118,56 @@ func reportSQLFiles(s cli.Streams, names []string, asJSON bool) error {
 	return w.report(s.Out, asJSON)
 }
 
+// addSQLPath adds a file, or the SQL files in a directory and below it. Hidden ones are left out.
+func (w *routeCounts) addSQLPath(root string) error {
+	add := func(name string) error {
+		return withFile(name, func(r io.Reader) error { return w.addSQLFile(name, r) })
+	}
+	if info, err := os.Stat(root); err != nil || !info.IsDir() {
+		return add(root)
+	}
+	found := false
+	start := root + string(filepath.Separator) // follows a symbolic link
+	err := filepath.WalkDir(start, func(name string, entry fs.DirEntry, err error) error {
+		switch hidden := err == nil && name != start && strings.HasPrefix(entry.Name(), "."); {
+		case hidden && entry.IsDir():
+			return fs.SkipDir
+		case err != nil || hidden || entry.IsDir() || !sqlName.MatchString(name):
+			return err
+		}
+		found = true
+		return add(name)
+	})
+	if err == nil && !found {
+		return fmt.Errorf("%s is a directory without files that end in .sql", root)
+	}
+	return err
+}
+
 var (
 	// queryName matches the comment in which sqlc and similar tools expect the name of a query.
-	queryName = regexp.MustCompile(`^(?:\s*--[^\n]*\n)*?\s*(?:--|/\*)\s*name:\s*(\S+)`)
-	// queryStart matches such a comment if it also has the kind of the query. With these comments, no
-	// semicolon is needed between queries.
-	queryStart = regexp.MustCompile(`(?m)^[ \t]*(?:--|/\*)[ \t]*name:[ \t]*\S+[ \t]+:[a-z]+`)
+	queryName = regexp.MustCompile(`^(?:\s*--[^\n]*\n)*?\s*(?:--|/\*)\s*(?:name:|:name )\s*(\S+)`)
 	// sqlcCall matches what sqlc replaces by a parameter or by columns.
 	sqlcCall = regexp.MustCompile(`(?i)\bsqlc\.(?:n?arg|slice|embed)\s*\([^()]*\)`)
 )
 
-// statementsIn yields the statements in the text of a file.
-func statementsIn(text string) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		start := 0
-		for _, at := range append(queryStart.FindAllStringIndex(text, -1), []int{len(text)}) {
-			for sql := range router.Split(text[start:at[0]]) {
-				if !yield(sql) {
-					return
-				}
-			}
-			start = at[0]
-		}
+// addSQLFile adds the statements in a file. A file with another extension must begin with a statement.
+func (w *routeCounts) addSQLFile(file string, content io.Reader) error {
+	text, err := textfile.NewReader(content)
+	if err != nil {
+		return err
 	}
-}
-
-// addSQLFile adds the statements in the text of a file. Commands of psql such as \set are skipped.
-func (w *routeCounts) addSQLFile(file, text string) {
-	text = strings.TrimPrefix(text, "\ufeff") // Windows editors put a byte order mark there
-	for sql := range statementsIn(text) {
-		for strings.HasPrefix(sql, `\`) {
-			_, sql, _ = strings.Cut(sql, "\n")
-			sql = strings.TrimSpace(sql)
+	defer w.end(file)
+	isSQL := sqlName.MatchString(file)
+	return readScript(text, func(sql string) error {
+		if isSQL = isSQL || !isUnknown(sql); !isSQL {
+			return errors.New("the file does not end in .sql, and does not begin with a statement; for a log, use --log")
 		}
 		name := ""
 		if found := queryName.FindStringSubmatch(sql); found != nil {
-			name = found[1]
+			name = strings.Clone(found[1])
 		}
 		w.add(file, name, sqlcCall.ReplaceAllLiteralString(sql, "$1"))
-	}
-	w.end(file)
+		return nil
+	})
 }

@@ -2,17 +2,20 @@ package advise
 
 import (
 	"bufio"
-	"compress/gzip"
 	"errors"
 	"io"
 	"iter"
+	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/textfile"
 )
 
 // A logMessage is a message of level LOG in a PostgreSQL log.
 type logMessage struct {
 	session string // session ID or process ID; "" if the log does not have them
 	text    string
+	calls   int // executions according to pg_stat_statements; 0 in a log
 }
 
 // statement returns the SQL text that the message reports as executed. Each execution is reported
@@ -20,7 +23,8 @@ type logMessage struct {
 func (m logMessage) statement() (sql string, ok bool) {
 	text := m.text
 	if duration, ok := strings.CutPrefix(text, "duration: "); ok {
-		_, text, _ = strings.Cut(duration, " ms  ")
+		_, text, _ = strings.Cut(duration, " ms ")
+		text = strings.TrimPrefix(text, " ")
 	}
 	if sql, ok := strings.CutPrefix(text, "statement: "); ok {
 		return sql, true
@@ -45,55 +49,88 @@ func isFromTool(sql string) bool {
 	return strings.HasPrefix(sql, "SELECT pg_catalog.") || strings.HasPrefix(sql, "RESET SESSION AUTHORIZATION; ") || strings.HasPrefix(sql, "DO $helios$")
 }
 
-// logMessages yields the messages of a log in any of PostgreSQL's formats, one at a time. The log
-// may be compressed with gzip, as logrotate does.
+// logMessages yields the messages of a log or an export, one at a time.
 func logMessages(log io.Reader) iter.Seq2[logMessage, error] {
 	return func(yield func(logMessage, error) bool) {
-		in := bufio.NewReaderSize(log, 64<<10)
-		if magic, _ := in.Peek(2); string(magic) == "\x1f\x8b" {
-			unzipped, err := gzip.NewReader(in)
-			if err != nil {
-				yield(logMessage{}, err)
-				return
+		stopped := errors.New("stopped")
+		j := newJoiner(func(m logMessage) error {
+			if !yield(m, nil) {
+				return stopped
 			}
-			in = bufio.NewReaderSize(unzipped, 64<<10)
+			return nil
+		})
+		o := orderer{next: j.add}
+		defer o.close()
+		err := readItems(log, o.add)
+		if err == nil {
+			err = o.finish()
 		}
-		start, _ := in.Peek(in.Size()) // logEntries gets the same error when it reads the first line
-		format := logFormatOf(string(start))
-		for entry, err := range logEntries(in, format.begins) {
-			if err != nil {
-				yield(logMessage{}, err)
-				return
-			}
-			if m, ok := format.parse(entry); ok && !yield(m, nil) {
-				return
-			}
+		if err == nil {
+			err = j.closeOldest(maxSources)
+		}
+		if err != nil && !errors.Is(err, stopped) {
+			yield(logMessage{}, err)
 		}
 	}
 }
 
-// logEntries yields the entries of a log. begins() reports whether a line is the first one of an
-// entry. The entry ends before the next such line.
-func logEntries(in *bufio.Reader, begins func(line string) bool) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		var entry strings.Builder
-		for {
-			line, err := in.ReadString('\n')
-			if err != nil && !errors.Is(err, io.EOF) {
-				yield("", err)
-				return
-			}
-			if begins(line) && entry.Len() > 0 {
-				if !yield(entry.String(), nil) {
-					return
-				}
-				entry.Reset()
-			}
-			entry.WriteString(line)
-			if err != nil {
-				yield(entry.String(), nil)
-				return
-			}
+// readItems finds the format of a log, and passes on its items in the order of the file.
+func readItems(log io.Reader, add func(logItem) error) error {
+	text, err := textfile.NewReader(log)
+	if err != nil {
+		return err
+	}
+	in := bufio.NewReaderSize(text, 64<<10)
+	peeked, _ := in.Peek(in.Size()) // the next read gets the same error
+	start := string(peeked)
+	if isJSONDocument(start) {
+		return readJSON(in, &recordReader{add: add})
+	}
+	if t, ok := tableOf(start); ok {
+		return t.read(in, &recordReader{add: add})
+	}
+	continues := func(line string) bool { return isIndented(line) && !beginsEntry(line) } // log_line_prefix may have padding
+	if slices.ContainsFunc(strings.Split(start, "\n"), csvBegin.MatchString) {            // the log may begin within an entry
+		continues = func(line string) bool { return !csvBegin.MatchString(line) }
+	}
+	return readLines(in, continues, add)
+}
+
+// readLines passes on each line together with the lines that continue it.
+func readLines(in *bufio.Reader, continues func(line string) bool, add func(logItem) error) error {
+	var lines []string
+	flush := func() error {
+		text := strings.Join(lines, "\n")
+		if lines = lines[:0]; strings.HasPrefix(text, `{"`) {
+			return readJSONLine(text, add)
+		}
+		return add(logItem{Text: text})
+	}
+	err := eachLine(in, func(line string) (err error) {
+		if len(lines) > 0 && (!continues(line)) {
+			err = flush()
+		}
+		lines = append(lines, line)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return flush()
+}
+
+// eachLine calls f for each line, without its line break.
+func eachLine(in *bufio.Reader, f func(line string) error) error {
+	for {
+		line, err := in.ReadString('\n')
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		if line == "" {
+			return nil
+		}
+		if err := f(strings.TrimSuffix(line, "\n")); err != nil {
+			return err
 		}
 	}
 }

@@ -110,25 +110,26 @@ func FuzzLogFormats(f *testing.F) {
 				got = append(got, m)
 			}
 			if len(got) != 1 || got[0].session != session || got[0].text != text {
-				t.Errorf("%s: messages of %q = %q, want %q of %s", name, log, got, text, session)
+				t.Errorf("%s: messages of %q = %+v, want %q of %s", name, log, got, text, session)
 			}
 		}
 	})
 }
 
-// FuzzRouteFiles checks that the command can read any text as a log and as an SQL file. Only broken
-// gzip data may cause an error. The output must not contain characters that control the terminal.
+// FuzzRouteFiles checks that the command reads or refuses any text as a log and as an SQL file.
+// The output must not contain characters that control the terminal.
 func FuzzRouteFiles(f *testing.F) {
 	f.Add("[1] LOG:  statement: DELETE FROM \"\x1b[2J\"\n\t\x07")
 	f.Add("-- name: \x1b[2J\nDELETE FROM t; \\c x\n; BEGIN; SELECT 1;\xff")
 	f.Add(`{"timestamp":"","error_severity":"LOG","message":"statement: COMMIT; \u202e"}`)
 	f.Add("2026-12-23 04:39:16.978 UTC,,,1,,6b.1,1,\"")
+	for _, sample := range samples(f) {
+		f.Add(sample.content)
+	}
 	f.Fuzz(func(t *testing.T, text string) {
 		w := newRouteCounts()
-		if err := w.addLog(strings.NewReader(text)); err != nil && !strings.HasPrefix(text, "\x1f\x8b") {
-			t.Fatalf("addLog(%q): %v", text, err)
-		}
-		w.addSQLFile("x.sql", text)
+		w.addLog(strings.NewReader(text))
+		w.addSQLFile("x.sql", strings.NewReader(text))
 		if w.empty() {
 			return
 		}
@@ -147,7 +148,7 @@ func FuzzRouteFiles(f *testing.F) {
 // sqlc needs no semicolons between queries, because each begins with its name.
 func TestNamesSeparateQueries(t *testing.T) {
 	w := newRouteCounts()
-	w.addSQLFile("x.sql", `-- Queries of the shop
+	w.addSQLFile("x.sql", strings.NewReader(`-- Queries of the shop
 -- name: GetUser :one
 SELECT * FROM users WHERE id = $1
 
@@ -156,7 +157,7 @@ SELECT * FROM users WHERE id = $1
 DELETE FROM users WHERE id = $1;
 /* name: ListUsers :many */
 SELECT ';' FROM users -- name: not a query
-`)
+`))
 	if len(w.findings) != 1 || w.statements != 3 || w.replica != 2 || w.findings[0].Name != "RemoveUser" {
 		t.Errorf("%d of %d statements on replicas, findings %+v; want 2 of 3, and RemoveUser", w.replica, w.statements, w.findings)
 	}

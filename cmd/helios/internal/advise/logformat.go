@@ -2,36 +2,9 @@ package advise
 
 import (
 	"encoding/csv"
-	"encoding/json"
 	"regexp"
 	"strings"
 )
-
-// A logFormat is one of the formats of log_destination.
-type logFormat struct {
-	begins func(line string) bool                     // whether an entry begins with this line
-	parse  func(entry string) (m logMessage, ok bool) // ok is false if the entry is no message of level LOG
-}
-
-var (
-	stderrLog = logFormat{begins: func(line string) bool { return !strings.HasPrefix(line, "\t") }, parse: parseStderr}
-	csvLog    = logFormat{begins: csvBegin.MatchString, parse: parseCSV}
-	jsonLog   = logFormat{begins: func(string) bool { return true }, parse: parseJSON}
-)
-
-// logFormatOf returns the format of a log that begins with start. The log may begin in the middle
-// of an entry.
-func logFormatOf(start string) logFormat {
-	for line := range strings.Lines(start) {
-		switch {
-		case csvBegin.MatchString(line):
-			return csvLog
-		case strings.HasPrefix(line, `{"timestamp":`):
-			return jsonLog
-		}
-	}
-	return stderrLog
-}
 
 // severities are the words that PostgreSQL writes between log_line_prefix and a message, or a part of
 // a message such as its DETAIL. A colon and two spaces follow.
@@ -45,7 +18,7 @@ func cutSeverity(entry string) (prefix, severity, message string) {
 	for at := 0; ; at++ {
 		next := strings.Index(entry[at:], ":  ")
 		if next < 0 {
-			return entry, "", ""
+			return cutCollapsed(entry)
 		}
 		at += next
 		for _, word := range severities {
@@ -54,6 +27,16 @@ func cutSeverity(entry string) (prefix, severity, message string) {
 			}
 		}
 	}
+}
+
+// cutCollapsed is cutSeverity for a statement that was copied from a web page, which shows two spaces
+// as one.
+func cutCollapsed(entry string) (prefix, severity, message string) {
+	prefix, message, _ = strings.Cut(entry, "LOG: ")
+	if strings.HasPrefix(message, "statement: ") || strings.HasPrefix(message, "execute ") || strings.HasPrefix(message, "duration: ") {
+		return prefix, "LOG", message
+	}
+	return entry, "", ""
 }
 
 // sqlState is the code before a message with log_error_verbosity=verbose.
@@ -107,17 +90,4 @@ func parseCSV(entry string) (m logMessage, ok bool) {
 		return m, false // a crash may have cut the entry short
 	}
 	return logMessage{session: fields[csvSession], text: fields[csvMessage]}, true
-}
-
-// parseJSON reads an entry of the format jsonlog.
-func parseJSON(entry string) (m logMessage, ok bool) {
-	var fields struct {
-		Session  string `json:"session_id"`
-		Severity string `json:"error_severity"`
-		Message  string `json:"message"`
-	}
-	if err := json.Unmarshal([]byte(entry), &fields); err != nil || fields.Severity != "LOG" {
-		return m, false // a crash may have cut the entry short
-	}
-	return logMessage{session: fields.Session, text: fields.Message}, true
 }

@@ -28,7 +28,7 @@ func (w *routeCounts) empty() bool { return w.statements == 0 }
 func (w *routeCounts) report(out io.Writer, asJSON bool) error {
 	w.finish()
 	if asJSON {
-		r := routeReport{Statements: w.statements, Replica: w.replica, Followed: !w.unfollowed, Others: w.findings}
+		r := routeReport{Statements: w.statements, Replica: w.replica, Followed: !w.unfollowed && !w.summed, Others: w.findings}
 		if r.Others == nil {
 			r.Others = []routeFinding{}
 		}
@@ -37,6 +37,9 @@ func (w *routeCounts) report(out io.Writer, asJSON bool) error {
 	note := ""
 	if w.unfollowed {
 		note = ignoresTransactions
+	}
+	if w.summed {
+		note += "pg_stat_statements does not show which statements share a transaction, so reads in transactions are counted as if they were alone.\n"
 	}
 	fmt.Fprintf(out, "Replicas can answer %d of %d statements (%d%%).\n%s", w.replica, w.statements, 100*w.replica/w.statements, note)
 	if len(w.findings) == 0 {

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -19,7 +20,7 @@ import (
 func Command() cli.Command {
 	return cli.Command{
 		Name:    "route",
-		Args:    "[SQL... | FILE.sql... | --log LOG...]",
+		Args:    "[SQL... | FILE.sql... | DIR... | --log LOG...]",
 		Summary: "show whether a replica may answer a statement, and why",
 		About: `Each argument is one SQL text. Without arguments the texts are read from the
 standard input, one per line. Nothing is executed, and no server is contacted.
@@ -33,18 +34,24 @@ A function that is not in the built-in table counts as one that writes;
 --json lists these functions. The driver knows more: it looks them up in the
 catalog of the database.
 
-For a whole application, pass the files with its statements, separated by
-semicolons or lines such as "-- name: GetUser :one", or a log of PostgreSQL with log_statement = 'all' or
-log_min_duration_statement = 0. The command then prints which share of the
-statements replicas can answer. It lists the others, the most frequent first,
-with the reason and, if there is one, the remedy. BEGIN, COMMIT and the like are
-not counted.
+For a whole application, pass the files with its statements, their directory, or
+a log of PostgreSQL with log_statement = 'all' or log_min_duration_statement = 0.
+The command then prints which share of the statements replicas can answer. It
+lists the others, the most frequent first, with the reason and, if there is one,
+the remedy. BEGIN, COMMIT and the like are not counted.
 
   helios route queries/*.sql
   helios route --log /var/log/postgresql/postgresql-17-main.log
+  psql --csv -c 'TABLE pg_stat_statements' | helios route --log
 
-A log may have the format stderr, csvlog or jsonlog, and may be compressed with
-gzip. - stands for the standard input. To follow transactions, the log must have
+Semicolons or lines such as "-- name: GetUser" separate the statements in a file.
+Commands of psql and rows of COPY are skipped. Files may be in UTF-8 or UTF-16,
+and compressed with gzip.
+
+A log may have the format stderr, csvlog, jsonlog or syslog, with the prefixes of
+journalctl, Docker or kubectl, or be a cloud console's export in JSON or CSV. An
+export of pg_stat_statements needs the columns query and calls.
+- stands for the standard input. To follow transactions, the log must have
 process IDs, as with log_line_prefix = '%m [%p] '.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			zero := fs.Bool("0", false, "texts on the standard input are separated by NUL instead of line breaks")
@@ -129,6 +136,10 @@ func (w *routeWriter) arguments(texts []string) error {
 // stream prints the routes of the statements in a stream, one at a time. It writes each
 // answer at once, for users who type statements.
 func (w *routeWriter) stream(in io.Reader, delimiter byte) error {
+	in, err := textfile.NewReader(in)
+	if err != nil {
+		return cli.Failed(fmt.Errorf("route: standard input: %w", err), "")
+	}
 	r := bufio.NewReaderSize(in, 64<<10)
 	for sql, err := range texts(r, delimiter) {
 		if err != nil {

@@ -1,0 +1,240 @@
+package advise
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/textfile"
+)
+
+// A joiner puts the lines of a log together to messages. It keeps the last entry of each source,
+// because more of its lines may follow.
+type joiner struct {
+	emit    func(logMessage) error
+	entries map[string]*openEntry // by source
+	last    string                // source of the last line
+	count   int                   // entries so far
+	partial map[string]string     // by source, the start of a line that a container runtime has cut
+}
+
+// An openEntry is an entry that may get more lines.
+type openEntry struct {
+	number  int
+	text    strings.Builder
+	head    string // its first line
+	pid     string // from syslog; the session if log_line_prefix has none
+	csv     bool   // it has the format csvlog
+	quotes  int    // double quotes in the text of a csvlog; an odd number means that more lines follow
+	chunk   int    // length of its last line
+	repeats int
+	strays  string // lines after it that were not indented
+}
+
+// Limits of a joiner's memory.
+const (
+	maxSources = 4096
+	maxStrays  = 64 << 10
+)
+
+func newJoiner(emit func(logMessage) error) *joiner {
+	return &joiner{emit: emit, entries: map[string]*openEntry{}, partial: map[string]string{}}
+}
+
+// add takes the next item of the log.
+func (j *joiner) add(it logItem) error {
+	if it.Whole {
+		return j.emit(logMessage{session: scoped(it.Source, it.Session), text: it.Text, calls: it.Calls})
+	}
+	first, more, several := strings.Cut(strings.TrimLeft(it.Text, "\x00"), "\n") // logrotate's copytruncate leaves zeros
+	l := logLine{text: first, source: it.Source, prefixed: it.Wrapped, partial: it.Partial, syslog: it.Syslog, pid: it.Session}
+	l.cutPrefixes()
+	if !l.prefixed && isIndented(l.text) {
+		l.source = j.last
+	}
+	j.last = l.source
+	if l.text = j.partial[l.source] + l.text; l.partial {
+		j.partial[l.source] = l.text
+		return nil
+	}
+	delete(j.partial, l.source)
+	if err := j.line(l); err != nil || !several {
+		return err
+	}
+	for text := range strings.SplitSeq(more, "\n") {
+		if e := j.entries[l.source]; e != nil && (e.csv && e.quotes%2 == 1 || !beginsEntry(text)) {
+			e.addLine(text)
+		} else if err := j.line(logLine{text: text, source: l.source}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// beginsEntry reports whether a line without prefixes is the first of an entry.
+func beginsEntry(line string) bool {
+	if strings.HasPrefix(line, "\t") {
+		return false
+	}
+	_, severity, _ := cutSeverity(line)
+	return severity != "" || csvBegin.MatchString(line)
+}
+
+// scoped returns the name of a session that is unique among all sources, or "" if session is "".
+func scoped(source, session string) string {
+	if source == "" || session == "" {
+		return session
+	}
+	return source + " " + session
+}
+
+// line takes a line without the prefixes of other programs.
+func (j *joiner) line(l logLine) error {
+	e, repeats, pid := j.entries[l.source], 1, ""
+	if l.syslog {
+		l.text, repeats = cutRepeats(syslogEscapes.Replace(l.text))
+	}
+	rest, continues, numbered := cutChunk(l.text)
+	switch {
+	case e != nil && e.csv && e.quotes%2 == 1 && !csvBegin.MatchString(l.text):
+		e.addLine(l.text)
+		return nil
+	case continues && e != nil:
+		e.addChunk(syslogEscapes.Replace(rest))
+		return nil
+	case numbered && (l.syslog || prefixSession(strings.SplitN(rest, ":  ", 2)[0]) != ""): // else the number may be log_line_prefix
+		l.text, pid = rest, l.pid
+	}
+	if strings.HasPrefix(l.text, `{"`) {
+		return j.object(l)
+	}
+	if !beginsEntry(l.text) {
+		return e.addOther(l.text)
+	}
+	if err := j.close(l.source); err != nil {
+		return err
+	}
+	j.count++
+	e = &openEntry{number: j.count, head: l.text, pid: pid, csv: csvBegin.MatchString(l.text), repeats: repeats}
+	e.write(l.text)
+	if j.entries[l.source] = e; len(j.entries) > maxSources {
+		return j.closeOldest(maxSources / 2)
+	}
+	return nil
+}
+
+// object takes a line in JSON, such as one of jsonlog.
+func (j *joiner) object(l logLine) error {
+	return readJSONLine(l.text, func(it logItem) error {
+		it.Source = l.source + it.Source
+		return j.add(it)
+	})
+}
+
+func (e *openEntry) write(text string) {
+	e.text.WriteString(text)
+	e.chunk, e.strays = len(text), ""
+	if e.csv {
+		e.quotes += strings.Count(text, `"`)
+	}
+}
+
+func (e *openEntry) addLine(text string) {
+	e.text.WriteByte('\n')
+	e.write(text)
+}
+
+// addChunk adds a further part of a message for syslog.
+func (e *openEntry) addChunk(text string) {
+	if continuesLine(e.chunk, text) {
+		e.write(text)
+	} else {
+		e.addLine(text)
+	}
+}
+
+const sqlWords = `(?i:SELECT|FROM|WHERE|FOR|AND|OR|JOIN|LEFT|INNER|INTO|INSERT|UPDATE|DELETE|SET|VALUES|RETURNING|UNION|GROUP|ORDER|LIMIT)(?:[\s(]|$)`
+
+var (
+	// sqlLine matches a line that continues a statement, although it has lost its tab.
+	sqlLine = regexp.MustCompile(`^` + sqlWords)
+	// prefixedSQL matches such a line after an unknown prefix.
+	prefixedSQL = regexp.MustCompile(`^(.*?)(?:\t|#011|\\t|\^I|    )\s*` + sqlWords)
+	// times matches what differs between the prefixes of two lines of one source.
+	times = regexp.MustCompile(`(?:\d{4}[-/]\d\d[-/]\d\d[T ])?` + clock + `|\d{10,}(?:\.\d+)?`)
+	// indent matches the tab before a further line of a message, as programs show it.
+	indent = regexp.MustCompile(`\t|#011|\^I|    `)
+)
+
+// addOther takes a line that begins no entry. It continues e, or comes from another program, such as
+// archive_command. e may be nil.
+func (e *openEntry) addOther(line string) error {
+	switch {
+	case strings.Contains(line, "L\x00O\x00G\x00:"):
+		return textfile.ErrBinary
+	case e == nil || e.csv || line == "":
+		return nil
+	case isIndented(line):
+		e.addLine(line)
+		return nil
+	case sqlLine.MatchString(line):
+		e.addLine(e.strays + line)
+		return nil
+	}
+	head := times.ReplaceAllLiteralString(e.head, "0")
+	for _, at := range indent.FindAllStringIndex(line, 8) {
+		if strings.HasPrefix(head, times.ReplaceAllLiteralString(line[:at[0]], "0")) && !strings.HasPrefix(head, times.ReplaceAllLiteralString(line[:at[1]], "0")) {
+			e.addLine(line[at[1]:]) // it has the same unknown prefix as the first line
+			return nil
+		}
+	}
+	if found := prefixedSQL.FindStringSubmatch(line); found != nil {
+		return fmt.Errorf("lines of statements have the unknown prefix %q; save the log without it", cli.Shorten(found[1], sqlWidth))
+	}
+	if len(e.strays)+len(line) < maxStrays {
+		e.strays += line + "\n"
+	}
+	return nil
+}
+
+// wrapping matches the text before a severity if the entry is a value in JSON, CSV or YAML.
+var wrapping = regexp.MustCompile(`(?:^|[,;\t:\[{] *)"[^"]*$|^[ -]*'?(?:textPayload|message)'?: `)
+
+// close emits the open entry of a source, if there is one.
+func (j *joiner) close(source string) error {
+	e := j.entries[source]
+	if e == nil {
+		return nil
+	}
+	delete(j.entries, source)
+	parse := parseStderr
+	if e.csv {
+		parse = parseCSV
+	} else if prefix, _, _ := cutSeverity(e.head); (strings.Count(prefix, `"`)%2 == 1 || strings.Contains(prefix, "textPayload") || strings.Contains(prefix, "message")) && wrapping.MatchString(prefix) {
+		return errors.New("the entries are wrapped in YAML, or in JSON or CSV with other text around it; export them as JSON, and save nothing else in the file")
+	}
+	m, ok := parse(e.text.String())
+	m.session = scoped(source, cmp.Or(m.session, e.pid))
+	for n := 0; ok && n < e.repeats; n++ {
+		if err := j.emit(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// closeOldest emits up to n entries, in the order in which they began.
+func (j *joiner) closeOldest(n int) error {
+	sources := slices.SortedFunc(maps.Keys(j.entries), func(a, b string) int { return j.entries[a].number - j.entries[b].number })
+	for _, source := range sources[:min(n, len(sources))] {
+		if err := j.close(source); err != nil {
+			return err
+		}
+	}
+	return nil
+}
