@@ -292,6 +292,7 @@ func (a *Agent) noteStarting(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.process.salvaged = wal.Position{}
+	a.process.next = nil // a probe may see the new server before noteRunning
 	if a.state != failover.ServerStarting || a.reason != why {
 		a.state, a.reason, a.process.known = failover.ServerStarting, why, false
 		a.notifyLeaderLocked()
