@@ -13,7 +13,7 @@ import (
 // requireFormat refuses an order unless all members know the given format of the log. The leader calls
 // it before it proposes a command or a field that earlier releases lack. what names the order, as in
 // "helios restart". A member that does not answer counts with the format that it had last.
-func (s *Server) requireFormat(ctx context.Context, format failover.Format, what string) error {
+func (s *Server) requireFormat(ctx context.Context, format failover.Format, what string) error { //nolint:unparam // each order names the release that it needs
 	state := s.log.State()
 	formats := s.askFormats(ctx, state)
 	var older, silent []string

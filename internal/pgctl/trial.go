@@ -176,7 +176,7 @@ func (i *Instance) checkSlots(ctx context.Context, settings map[string]string) e
 	}
 	conn, err := i.ConnectSafely(ctx)
 	if err != nil {
-		return nil //nolint:nilerr // the new parameters may be the remedy for a server that refuses sessions
+		return nil // the new parameters may be the remedy for a server that refuses sessions
 	}
 	defer conn.Close(ctx) //nolint:errcheck // the answer has arrived
 	var names string
