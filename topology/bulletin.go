@@ -82,15 +82,15 @@ type Reported struct {
 // ParseDelay returns the duration of a [Reported].ApplyDelay; 0 if the text is not valid. PostgreSQL shows a
 // whole number with one of the units ms, s, min, h and d (convert_int_from_base_unit in guc.c).
 func ParseDelay(text string) time.Duration {
-	factor := time.Duration(1)
+	factor := int64(1)
 	if days, ok := strings.CutSuffix(text, "d"); ok {
 		text, factor = days+"h", 24
 	}
 	d, err := time.ParseDuration(strings.Replace(text, "min", "m", 1))
-	if err != nil || d < 0 || d > 25*24*time.Hour/factor { // the setting has at most INT_MAX milliseconds
+	if err != nil || d < 0 || int64(d) > int64(25*24*time.Hour)/factor { // the setting has at most INT_MAX milliseconds
 		return 0
 	}
-	return d * factor
+	return time.Duration(int64(d) * factor)
 }
 
 // A Problem is a fault that a companion has found on its node, such as a full disk.

@@ -664,7 +664,7 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 	proceed := filepath.Join(n2.cfg.DataDir, "proceed")
 	n2.exec("ALTER SYSTEM RESET recovery_min_apply_delay")
 	n2.exec(fmt.Sprintf("ALTER SYSTEM SET restore_command = 'while test %%f = %s -a -e postmaster.pid -a ! -e proceed; do sleep 0.05; done; exit 1'",
-		wal.SegmentSize(walfile.SegmentSizeIn(n2.files.dir())).Name(1, at)))
+		walfile.SegmentSizeIn(n2.files.dir()).Name(1, at)))
 	pgtest.OK(t, n1.pg.Kill())
 	pgtest.OK(t, n2.pg.Kill())
 	epoch := m.fence()

@@ -55,7 +55,7 @@ func reported(p *picture) []Finding {
 				Why: cmp.Or(consequences[problem.Code], "its companion reports it as a problem"), Fix: "on " + n.Name + ": " + problem.Fix,
 			})
 		}
-		if n.ApplyDelay != "" && slices.ContainsFunc(p.Overview.Members, func(m failover.Member) bool { return m.Name == n.Name && !(m.NoCandidate && m.NoSync) }) {
+		if n.ApplyDelay != "" && slices.ContainsFunc(p.Overview.Members, func(m failover.Member) bool { return m.Name == n.Name && (!m.NoCandidate || !m.NoSync) }) {
 			found = append(found, Finding{
 				Code: "delayed", Severity: Note, Node: n.Name, What: "its replay is delayed: recovery_min_apply_delay is " + n.ApplyDelay,
 				Why: "it gets no reads, commits do not wait for it, and only helios failover --force promotes it",
