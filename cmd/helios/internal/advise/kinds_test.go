@@ -49,7 +49,7 @@ func TestEachKindOfFileIsReadOrRefused(t *testing.T) {
 		for _, unit := range utf16.Encode([]rune("\ufeff" + strings.ReplaceAll(s.content, "\n", "\r\n"))) {
 			windows = append(windows, byte(unit), byte(unit>>8))
 		}
-		for saved, content := range map[string]string{"plain": s.content, "UTF-16": string(windows), "mark": "\ufeff" + strings.TrimSuffix(s.content, "\n")} {
+		for saved, content := range map[string]string{"plain": s.content, "UTF-16": string(windows), "pasted": "\ufeff" + strings.ReplaceAll(strings.TrimSuffix(s.content, "\n"), "SELECT ", "SELECT\u00a0")} {
 			if got, counted := resultOf(s.name, content); got != s.want && (counted || !strings.Contains(got, s.want)) {
 				t.Errorf("%s, %s: %s, want %s", s.name, saved, got, s.want)
 			}

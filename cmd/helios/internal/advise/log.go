@@ -82,7 +82,7 @@ func readItems(log io.Reader, add func(logItem) error) error {
 	}
 	in := bufio.NewReaderSize(text, 64<<10)
 	peeked, _ := in.Peek(in.Size()) // the next read gets the same error
-	start := string(peeked)
+	start := plainSpaces(string(peeked))
 	if isJSONDocument(start) {
 		return readJSON(in, &recordReader{add: add})
 	}
@@ -119,6 +119,9 @@ func readLines(in *bufio.Reader, continues func(line string) bool, add func(logI
 	return flush()
 }
 
+// plainSpaces replaces no-break spaces, which text gets when it is copied from a web page.
+func plainSpaces(text string) string { return strings.ReplaceAll(text, "\u00a0", " ") }
+
 // eachLine calls f for each line, without its line break.
 func eachLine(in *bufio.Reader, f func(line string) error) error {
 	for {
@@ -129,7 +132,7 @@ func eachLine(in *bufio.Reader, f func(line string) error) error {
 		if line == "" {
 			return nil
 		}
-		if err := f(strings.TrimSuffix(line, "\n")); err != nil {
+		if err := f(plainSpaces(strings.TrimSuffix(line, "\n"))); err != nil {
 			return err
 		}
 	}

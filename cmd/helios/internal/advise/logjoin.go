@@ -54,7 +54,7 @@ func (j *joiner) add(it logItem) error {
 	first, more, several := strings.Cut(strings.TrimLeft(it.Text, "\x00"), "\n") // logrotate's copytruncate leaves zeros
 	l := logLine{text: first, source: it.Source, prefixed: it.Wrapped, partial: it.Partial, syslog: it.Syslog, pid: it.Session}
 	l.cutPrefixes()
-	if !l.prefixed && isIndented(l.text) {
+	if isIndented(l.text) && (!l.prefixed || j.entries[l.source] == nil && strings.HasPrefix(j.last, l.source)) { // log_line_prefix may look like a source
 		l.source = j.last
 	}
 	j.last = l.source
@@ -67,7 +67,7 @@ func (j *joiner) add(it logItem) error {
 		return err
 	}
 	for text := range strings.SplitSeq(more, "\n") {
-		if e := j.entries[l.source]; e != nil && (e.csv && e.quotes%2 == 1 || !beginsEntry(text)) {
+		if e := j.entries[l.source]; e != nil && (e.csv && e.quotes%2 == 1 || e.strays == "" && !beginsEntry(text)) {
 			e.addLine(text)
 		} else if err := j.line(logLine{text: text, source: l.source}); err != nil {
 			return err
@@ -180,7 +180,9 @@ func (e *openEntry) addOther(line string) error {
 	case e == nil || e.csv || line == "":
 		return nil
 	case isIndented(line):
-		e.addLine(line)
+		if e.strays == "" || sqlLine.MatchString(strings.TrimSpace(line)) { // else it continues the other program's line
+			e.addLine(line)
+		}
 		return nil
 	case sqlLine.MatchString(line):
 		e.addLine(e.strays + line)
@@ -205,6 +207,13 @@ func (e *openEntry) addOther(line string) error {
 // wrapping matches the text before a severity if the entry is a value in JSON, CSV or YAML.
 var wrapping = regexp.MustCompile(`(?:^|[,;\t:\[{] *)"[^"]*$|^[ -]*'?(?:textPayload|message)'?: `)
 
+// isWrapped reports whether a line has an entry as a value in another format.
+func isWrapped(line string) bool {
+	prefix, _, _ := cutSeverity(line)
+	may := strings.Count(prefix, `"`)%2 == 1 || strings.Contains(prefix, "textPayload") || strings.Contains(prefix, "message")
+	return may && wrapping.MatchString(prefix)
+}
+
 // close emits the open entry of a source, if there is one.
 func (j *joiner) close(source string) error {
 	e := j.entries[source]
@@ -215,7 +224,7 @@ func (j *joiner) close(source string) error {
 	parse := parseStderr
 	if e.csv {
 		parse = parseCSV
-	} else if prefix, _, _ := cutSeverity(e.head); (strings.Count(prefix, `"`)%2 == 1 || strings.Contains(prefix, "textPayload") || strings.Contains(prefix, "message")) && wrapping.MatchString(prefix) {
+	} else if isWrapped(e.head) {
 		return errors.New("the entries are wrapped in YAML, or in JSON or CSV with other text around it; export them as JSON, and save nothing else in the file")
 	}
 	m, ok := parse(e.text.String())

@@ -68,7 +68,7 @@ func readJSONLine(line string, add func(logItem) error) error {
 	case plain.Severity == "LOG" && plain.Session != "":
 		return add(logItem{Text: plain.Message, Session: plain.Session, Whole: true, time: plain.Time})
 	}
-	return readJSON(strings.NewReader(line), &recordReader{add: add})
+	return readJSON(strings.NewReader(line), &recordReader{add: add, mixed: true})
 }
 
 // A jsonWalker finds records. Each object in an array is one, with the fields of the objects in it.

@@ -2,7 +2,7 @@ package advise
 
 import (
 	"cmp"
-	"encoding/json"
+	"encoding/gob"
 	"fmt"
 	"io"
 	"os"
@@ -12,16 +12,16 @@ import (
 )
 
 // A logItem is a line of a log with the indented lines after it, or a record of an export. Its fields
-// are exported for encoding/json.
+// are exported for encoding/gob.
 type logItem struct {
-	Text    string `json:"t"`
-	Source  string `json:"s,omitempty"`
-	Session string `json:"i,omitempty"`
-	Calls   int    `json:"c,omitempty"` // from pg_stat_statements
-	Whole   bool   `json:"w,omitempty"` // Text is a whole message of level LOG, without log_line_prefix
-	Wrapped bool   `json:"r,omitempty"` // it comes from a record
-	Partial bool   `json:"p,omitempty"`
-	Syslog  bool   `json:"y,omitempty"`
+	Text    string
+	Source  string
+	Session string
+	Calls   int  // from pg_stat_statements
+	Whole   bool // Text is a whole message of level LOG, without log_line_prefix
+	Wrapped bool // it comes from a record
+	Partial bool
+	Syslog  bool
 	time    string // of the record; "" if unknown
 }
 
@@ -72,7 +72,7 @@ func (o *orderer) decide() {
 		return
 	}
 	o.decided = true
-	var votes [3]int // by record's time, line's time, and number; positive for newest first
+	var votes [3]int               // by record's time, line's time, and number; positive for newest first
 	last := map[string][3]string{} // by source
 	for _, it := range o.block {
 		source, now := it.position()
@@ -136,7 +136,7 @@ func (o *orderer) saveBlock() (err error) {
 		}
 		os.Remove(o.file.Name()) //nolint:errcheck // so that nothing remains after Ctrl-C; on Windows, close removes it
 	}
-	if err := json.NewEncoder(o.file).Encode(o.block); err != nil {
+	if err := gob.NewEncoder(o.file).Encode(o.block); err != nil {
 		return err
 	}
 	end, err := o.file.Seek(0, io.SeekCurrent)
@@ -150,7 +150,7 @@ func (o *orderer) finish() error {
 	err := o.passBlock()
 	for bounds := append([]int64{0}, o.ends...); err == nil && len(bounds) > 1; bounds = bounds[:len(bounds)-1] {
 		start, end := bounds[len(bounds)-2], bounds[len(bounds)-1]
-		if err = json.NewDecoder(io.NewSectionReader(o.file, start, end-start)).Decode(&o.block); err == nil {
+		if err = gob.NewDecoder(io.NewSectionReader(o.file, start, end-start)).Decode(&o.block); err == nil {
 			err = o.passBlock()
 		}
 	}

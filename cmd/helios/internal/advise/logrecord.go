@@ -21,7 +21,9 @@ type record map[string]string
 // as in properties.message, and the marks of CloudWatch and Azure as in @message and errorLevel_s.
 func fieldName(name string) string {
 	name = strings.ToLower(strings.TrimSpace(strings.TrimSuffix(name, "[UTC]")))
-	name = name[strings.LastIndexAny(name, "./@")+1:]
+	if !strings.Contains(name, " ") && !strings.HasPrefix(name, "/") { // a line of text may end like a path
+		name = name[strings.LastIndexAny(name, "./@")+1:]
+	}
 	return strings.TrimSuffix(strings.TrimSuffix(name, "_s"), "_d")
 }
 
@@ -57,17 +59,18 @@ const dockerLine = 16 << 10
 // A recordReader turns the records of one file into items.
 type recordReader struct {
 	add     func(logItem) error
+	mixed   bool   // the records may come from other programs
 	message string // the field with an unknown name in which an entry was found
 }
 
 // read passes on the item in r, if there is one.
 func (rr *recordReader) read(r record) error {
-	text := r.first(messageFields)
-	if text == "" && r.has(queryFields) {
+	text := plainSpaces(r.first(messageFields))
+	if text == "" && r.has(queryFields) && (r.has(callsFields) || !rr.mixed) {
 		return rr.statistics(r)
 	}
 	if text == "" {
-		text = rr.search(r)
+		text = plainSpaces(rr.search(r))
 	}
 	it := logItem{Wrapped: true, Session: r.first(sessionFields), time: r.first(timeFields), Syslog: r["syslog_identifier"] != ""}
 	for _, name := range sourceFields {
@@ -97,7 +100,7 @@ func (rr *recordReader) search(r record) string {
 
 // statistics passes on a row of pg_stat_statements.
 func (rr *recordReader) statistics(r record) error {
-	sql := r.first(queryFields)
+	sql := plainSpaces(r.first(queryFields))
 	switch {
 	case !r.has(callsFields):
 		return errors.New("an export of pg_stat_statements needs the columns query and calls")

@@ -69,9 +69,8 @@ func headerOf(line string, ruled bool) (t table, ok bool) {
 			columns[i] = fieldName(columns[i])
 			names[columns[i]] = ""
 		}
-		isLog := names.has(messageFields) && !isIndented(line) || ruled && names.has(messageFields)
 		isCommand := strings.Contains(strings.ToLower(line), "select ") || strings.HasPrefix(line, "\t")
-		if !isCommand && (isLog || names.has(queryFields) && (ruled || !isIndented(line))) && len(columns) > len(t.columns) {
+		if !isCommand && (names.has(messageFields) || names.has(queryFields)) && (ruled || !isIndented(line)) && len(columns) > len(t.columns) {
 			t, ok = table{columns: columns, delimiter: delimiter, aligned: ruled}, true
 		}
 	}

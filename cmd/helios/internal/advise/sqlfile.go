@@ -70,7 +70,7 @@ func readScript(r io.Reader, emit func(sql string) error) error {
 		if strings.Contains(line, "\x00") {
 			return textfile.ErrBinary
 		}
-		if err := s.addLine(line); err != nil {
+		if err := s.addLine(plainSpaces(line)); err != nil {
 			return fmt.Errorf("line %d: %w", s.line, err)
 		}
 	}
