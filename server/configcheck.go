@@ -17,25 +17,26 @@ import (
 // and works while the companion runs.
 func CheckConfig(ctx context.Context, cfg config.Config) error {
 	w := wiring{cfg: cfg, log: slog.New(slog.DiscardHandler)}
-	return w.check(ctx)
-}
-
-// check is the first step of [Run], [Check] and [CheckConfig]. It loads the certificates and tokens.
-func (w *wiring) check(ctx context.Context) error {
-	if err := w.secrets(); err != nil {
-		return err
-	}
-	err := errors.Join(checkDirectory("pgdata", w.cfg.PGData), checkDirectory("state", w.cfg.State), checkListen(ctx, w.cfg.Listen), checkUnclaimed(w.cfg))
-	if err != nil || w.cfg.Witness {
+	if err := w.check(ctx); err != nil || cfg.Witness {
 		return err
 	}
 	if _, err := w.binaries(); err != nil {
 		return fmt.Errorf("pg_bin: %w", err)
 	}
-	if _, err := newPassFile(w.cfg.State, w.cfg.Superuser).read(); !errors.Is(err, os.ErrPermission) { // the companion may run as another user
+	if _, err := newPassFile(cfg.State, cfg.Superuser).read(); !errors.Is(err, os.ErrPermission) { // the companion may run as another user
 		return err
 	}
 	return nil
+}
+
+// check is the first step of [Run], [Check] and [CheckConfig]. It loads the certificates and tokens.
+// It must not run PostgreSQL's programs: pgctl remembers their user, and Run has yet to change from
+// root to the owner of the data.
+func (w *wiring) check(ctx context.Context) error {
+	if err := w.secrets(); err != nil {
+		return err
+	}
+	return errors.Join(checkDirectory("pgdata", w.cfg.PGData), checkDirectory("state", w.cfg.State), checkListen(ctx, w.cfg.Listen), checkUnclaimed(w.cfg))
 }
 
 // checkDirectory returns an error if a file is in the place of a directory or of one of its parents.
