@@ -237,7 +237,7 @@ func TestRestartsWithWrongConfigurations(t *testing.T) {
 		t.Helper()
 		pgtest.OK(t, poll(pgtest.Context(t), 200*time.Millisecond, func() error {
 			if plan, err := c.op.PlanRestart(t.Context(), r); err == nil || !strings.Contains(err.Error(), want) {
-				return fmt.Errorf("PlanRestart(%+v) = %v, %v; want a refusal with %q", r, plan, err, want)
+				return fmt.Errorf("PlanRestart(%+v) = %v, %v; want a refusal with %q", r, plan, err, want) //nolint:errorlint // err may be nil
 			}
 			return nil
 		}))

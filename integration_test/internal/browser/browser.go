@@ -40,7 +40,7 @@ func Start(t testing.TB) *Browser {
 	pgtest.OK(t, err)
 	port, err := pgtest.TakePort(t.Context())
 	pgtest.OK(t, err)
-	dir, err := os.MkdirTemp("", "browser") // the path of t.TempDir is too long for the browser's Unix socket
+	dir, err := os.MkdirTemp("", "browser") //nolint:usetesting // the path of t.TempDir is too long for the browser's Unix socket
 	pgtest.OK(t, err)
 	driver := exec.Command("chromedriver", "--port="+strconv.Itoa(port)) //nolint:noctx // the cleanup ends it
 	driver.Env = append(os.Environ(), "TMPDIR="+dir, "HOME="+dir)
