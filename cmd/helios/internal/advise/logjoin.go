@@ -164,7 +164,7 @@ var (
 	// sqlLine matches a line that continues a statement, although it has lost its tab.
 	sqlLine = regexp.MustCompile(`^` + sqlWords)
 	// prefixedSQL matches such a line after an unknown prefix.
-	prefixedSQL = regexp.MustCompile(`^(.*?)(?:\t|#011|\\t|\^I|    )\s*` + sqlWords)
+	prefixedSQL = regexp.MustCompile(`^(.*?)(?:\t|#011|\\t|\^I|    )(?:\s*` + sqlWords + `|.*\b(?:FROM|WHERE|FOR|INTO|UPDATE|INSERT|DELETE)\b)`)
 	// times matches what differs between the prefixes of two lines of one source.
 	times = regexp.MustCompile(`(?:\d{4}[-/]\d\d[-/]\d\d[T ])?` + clock + `|\d{10,}(?:\.\d+)?`)
 	// indent matches the tab before a further line of a message, as programs show it.
@@ -188,12 +188,9 @@ func (e *openEntry) addOther(line string) error {
 		e.addLine(e.strays + line)
 		return nil
 	}
-	head := times.ReplaceAllLiteralString(e.head, "0")
-	for _, at := range indent.FindAllStringIndex(line, 8) {
-		if strings.HasPrefix(head, times.ReplaceAllLiteralString(line[:at[0]], "0")) && !strings.HasPrefix(head, times.ReplaceAllLiteralString(line[:at[1]], "0")) {
-			e.addLine(line[at[1]:]) // it has the same unknown prefix as the first line
-			return nil
-		}
+	if rest, found := cutSharedPrefix(e.head, line); found {
+		e.addLine(rest)
+		return nil
 	}
 	if found := prefixedSQL.FindStringSubmatch(line); found != nil {
 		return fmt.Errorf("lines of statements have the unknown prefix %q; save the log without it", cli.Shorten(found[1], sqlWidth))
@@ -202,6 +199,23 @@ func (e *openEntry) addOther(line string) error {
 		e.strays += line + "\n"
 	}
 	return nil
+}
+
+// cutSharedPrefix returns the part of a statement in line, if line has the same unknown prefix as head,
+// the first line of the entry.
+func cutSharedPrefix(head, line string) (rest string, found bool) {
+	head, line = times.ReplaceAllLiteralString(head, "0"), times.ReplaceAllLiteralString(line, "0")
+	for _, at := range indent.FindAllStringIndex(line, 8) {
+		if strings.HasPrefix(head, line[:at[0]]) && !strings.HasPrefix(head, line[:at[1]]) {
+			return line[at[1]:], true
+		}
+	}
+	shared := 0
+	for shared < min(len(head), len(line)) && head[shared] == line[shared] {
+		shared++
+	}
+	rest = strings.TrimSpace(line[strings.LastIndexByte(line[:shared], ' ')+1:]) // the tab may be lost
+	return rest, sqlLine.MatchString(rest)
 }
 
 // wrapping matches the text before a severity if the entry is a value in JSON, CSV or YAML.

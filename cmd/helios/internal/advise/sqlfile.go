@@ -232,7 +232,7 @@ func (s *script) follow(token string, first bool) error {
 
 // beforeVerb are the tokens after which one of the verbs continues a statement, as a keyword or a name.
 var beforeVerb = strings.Fields(`, . = < > + - / | FOR KEY DO UNION INTERSECT EXCEPT ALL DISTINCT SELECT AS BY SET WHERE AND OR NOT ON FROM JOIN
-	INTO UPDATE RETURNING WHEN THEN ELSE CASE HAVING`)
+	INTO RETURNING WHEN THEN ELSE CASE HAVING`)
 
 // lacksSemicolon reports whether a token at the start of a line can only begin the next statement.
 func (st *scriptStatement) lacksSemicolon(token string) bool {
