@@ -78,7 +78,7 @@ func readScript(r io.Reader, emit func(sql string) error) error {
 	case s.closer != "":
 		return fmt.Errorf("line %d: a quoted text or a comment begins here, and its closing %s is missing", s.opened, s.closer)
 	case s.hasRows:
-		return fmt.Errorf(`line %d: the rows of this COPY do not end with a line \.`, s.rowsFrom)
+		return fmt.Errorf(`line %d: the rows of this COPY do not end: the line \. is missing`, s.rowsFrom)
 	}
 	return s.end(len(s.now.text))
 }
