@@ -406,17 +406,17 @@ type Metrics struct {
 	Timeline        wal.Timeline        `json:"timeline"`
 	Head            wal.LSN             `json:"head"`
 	Tail            wal.LSN             `json:"tail"`
-	Entries         int64               `json:"entries"`          // messages with WAL that arrived
-	Bytes           int64               `json:"bytes"`            // bytes of WAL in these messages
-	Backfilled      int64               `json:"backfilled"`       // bytes of WAL that the source has sent for subscribers behind the buffer
-	Memory          int64               `json:"memory"`           // bytes of memory that hold WAL
-	Frames          int64               `json:"frames"`           // frames built; one may be sent to several relays
-	FramesReused    int64               `json:"frames_reused"`    // frames sent again to another relay
-	FrameBytes      int64               `json:"frame_bytes"`      // bytes of WAL in the frames
-	CompressedBytes int64               `json:"compressed_bytes"` // size of these frames after compression
-	Ratio           float64             `json:"ratio"`            // FrameBytes / CompressedBytes; 1 without frames
-	Confirmed       Confirmation        `json:"confirmed"`        // positions reported to the source
-	Subscribers     []SubscriberMetrics `json:"subscribers"`      // sorted by name; subscribers that have never streamed are left out
+	Entries         int64               `json:"entries"`              // messages with WAL that arrived
+	Bytes           int64               `json:"bytes"`                // bytes of WAL in these messages
+	Backfilled      int64               `json:"backfilled,omitempty"` // bytes of WAL that the source has sent for subscribers behind the buffer
+	Memory          int64               `json:"memory"`               // bytes of memory that hold WAL
+	Frames          int64               `json:"frames"`               // frames built; one may be sent to several relays
+	FramesReused    int64               `json:"frames_reused"`        // frames sent again to another relay
+	FrameBytes      int64               `json:"frame_bytes"`          // bytes of WAL in the frames
+	CompressedBytes int64               `json:"compressed_bytes"`     // size of these frames after compression
+	Ratio           float64             `json:"ratio"`                // FrameBytes / CompressedBytes; 1 without frames
+	Confirmed       Confirmation        `json:"confirmed"`            // positions reported to the source
+	Subscribers     []SubscriberMetrics `json:"subscribers"`          // sorted by name; subscribers that have never streamed are left out
 }
 
 // SubscriberMetrics are the counters and positions of a subscriber since it connected.
