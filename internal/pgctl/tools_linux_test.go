@@ -76,11 +76,13 @@ func TestToolAndItsChildrenEndBeforeTheNextProcessContinues(t *testing.T) {
 	tool, child := pidIn(ctx, t, data+".tool"), pidIn(ctx, t, data+".child")
 	t.Cleanup(func() { _ = syscall.Kill(child, syscall.SIGKILL) })
 
+	i, err := slowInstance(dir)
+	ok(t, err)
+	pidIn(ctx, t, filepath.Join(i.cfg.State, toolLock)) // on a busy machine, the tool is faster than its parent
+
 	ok(t, parent.Process.Kill())
 	_ = parent.Wait() // it was killed
 	waitFor(ctx, t, "the tool is gone", func() bool { return isGone(t, tool) })
-	i, err := slowInstance(dir)
-	ok(t, err)
 	if isGone(t, child) {
 		t.Fatal("the tool's child has ended too, so the test proves nothing")
 	}
