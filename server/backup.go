@@ -17,3 +17,8 @@ func checkJoinable(dataDir, stateDir string) error {
 	}
 	return pgctl.CheckJoinable(dataDir, stateDir)
 }
+
+// mayBecomeCluster reports whether a data directory is a restored backup that is not meant to be a replica.
+func mayBecomeCluster(dataDir string) bool {
+	return isBackup(dataDir) && !pgctl.FollowsAServer(dataDir)
+}

@@ -41,7 +41,7 @@ func Check(ctx context.Context, cfg config.Config, log *slog.Logger) (Preview, e
 	if err != nil {
 		return Preview{}, err
 	}
-	first := len(cfg.Join) == 0 && (len(cfg.Peers) == 0 || !isReplica(cfg.PGData) || isBackup(cfg.PGData))
+	first := len(cfg.Join) == 0 && (len(cfg.Peers) == 0 || !isReplica(cfg.PGData) || mayBecomeCluster(cfg.PGData))
 	found, err := agent.LookAhead(ctx, of, first)
 	p := Preview{Exists: found.Exists, Running: found.Running}
 	for _, c := range found.Changes {

@@ -85,7 +85,7 @@ func (s *Server) isAlone() bool {
 func (s *Server) describe() hello {
 	h := hello{
 		Self: s.cfg.Self, Run: s.run, Cluster: s.clusterID(), HasData: !s.cfg.Self.Witness && s.node.HasData(), Replica: isReplica(s.cfg.dataDir),
-		Alone: len(s.cfg.Join)+len(s.cfg.Peers) == 0, Peers: len(s.cfg.Peers) > 0, Backup: isBackup(s.cfg.dataDir),
+		Alone: len(s.cfg.Join)+len(s.cfg.Peers) == 0, Peers: len(s.cfg.Peers) > 0, Backup: mayBecomeCluster(s.cfg.dataDir),
 	}
 	h.Format = failover.CurrentFormat
 	h.Ballot, h.Backs = s.founding.ballots()

@@ -30,6 +30,18 @@ func IsBackup(dir string) bool {
 		!has(standbySignal) && (has(recoverySignal) || has(usedLabel) && lacksGateFile(dir)))
 }
 
+// FollowsAServer reports whether a data directory is set up as the replica of a server, as by pg_basebackup -R. Until
+// its first start it looks like a backup, but it must not become a cluster of its own.
+func FollowsAServer(dir string) bool {
+	follows := false
+	for _, l := range readBackupConfig(dir).lines {
+		if l.name == "primary_conninfo" && !l.managed { // a backup of a companion's replica has the companion's line
+			follows = l.value != ""
+		}
+	}
+	return follows && hasEntry(dir, standbySignal) && !hasEntry(dir, renewalFile)
+}
+
 // lacksGateFile reports whether the files of a companion's server have passed through a backup.
 func lacksGateFile(dir string) bool {
 	settings, err := os.ReadFile(filepath.Join(dir, settingsFile))
@@ -202,6 +214,10 @@ func (c *backupConfig) recovery() string {
 func (c *backupConfig) problems() []Problem {
 	var found []Problem
 	add := func(what, hint string) { found = append(found, Problem{What: what, Hint: hint, Fatal: true}) }
+	if FollowsAServer(c.dir) {
+		add("the data is set up as a replica of another server", "give its companion the peers of that server's cluster; to make a new cluster of it, rename "+
+			standbySignal+" to "+recoverySignal+" in "+c.dir)
+	}
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {
 		if path := filepath.Join(c.dir, name); !exists(path) || !c.isInside(path) {
 			add("the backup has no "+name+" of its own", "copy the file of the source into "+c.dir)

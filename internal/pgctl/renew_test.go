@@ -96,11 +96,17 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 	const toTwo = "recovery_target_name = 'two'\n"
 	for name, tt := range map[string]struct{ signal, conf, rows string }{
 		"without a signal":   {"", "", "1"},
-		"as a standby":       {standbySignal, "recovery_min_apply_delay = 1h\n", "1 2 3"},
+		"as a standby":       {standbySignal, "primary_conninfo = ''\nrecovery_min_apply_delay = 1h\n", "1 2 3"},
 		"to a point in time": {recoverySignal, toTwo, "1 2"},
 	} {
 		t.Run(name, func(t *testing.T) { s.wantRenewed(ctx, t, s.restore(ctx, t, tt.signal, tt.conf), tt.rows) })
 	}
+	t.Run("not of a new replica", func(t *testing.T) {
+		i := s.restore(ctx, t, standbySignal, "")
+		if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), "set up as a replica") || CheckJoinable(i.Dir(), "state") != nil {
+			t.Errorf("Renew = %v, want a refusal after which the data can still join its cluster", err)
+		}
+	})
 	t.Run("a snapshot with a signal", func(t *testing.T) {
 		i := newDetached(t, "snapshot")
 		ok(t, s.Freeze())
