@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
 )
 
 // ErrDataExchanged is the result of [Agent.Run] after a major upgrade or its rollback has given the server
@@ -276,6 +277,9 @@ func (a *Agent) rollBack(ctx context.Context, u failover.Upgrade) error {
 	// A primary of the new version has the writes that the rollback loses. Data of another cluster is
 	// never deleted either.
 	keep := system != 0 && u.NewSystemID != 0 && (!a.isReplica() || system != u.NewSystemID)
+	if err := a.setCatchUp(wal.Position{}); err != nil { // a position of the new system would keep the old data out of elections
+		return err
+	}
 	kept, err := a.pg.RestoreFormer(ctx, keep)
 	if err != nil {
 		return err
