@@ -269,6 +269,9 @@ func (k *slotKeeper) flushed() map[string]wal.LSN {
 	status := k.a.relay.Status()
 	of := map[string]wal.LSN{}
 	for _, s := range status.Subscribers {
+		if s.Confirmed.Flush == 0 { // the companion of a delayed standby confirms nothing while it receives in its place
+			continue
+		}
 		if m, ok := k.a.cfg.State().Member(s.Name); ok && !m.Witness && s.Name != k.a.cfg.Name && s.Timeline == status.Timeline {
 			of[s.Name] = max(of[s.Name], s.Confirmed.Flush)
 		}
