@@ -34,7 +34,7 @@ type Announcement struct {
 
 	KeptSince    wal.Timeline // as in the Bulletin
 	Acknowledged wal.LSN      // likewise; it is not kept without bulletins
-	Replaces     uint64       // likewise
+	Replaces     uint64       // as in the Bulletin
 
 	Heard    bool   // bulletins are arriving; if not, the fields above keep their values, and those below are not set
 	Ready    bool   // there is a primary that accepts writes
@@ -45,7 +45,7 @@ type Announcement struct {
 
 // unheard returns the part of the announcement that stays when no companion is heard any more.
 func (a Announcement) unheard() Announcement {
-	return Announcement{SystemID: a.SystemID, Epoch: a.Epoch, Timeline: a.Timeline, KeptSince: a.KeptSince}
+	return Announcement{SystemID: a.SystemID, Epoch: a.Epoch, Timeline: a.Timeline, KeptSince: a.KeptSince, Replaces: a.Replaces}
 }
 
 // of returns the announcement if it may be about the cluster with the given system identifier.
