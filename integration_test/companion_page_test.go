@@ -79,7 +79,7 @@ func TestThePageFollowsACrash(t *testing.T) {
 	b.Await("#history", "Failover "+old.Name+" → "+next)
 
 	pgtest.OK(t, third.Kill())
-	b.Await("#verdict", "No leader")
+	b.Await("#verdict", "reaches no leader")
 	b.Await("#warnings", "start the companions of "+strings.Join(slices.Sorted(slices.Values([]string{old.Name, third.Name})), ", "))
 	wantQuietConsole(t, b)
 

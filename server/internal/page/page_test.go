@@ -59,6 +59,11 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 		{"a silent voter", 3, func(o *api.Overview) { o.Bulletin.Nodes[2].State = "unknown" }, "Survives no further"},
 		{"a server is down and its companion votes", 3, func(o *api.Overview) { o.Bulletin.Nodes[2].State = "down" }, "Survives 1 more"},
 		{"no candidate", 3, func(o *api.Overview) { o.Members[1].NoCandidate, o.Bulletin.Nodes[2].ApplyDelay = true, "1h" }, "Survives no further"},
+		{"a remote site without votes is down", 6, func(o *api.Overview) {
+			for i := 3; i < 6; i++ {
+				o.Members[i].NonVoter, o.Bulletin.Nodes[i].State = true, "unknown"
+			}
+		}, "Survives no further"},
 		{"paused", 3, func(o *api.Overview) { o.Paused = true }, "Survives no failure of the primary"},
 		{"semisync", 3, semisync(1, 1), "Survives 1 more failure; good A failover loses no commit"},
 		{"semisync needs all replicas", 3, semisync(2, 2), "Survives no further"},
@@ -67,7 +72,7 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 		{"commits wait", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].Reason = "commits wait" }, "bad n1 acknowledges no writes"},
 		{"failover", 3, func(o *api.Overview) { o.Phase, o.Bulletin.Primary = failover.PhaseFenced, "" }, "bad Failover under way"},
 		{"upgrade", 3, func(o *api.Overview) { o.Upgrade.Stage, o.Bulletin.Primary = failover.UpgradeConverting, "" }, "bad Major upgrade under way"},
-		{"no leader", 3, func(o *api.Overview) { o.Leader = api.Leader{} }, "bad No leader: writes wait; bad No failover"},
+		{"no leader", 3, func(o *api.Overview) { o.Leader = api.Leader{} }, "bad n2 reaches no leader: writes probably wait; bad No failover"},
 		{"a gap", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Missing: []string{"X"}}), "bad The archive has gaps"},
 		{"archiving fails", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Problem: "exit 1"}), "bad Archive complete up to 1:0/9"},
 	} {

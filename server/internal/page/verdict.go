@@ -48,10 +48,10 @@ func judge(o *api.Overview, silent map[string]error, dates dater, now time.Time)
 	if o.Leader.Name == "" || o.Bulletin == nil {
 		return verdict{
 			Writes: judgment{
-				Level: levelBad, Text: "No leader: writes wait",
-				Detail: "More than half of the voting companions must reach each other, or the primary may not commit.",
+				Level: levelBad, Text: o.Companion + " reaches no leader: writes probably wait",
+				Detail: "Commits need more than half of the voting companions. If only " + o.Companion + " is cut off, the others continue: see their pages.",
 			},
-			Survives: judgment{Level: levelBad, Text: "No failover is possible"},
+			Survives: judgment{Level: levelBad, Text: "No failover without a leader"},
 			Loss:     loss(o),
 			Archive:  judgment{Level: levelNeutral, Text: "State of the archive unknown"},
 		}
@@ -118,7 +118,7 @@ func survives(o *api.Overview, silent map[string]error) judgment {
 	if o.Paused || !o.Settings.AutoFailover {
 		return judgment{Level: levelWarning, Text: "Survives no failure of the primary", Detail: "Failover is not automatic."}
 	}
-	var voters, votes, candidates, standbys int
+	var voters, votes, candidates, standbys, servers, answers int
 	for _, m := range o.Members {
 		n := node(o.Bulletin, m.Name)
 		follows := n.Role == "replica" && n.State == "up" && n.Streaming && n.ApplyDelay == "" && !n.Ahead
@@ -126,10 +126,15 @@ func survives(o *api.Overview, silent map[string]error) judgment {
 		votes += count(!m.NonVoter && silent[m.Name] == nil)
 		candidates += count(follows && m.Candidate())
 		standbys += count(follows && m.CanSync())
+		servers += count(!m.Witness)
+		answers += count(n.Role == "replica" && silent[m.Name] == nil && n.ApplyDelay == "")
 	}
 	reserve, why := votes-(voters/2+1), fmt.Sprintf("%d of %d voters answer, and %d are needed.", votes, voters, voters/2+1)
 	if candidates < reserve {
 		reserve, why = candidates, fmt.Sprintf("Replicas that could become the primary: %d.", candidates)
+	}
+	if needed := servers / 2; o.SyncSet.Need() == 0 && answers-needed+1 < reserve { // as enoughAnswers in package failover
+		reserve, why = answers-needed+1, fmt.Sprintf("Replicas that answer: %d. An election needs %d.", answers, needed)
 	}
 	if needed := min(o.Settings.K, o.Settings.MinReplicas); o.Settings.Mode == failover.Semisync && standbys-needed < reserve {
 		reserve, why = standbys-needed, fmt.Sprintf("Replicas that can confirm commits: %d. Commits need %d.", standbys, needed)
