@@ -97,7 +97,9 @@ func (p *doctorCluster) look() []string {
 	}
 	codes := []string{}
 	for i := range findings {
-		codes = append(codes, strings.TrimSpace(findings[i].Code+" "+findings[i].Node))
+		if findings[i].Code != "parameter_differs" { // most faults are caused by a setting on one node
+			codes = append(codes, strings.TrimSpace(findings[i].Code+" "+findings[i].Node))
+		}
 	}
 	slices.Sort(codes)
 	return codes
