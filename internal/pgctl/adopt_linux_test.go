@@ -130,7 +130,7 @@ func TestStartKillsBackendsOfADeadPostmaster(t *testing.T) {
 	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
 	for _, q := range tree[1:] {
-		ok(t, syscall.Kill(q.PID, syscall.SIGSTOP))
+		_ = syscall.Kill(q.PID, syscall.SIGSTOP) // a short-lived process may have ended since
 	}
 	ok(t, syscall.Kill(i.PID(), syscall.SIGKILL))
 	<-i.Done()
