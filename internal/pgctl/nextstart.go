@@ -88,7 +88,7 @@ func (i *Instance) configuredLimits() (map[string]int, error) {
 	above, err := i.aboveOursLocked()
 	limits := map[string]int{}
 	for _, name := range limitNames() {
-		limits[name] = limitValue(cmp.Or(above[name], ours[name], elsewhere[name], defaultSizes[name]))
+		limits[name] = limitValue(cmp.Or(above[name], ours[name], elsewhere[name], i.defaultSize(name)))
 	}
 	return limits, err
 }

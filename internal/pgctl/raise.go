@@ -50,7 +50,7 @@ func (i *Instance) raisedLocked() (settings, required map[string]string, err err
 	for name, least := range i.required {
 		if ours, ok := settings[name]; ok {
 			settings[name] = larger(ours, least)
-		} else if limitValue(cmp.Or(elsewhere[name], defaultSizes[name])) < limitValue(least) {
+		} else if limitValue(cmp.Or(elsewhere[name], i.defaultSize(name))) < limitValue(least) {
 			required[name] = least
 		}
 	}
@@ -98,7 +98,15 @@ var controlNames = map[string]string{
 	"max_locks_per_xact setting":   "max_locks_per_transaction",
 }
 
-// defaultSizes are PostgreSQL's defaults for these settings.
+// defaultSize returns the default of a limit in the version of the server's data.
+func (i *Instance) defaultSize(name string) string {
+	if name == "max_locks_per_transaction" && dataMajor(i.cfg.Dir) >= 19 { // postgresql.conf.sample of 19
+		return "128"
+	}
+	return defaultSizes[name]
+}
+
+// defaultSizes are the defaults for these settings up to PostgreSQL 18.
 var defaultSizes = map[string]string{
 	"max_connections": "100", "max_worker_processes": "8", "max_wal_senders": "10",
 	"max_prepared_transactions": "0", "max_locks_per_transaction": "64",
