@@ -157,7 +157,7 @@ func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
 		t.Error("the metrics of a node with TLS lack the end of its certificate")
 	}
 
-	// The companion refuses by itself, whatever the page does.
+	// The companion also refuses requests that bypass the dialogs.
 	for _, request := range []string{`"state.json"`, `"charts.json"`, `"../v1/pause", {method: "POST"}`} {
 		if status := b.Eval(`fetch(` + request + `).then(r => r.status)`); status != "401" {
 			t.Errorf("fetch(%s) without a token has the status %s, want 401", request, status)

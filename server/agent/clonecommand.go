@@ -81,7 +81,7 @@ type strand struct {
 	long time.Duration
 }
 
-// noteCloned forgets what was known about the data before a clone.
+// noteCloned resets the agent's records of the data that a clone has replaced.
 func (a *Agent) noteCloned(ctx context.Context, done pgctl.Rejoined, old strand) {
 	if done.ByCommand {
 		a.log.InfoContext(ctx, "clone_command has made the copy")

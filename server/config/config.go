@@ -27,7 +27,7 @@ type Config struct {
 	NoCandidate bool   // true: only a forced failover promotes the node
 	NoSync      bool   // true: commits never wait for the node
 	NonVoter    bool   // true: the companion has no vote
-	NoCascade   bool   // true: the node streams from the primary whatever its zone, and is no hub for others
+	NoCascade   bool   // true: the node streams from the primary even in a remote zone, and is no hub for others
 
 	ApplyDelay time.Duration // how long the node waits before it replays a commit; implies NoCandidate and NoSync
 

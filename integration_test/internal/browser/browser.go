@@ -18,11 +18,8 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// Keys for [Browser.Press].
-const (
-	Tab   = "\uE004"
-	Enter = "\uE007"
-)
+// Enter is the key of that name for [Browser.Press].
+const Enter = "\uE007"
 
 // patience is the time limit of a command, and of a wait for the page.
 const patience = 2 * time.Minute

@@ -4,7 +4,7 @@
 //
 // # Invariants
 //
-//   - The node writes only what its own configuration allows, whatever the log or a clone contains.
+//   - The node writes only what its own configuration allows, even if the log or a clone contains more.
 //   - The node's PostgreSQL has accepted a value before the node writes it.
 //   - Until the log has a configuration, the node keeps all that it allows in its files.
 //   - No problem, log line or error contains a hidden value.
