@@ -46,7 +46,9 @@ func startBelowAParentThatDoesNotReap(t *testing.T, i *Instance) {
 	}
 }
 
-func TestZombieCountsAsEnded(t *testing.T) {
+// killToZombie returns a server whose postmaster was killed and is not reaped.
+func killToZombie(t *testing.T) *Instance {
+	t.Helper()
 	ctx, i := testContext(t), newDetached(t, "n1")
 	initialise(ctx, t, i)
 	i.mu.Lock()
@@ -68,6 +70,20 @@ func TestZombieCountsAsEnded(t *testing.T) {
 	if tree, err := postmaster.Tree(pid); err != nil || len(tree) == 0 || !tree[0].Dead() {
 		t.Fatalf("Tree = %+v, %v; want a zombie", tree, err)
 	}
+	return i
+}
+
+// The lock file of the socket is outside the data directory, and stays when a disk is replaced.
+func TestANewDataDirectoryStartsDespiteTheOldLockOfItsSocket(t *testing.T) {
+	ctx, i := testContext(t), killToZombie(t)
+	ok(t, i.HardStop(ctx, 0))
+	ok(t, os.RemoveAll(i.Dir()))
+	initialise(ctx, t, i)
+	ok(t, i.Start(ctx))
+}
+
+func TestZombieCountsAsEnded(t *testing.T) {
+	ctx, i := testContext(t), killToZombie(t)
 	if found, err := i.Adopt(ctx); found || err != nil || i.Running() {
 		t.Errorf("Adopt of a zombie = %v, %v; want false", found, err)
 	}

@@ -5,10 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -34,21 +33,21 @@ func (i *Instance) HardStop(ctx context.Context, grace time.Duration) error {
 }
 
 // cleanUp removes the processes and lock files of a dead server. If the server still runs,
-// because this Instance has not adopted it, cleanUp returns an error.
-func (i *Instance) cleanUp() error {
+// because this Instance has not adopted it, cleanUp returns an error. sockets is the
+// unix_socket_directories of the next server.
+func (i *Instance) cleanUp(sockets string) error {
 	lock, ok, err := postmaster.SettledLockFile(i.cfg.Dir)
-	if err != nil || !ok {
-		return errors.Join(err, postmaster.EndStragglers(i.cfg.Dir), removeSocketLocks(i.cfg.Dir))
+	if ok {
+		p, err := postmaster.Find(lock, i.cfg.Dir)
+		if err != nil {
+			return err
+		}
+		if p != nil {
+			p.Abandon()
+			return fmt.Errorf("%w: process %d was started in %s by another program", errRunning, lock.PID, i.cfg.Dir)
+		}
 	}
-	p, err := postmaster.Find(lock, i.cfg.Dir)
-	if err != nil {
-		return err
-	}
-	if p != nil {
-		p.Abandon()
-		return fmt.Errorf("%w: process %d was started in %s by another program", errRunning, lock.PID, i.cfg.Dir)
-	}
-	return errors.Join(postmaster.EndStragglers(i.cfg.Dir), removeSocketLocks(i.cfg.Dir), i.replaceLockPIDs(lock))
+	return errors.Join(err, postmaster.EndStragglers(i.cfg.Dir), removeSocketLocks(i.cfg.Dir), i.replaceLockPIDs(lock, sockets))
 }
 
 // socketPrefix is the prefix of the names of a server's Unix socket and of its lock file.
@@ -70,27 +69,37 @@ func removeSocketLocks(dir string) error {
 // and refuse to start. So the function writes the ID of this process into the files. This process
 // starts PostgreSQL, and PostgreSQL ignores the ID of its parent (CreateLockFile in miscinit.c).
 // PostgreSQL still checks that the shared memory named in the file is not in use.
-func (i *Instance) replaceLockPIDs(lock postmaster.LockFile) error {
-	if err := syscall.Kill(lock.PID, 0); err != nil {
-		return nil //nolint:nilerr // there is no such process, so PostgreSQL ignores the files
-	}
-	err := i.replaceLockPID(filepath.Join(i.cfg.Dir, "postmaster.pid"), lock.PID)
-	if lock.SocketDir != "" {
-		socket := filepath.Join(lock.SocketDir, fmt.Sprintf("%s%d.lock", socketPrefix, lock.Port))
-		err = errors.Join(err, i.replaceLockPID(socket, lock.PID))
+//
+// The lock file of a socket outlives a data directory that is replaced. So it is also looked for in the
+// configured directories, and belongs to this server if it names the data directory.
+func (i *Instance) replaceLockPIDs(last postmaster.LockFile, sockets string) error {
+	err := i.replaceLockPID(filepath.Join(i.cfg.Dir, "postmaster.pid"), func(postmaster.LockFile) bool { return true })
+	ours := func(l postmaster.LockFile) bool { return l.PID == last.PID || l.Names(i.cfg.Dir) }
+	for _, dir := range append(strings.Split(sockets, ","), last.SocketDir) {
+		dir = strings.Trim(dir, ` "`)
+		if !filepath.IsAbs(dir) {
+			continue
+		}
+		entries, _ := os.ReadDir(dir) // PostgreSQL reports a directory that it cannot use
+		for _, e := range entries {
+			if strings.HasPrefix(e.Name(), socketPrefix) && strings.HasSuffix(e.Name(), ".lock") {
+				err = errors.Join(err, i.replaceLockPID(filepath.Join(dir, e.Name()), ours))
+			}
+		}
 	}
 	return err
 }
 
-// replaceLockPID replaces pid in a lock file by our process ID.
-func (i *Instance) replaceLockPID(path string, pid int) error {
+// replaceLockPID writes our process ID into a lock file of this server, if its process exists.
+func (i *Instance) replaceLockPID(path string, ours func(postmaster.LockFile) bool) error {
 	content, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if err != nil {
+		return nil //nolint:nilerr // missing, or the file of another user's server
 	}
-	first, rest, _ := bytes.Cut(content, []byte("\n"))
-	if err != nil || string(first) != strconv.Itoa(pid) {
-		return err
+	lock, err := postmaster.ParseLockFile(content)
+	if err != nil || lock.PID < 0 || !ours(lock) || syscall.Kill(lock.PID, 0) != nil {
+		return nil //nolint:nilerr // PostgreSQL ignores the file, or reports it
 	}
+	_, rest, _ := bytes.Cut(content, []byte("\n"))
 	return i.user.WriteFile(path, fmt.Sprintf("%d\n%s", os.Getpid(), rest))
 }

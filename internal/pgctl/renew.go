@@ -141,12 +141,16 @@ func settingArgs(settings map[string]string) (args []string) {
 	return args
 }
 
+func (i *Instance) recoverySockets(r Renewal) string {
+	return cmp.Or(i.cfg.SocketDir, r.Settings["unix_socket_directories"])
+}
+
 // recoveryCommand returns the server that recovers a backup. Single-user mode is not suitable: it makes no
 // restartpoints, so pg_wal would grow to the size of all WAL.
 func (i *Instance) recoveryCommand(r Renewal) *exec.Cmd {
 	settings := i.cfg.baseSettings()
 	maps.Copy(settings, map[string]string{
-		"listen_addresses": "", "unix_socket_directories": cmp.Or(i.cfg.SocketDir, r.Settings["unix_socket_directories"]),
+		"listen_addresses": "", "unix_socket_directories": i.recoverySockets(r),
 		"recovery_target_action": "promote",
 		// Without hot standby the server needs none of the limits of its source (CheckRequiredParameterValues in
 		// xlogrecovery.c), and is ready only after the recovery. No subscription or scheduler may start then.
@@ -167,7 +171,7 @@ func (i *Instance) recoverBackup(ctx context.Context, r Renewal) (lastCommit str
 	if i.cfg.SocketDir != "" {
 		err = i.user.Mkdir(i.cfg.SocketDir)
 	}
-	if err := errors.Join(err, i.cleanUp()); err != nil {
+	if err := errors.Join(err, i.cleanUp(i.recoverySockets(r))); err != nil {
 		return "", err
 	}
 	log, err := os.OpenFile(i.cfg.Log, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)

@@ -140,7 +140,7 @@ func (i *Instance) launch() (from int64, err error) {
 	cmd := exec.Command(i.Binaries().Program("postgres"), append(args, held...)...) //nolint:noctx // the server outlives the call
 	i.user.Prepare(cmd)
 	cmd.Stdout, cmd.Stderr = log, log
-	i.server, err = i.startServer(cmd)
+	i.server, err = i.startServerLocked(cmd)
 	return from, err
 }
 
@@ -154,10 +154,10 @@ func (i *Instance) protectLog() {
 	}
 }
 
-// startServer starts cmd, either detached or as a child that ends with this process.
-func (i *Instance) startServer(cmd *exec.Cmd) (*postmaster.Process, error) {
+// startServerLocked starts cmd, either detached or as a child that ends with this process.
+func (i *Instance) startServerLocked(cmd *exec.Cmd) (*postmaster.Process, error) {
 	if i.cfg.Detached {
-		if err := i.cleanUp(); err != nil {
+		if err := i.cleanUp(i.settings["unix_socket_directories"]); err != nil {
 			return nil, err
 		}
 		return postmaster.StartDetached(cmd)

@@ -39,6 +39,12 @@ func ReadLockFile(dir string) (LockFile, bool, error) {
 	if err != nil || len(content) == 0 {
 		return LockFile{}, false, ignoreGone(err)
 	}
+	l, err := ParseLockFile(content)
+	return l, err == nil, err
+}
+
+// ParseLockFile parses postmaster.pid, or the lock file of a socket, which has its first five lines.
+func ParseLockFile(content []byte) (l LockFile, err error) {
 	lines := strings.Split(string(content), "\n")
 	line := func(n int) string {
 		if n > len(lines) {
@@ -46,16 +52,22 @@ func ReadLockFile(dir string) (LockFile, bool, error) {
 		}
 		return strings.TrimSpace(lines[n-1])
 	}
-	l := LockFile{dir: line(2), SocketDir: line(5), listen: line(6), Status: line(8)}
+	l = LockFile{dir: line(2), SocketDir: line(5), listen: line(6), Status: line(8)}
 	if l.PID, err = strconv.Atoi(line(1)); err != nil || l.PID == 0 {
-		return LockFile{}, false, fmt.Errorf("postmaster.pid has no process ID but %q in its first line", line(1))
+		return LockFile{}, fmt.Errorf("postmaster.pid has no process ID but %q in its first line", line(1))
 	}
 	if start, err := strconv.ParseInt(line(3), 10, 64); err == nil {
 		l.start = time.Unix(start, 0)
 	}
 	l.Port, _ = strconv.Atoi(line(4))
 	l.Segment = parseSegment(line(7))
-	return l, true, nil
+	return l, nil
+}
+
+// Names reports whether the file was written by a server of this data directory.
+func (l LockFile) Names(dir string) bool {
+	same, _ := SameDir(l.dir, dir)
+	return same
 }
 
 // parseSegment parses the key and the ID of a segment. PostgreSQL writes both as unsigned
