@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
@@ -37,14 +39,21 @@ func startCounted(t *testing.T) *countedCluster {
 	return c
 }
 
-// on executes statements on a node.
+// on executes statements on a node. It repeats a write that is refused, because a primary that has just
+// started refuses writes until its companion has a lease.
 func (c *countedCluster) on(n *companions.Node, statements ...string) {
 	c.t.Helper()
 	conn := connectTo(c.t, n)
 	defer conn.Close(context.Background())
 	for _, sql := range statements {
-		_, err := conn.Exec(pgtest.Context(c.t), sql)
-		pgtest.OK(c.t, err)
+		await(c.t, n.Name+" to accept "+sql, func() bool {
+			_, err := conn.Exec(pgtest.Context(c.t), sql)
+			if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "25006" {
+				return false
+			}
+			pgtest.OK(c.t, err)
+			return true
+		})
 	}
 }
 
@@ -134,10 +143,10 @@ func snapshotDisk(t *testing.T, n *companions.Node) (revert func()) {
 	pgtest.OK(t, n.Start())
 	return func() {
 		for from, to := range map[string]string{"data": n.Dir, "state": n.State} {
-			pgtest.OK(t, os.RemoveAll(to))
+			lose(t, n, to)
 			runProgram(t, "cp", "-a", filepath.Join(copies, from), to)
 		}
-		pgtest.OK(t, os.Remove(filepath.Join(n.Dir, "postmaster.pid")))
+		pgtest.OK(t, os.RemoveAll(filepath.Join(n.Dir, "postmaster.pid")))
 	}
 }
 
