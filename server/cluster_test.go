@@ -179,6 +179,9 @@ type testCluster struct {
 
 	nonVoters map[string]bool   // names of the companions that start() gives nonvoter
 	dirs      map[string]string // log directories of the companions that keep their log when they restart
+
+	hosts resolver // where the companions listen, and where Raft finds them
+	dns   resolver // where all other calls look for them
 }
 
 type testCompanion struct {
@@ -209,8 +212,10 @@ func newTestCluster(t *testing.T, names ...string) *testCluster {
 func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	c.t.Helper()
 	addr := name + ":7101"
-	l := NewListeners(c.net.Listen(addr), nil, quiet)
-	dial := func(ctx context.Context, a string) (net.Conn, error) { return c.net.DialContext(ctx, "tcp", a) }
+	l := NewListeners(c.net.Listen(c.hosts.resolve(addr)), nil, quiet)
+	dial := func(ctx context.Context, a string) (net.Conn, error) {
+		return c.net.DialContext(ctx, "tcp", c.hosts.resolve(a))
+	}
 	dir := cmp.Or(c.dirs[name], filepath.Join(c.t.TempDir(), name))
 	log, err := consensus.Open(consensus.Config{
 		Name: name, Dir: dir, Log: quiet,
@@ -222,12 +227,12 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	cfg := Config{
 		Self:     failover.Member{Name: name, Companion: addr, Postgres: name + ":5432", NonVoter: c.nonVoters[name]},
 		Settings: failover.DefaultSettings(), Interval: 500 * time.Millisecond,
-		Dial: c.net.DialContext, Log: quiet, Insecure: true, CheckLease: atMostMinutes, Token: c.token,
+		Dial: c.dial, Log: quiet, Insecure: true, CheckLease: atMostMinutes, Token: c.token,
 	}
 	for other := range c.members {
 		cfg.Join = append(cfg.Join, other+":7101")
 	}
-	postgres := c.net.Listen(name + ":5432")
+	postgres := c.net.Listen(c.hosts.resolve(name + ":5432"))
 	a := &testCompanion{Server: New(cfg, l, log, node), node: node, log: log, dir: dir, postgres: postgres}
 	ctx, stop := context.WithCancelCause(context.Background())
 	var running, serving sync.WaitGroup
@@ -254,6 +259,27 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	})
 	c.members[name] = a
 	return a
+}
+
+func (c *testCluster) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	return c.net.DialContext(ctx, network, c.dns.resolve(addr))
+}
+
+// A resolver replaces the names in some addresses, as DNS does. The zero value replaces none.
+type resolver struct{ answers sync.Map }
+
+func (r *resolver) resolve(addr string) string {
+	if other, ok := r.answers.Load(addr); ok {
+		return other.(string)
+	}
+	return addr
+}
+
+// point makes both addresses of a node resolve to ip.
+func (r *resolver) point(name, ip string) {
+	for _, port := range []string{":7101", ":5432"} {
+		r.answers.Store(name+port, ip+port)
+	}
 }
 
 var errOver = errors.New("the test is over")

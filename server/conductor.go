@@ -46,6 +46,7 @@ type conductor struct {
 	inputs  chan failover.Input
 	deposed chan struct{}  // signals that this companion has stopped leading; has room for one signal
 	actions sync.WaitGroup // the actions in progress
+	where   whereabouts
 
 	mu      sync.Mutex
 	leading bool                                   // guarded by mu
@@ -62,6 +63,7 @@ type reportKey struct {
 // run passes inputs to the engine until ctx ends.
 func (c *conductor) run(ctx context.Context) error {
 	defer c.actions.Wait()
+	c.where.reset()
 	engine := failover.New(c.self)
 	state, changed := c.log.Watch()
 	var lead leadership
@@ -81,6 +83,7 @@ func (c *conductor) run(ctx context.Context) error {
 			lead.end()
 			c.setLeading(leads)
 			parks.close()
+			c.where.reset()
 			if !leads {
 				select {
 				case c.deposed <- struct{}{}:
@@ -99,6 +102,10 @@ func (c *conductor) run(ctx context.Context) error {
 		case <-timer.C:
 			in = failover.Tick{}
 		}
+		heard, isReport := in.(failover.Heard)
+		if isReport {
+			c.where.noteReport(heard.Report) // before the step, whose probes depend on it
+		}
 		now := time.Now()
 		actions := engine.Step(now, in)
 		if lead.active() {
@@ -107,7 +114,7 @@ func (c *conductor) run(ctx context.Context) error {
 				c.perform(lead.ctx, a)
 			}
 		}
-		if heard, ok := in.(failover.Heard); ok {
+		if isReport {
 			c.closeUnanswered(heard.Report)
 		}
 		c.onStep(state, engine.Warnings(), in)
@@ -309,15 +316,35 @@ func (c *conductor) callMember(ctx context.Context, budget time.Duration, node, 
 	return c.peers.callMember(ctx, m, path, in, out)
 }
 
+// probe has the ports of a node dialled. They count as closed only if they are closed where its companion
+// has run, and also at the addresses in the log: PostgreSQL may listen at another address of its name.
 func (c *conductor) probe(ctx context.Context, p failover.Probe) failover.Observed {
 	m, _ := c.log.State().Member(p.Node)
+	located, known := c.where.locate(m)
+	if !known {
+		return unanswered(p)
+	}
+	seen := c.probeAt(ctx, p, located)
+	closed := seen.Companion == failover.DialledRefused && seen.Postgres == failover.DialledRefused
+	if closed && (located.Companion != m.Companion || located.Postgres != m.Postgres) {
+		return c.probeAt(ctx, p, m)
+	}
+	return seen
+}
+
+// unanswered returns the result of a probe that proves nothing.
+func unanswered(p failover.Probe) failover.Observed {
+	return failover.Observed{Node: p.Node, Round: p.Round, By: p.By, Companion: failover.DialledSilent, Postgres: failover.DialledSilent}
+}
+
+func (c *conductor) probeAt(ctx context.Context, p failover.Probe, m failover.Member) failover.Observed {
 	call := observeCall{Node: p.Node, Round: p.Round, Companion: m.Companion, Postgres: m.Postgres}
 	if p.By == c.self {
 		return observe(ctx, c.dial, c.self, call)
 	}
 	var seen failover.Observed
 	if err := c.callMember(ctx, dialBudget+100*time.Millisecond, p.By, pathObserve, call, &seen); err != nil {
-		return failover.Observed{Node: p.Node, Round: p.Round, By: p.By, Companion: failover.DialledSilent, Postgres: failover.DialledSilent}
+		return unanswered(p)
 	}
 	return seen
 }
@@ -467,7 +494,7 @@ func (p *parks) reconcile(ctx context.Context, s *failover.State) {
 func (p *parks) park(ctx context.Context, node string) {
 	for ctx.Err() == nil {
 		m, _ := p.c.log.State().Member(node)
-		err := p.c.peers.park(ctx, m.Companion)
+		err := p.c.peers.park(ctx, m, func(at contact) { p.c.where.noteContact(node, at) })
 		if ctx.Err() != nil {
 			return
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -10,6 +11,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
+	"strconv"
 	"strings"
 	"time"
 
@@ -172,17 +175,28 @@ func unwrapURL(err error) error {
 	return err
 }
 
-// park keeps a connection to a companion open until it breaks or ctx ends.
-func (c *peerClient) park(ctx context.Context, addr string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.scheme+"://"+addr+pathPark, nil)
+// headerRun has the Run of a companion's reports, in its answer to pathPark. Earlier releases do not send it.
+const headerRun = "Helios-Run"
+
+// park keeps a connection to a companion open until it breaks or ctx ends. It calls reached when the
+// companion has accepted the connection.
+func (c *peerClient) park(ctx context.Context, m failover.Member, reached func(contact)) error {
+	var at contact
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { at.addr = got.Conn.RemoteAddr().String() }})
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.scheme+"://"+m.Companion+pathPark, nil)
 	if err != nil {
 		return err
 	}
+	req.Header.Set(headerAddressee, m.Name)
 	res, err := c.send(req)
 	if err != nil {
 		return err
 	}
 	defer res.Body.Close() //nolint:errcheck // the connection is not used again
+	if res.StatusCode == http.StatusOK {
+		at.run, _ = strconv.ParseUint(res.Header.Get(headerRun), 10, 64)
+		reached(at)
+	}
 	_, err = io.Copy(io.Discard, res.Body)
 	if err == nil {
 		err = io.EOF
@@ -226,17 +240,16 @@ func writeError(w http.ResponseWriter, err error) {
 
 // handlePark holds a connection open until this companion ends, so that the calling companion
 // notices the end.
-func handlePark(closing <-chan struct{}) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		proved(r.Context(), classCompanion)
-		w.WriteHeader(http.StatusOK)
-		if err := http.NewResponseController(w).Flush(); err != nil {
-			return
-		}
-		select {
-		case <-r.Context().Done():
-		case <-closing:
-		}
+func (s *Server) handlePark(w http.ResponseWriter, r *http.Request) {
+	proved(r.Context(), classCompanion)
+	w.Header().Set(headerRun, strconv.FormatUint(cmp.Or(s.node.Picture().Run, s.run), 10)) // as in report()
+	w.WriteHeader(http.StatusOK)
+	if err := http.NewResponseController(w).Flush(); err != nil {
+		return
+	}
+	select {
+	case <-r.Context().Done():
+	case <-s.closing:
 	}
 }
 

@@ -315,7 +315,7 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+pathPassword, handle(s.handlePassword))
 	peers.HandleFunc("POST "+pathHello, handle(s.handleHello))
 	s.configurer.register(peers)
-	peers.HandleFunc("GET "+pathPark, handlePark(s.closing))
+	peers.HandleFunc("GET "+pathPark, s.handlePark)
 	all, clients := http.NewServeMux(), s.clientHandler()
 	all.Handle("/peer/", s.peersOnly(peers))
 	all.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
