@@ -35,7 +35,7 @@ func IsBackup(dir string) bool {
 func FollowsAServer(dir string) bool {
 	follows := false
 	for _, l := range readBackupConfig(dir).lines {
-		if l.name == "primary_conninfo" && !l.managed { // a backup of a companion's replica has the companion's line
+		if l.name == "primary_conninfo" && !isManaged(l.file) { // a backup of a companion's replica has the companion's line
 			follows = l.value != ""
 		}
 	}
@@ -78,65 +78,24 @@ var recoverySettings = slices.Concat(targetSettings, []string{"restore_command",
 
 // A backupConfig is the configuration in a restored backup.
 type backupConfig struct {
-	dir   string
-	lines []confSetting // in the order in which PostgreSQL reads them
-}
+	confReader
 
-// A confSetting is a line of a configuration file.
-type confSetting struct {
-	file, name, value string
-	managed           bool // the source's companion has written the file
+	dir string
 }
 
 // readBackupConfig reads the configuration in a data directory. Command lines do not count: they are the
 // source's, or those of a recovery.
 func readBackupConfig(dir string) *backupConfig {
-	c := &backupConfig{dir: dir}
+	c := &backupConfig{confReader{restoredIn: dir}, dir}
 	c.read(filepath.Join(dir, "postgresql.conf"), maxIncludes)
 	c.read(filepath.Join(dir, autoConf), maxIncludes)
 	return c
-}
-
-func (c *backupConfig) read(path string, depth int) {
-	content, err := os.ReadFile(path)
-	if err != nil || depth < 0 {
-		return // the server reports it
-	}
-	for line := range strings.Lines(string(content)) {
-		name, value := parseSetting(line)
-		target := value
-		if !filepath.IsAbs(target) {
-			target = filepath.Join(filepath.Dir(path), target)
-		} else if isManaged(target) { // the path is the source's
-			target = filepath.Join(c.dir, filepath.Base(target))
-		}
-		switch name {
-		case "":
-		case "include", "include_if_exists":
-			c.read(target, depth-1)
-		case "include_dir":
-			for _, file := range confFilesIn(target) {
-				c.read(file, depth-1)
-			}
-		default:
-			c.lines = append(c.lines, confSetting{path, name, value, isManaged(path)})
-		}
-	}
 }
 
 // managedFiles are the configuration files that a companion writes.
 var managedFiles = []string{SharedFile, settingsFile, gateFile}
 
 func isManaged(path string) bool { return slices.Contains(managedFiles, filepath.Base(path)) }
-
-// values returns the value of each setting.
-func (c *backupConfig) values() map[string]string {
-	set := map[string]string{}
-	for _, l := range c.lines {
-		set[l.name] = l.value
-	}
-	return set
-}
 
 // target returns the recovery target as a setting, or "".
 func (c *backupConfig) target() string {
@@ -162,7 +121,7 @@ var neededSettings = []string{
 // leaves reports whether a line is gone after [Instance.Renew].
 func (l confSetting) leaves() bool {
 	return slices.Contains(sourceSettings, l.name) || slices.Contains(recoverySettings, l.name) ||
-		l.managed && !slices.Contains(neededSettings, l.name)
+		isManaged(l.file) && !slices.Contains(neededSettings, l.name)
 }
 
 // A Backup describes what [Instance.Renew] does with a restored backup.
@@ -240,7 +199,7 @@ func (i *Instance) dropSource() error {
 	c := readBackupConfig(i.cfg.Dir)
 	values, needed := c.values(), map[string]string{}
 	for _, l := range c.lines {
-		if l.managed && slices.Contains(neededSettings, l.name) {
+		if isManaged(l.file) && slices.Contains(neededSettings, l.name) {
 			needed[l.name] = values[l.name]
 		}
 	}

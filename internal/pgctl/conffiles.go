@@ -25,8 +25,8 @@ func (i *Instance) elsewhereLocked() (map[string]string, error) {
 		return nil, err
 	}
 	set := map[string]string{}
-	readConfFile(path, maxIncludes, set)
-	readConfFile(filepath.Join(i.cfg.Dir, autoConf), maxIncludes, set)
+	readConfFile(path, set)
+	readConfFile(filepath.Join(i.cfg.Dir, autoConf), set)
 	maps.Copy(set, parseArgs(args).set)
 	return set, nil
 }
@@ -42,29 +42,56 @@ func (i *Instance) Elsewhere(name string) (string, error) {
 
 // readConfFile reads a configuration file and the files that it includes, except those of this
 // package and those with a base name in skip. It adds their settings to the map set.
-func readConfFile(path string, depth int, set map[string]string, skip ...string) {
+func readConfFile(path string, set map[string]string, skip ...string) {
+	r := confReader{skip: append([]string{settingsFile}, skip...)}
+	r.read(path, maxIncludes)
+	maps.Copy(set, r.values())
+}
+
+// A confReader collects the settings of configuration files and of the files that they include.
+type confReader struct {
+	skip       []string      // base names of files that are not read
+	restoredIn string        // the data directory, if the files are those of a restored backup
+	lines      []confSetting // in the order in which PostgreSQL reads them
+}
+
+// A confSetting is a line of a configuration file.
+type confSetting struct{ file, name, value string }
+
+func (r *confReader) read(path string, depth int) {
 	content, err := os.ReadFile(path)
-	if err != nil || depth < 0 || filepath.Base(path) == settingsFile || slices.Contains(skip, filepath.Base(path)) {
-		return
+	if err != nil || depth < 0 || slices.Contains(r.skip, filepath.Base(path)) {
+		return // the server reports what it cannot read
 	}
 	for line := range strings.Lines(string(content)) {
 		name, value := parseSetting(line)
 		target := value
 		if !filepath.IsAbs(target) {
 			target = filepath.Join(filepath.Dir(path), target)
+		} else if r.restoredIn != "" && isManaged(target) { // the path is the source's
+			target = filepath.Join(r.restoredIn, filepath.Base(target))
 		}
 		switch name {
 		case "":
 		case "include", "include_if_exists":
-			readConfFile(target, depth-1, set, skip...)
+			r.read(target, depth-1)
 		case "include_dir":
 			for _, file := range confFilesIn(target) {
-				readConfFile(file, depth-1, set, skip...)
+				r.read(file, depth-1)
 			}
 		default:
-			set[name] = value
+			r.lines = append(r.lines, confSetting{path, name, value})
 		}
 	}
+}
+
+// values returns the value of each setting.
+func (r *confReader) values() map[string]string {
+	set := map[string]string{}
+	for _, l := range r.lines {
+		set[l.name] = l.value
+	}
+	return set
 }
 
 // confFilesIn returns the files that include_dir reads, in its order.

@@ -79,7 +79,7 @@ func dataDirectoryOf(given serverArgs) string {
 		return dir
 	}
 	set := map[string]string{}
-	readConfFile(cmp.Or(given.configFile(), filepath.Join(given.dir, "postgresql.conf")), maxIncludes, set)
+	readConfFile(cmp.Or(given.configFile(), filepath.Join(given.dir, "postgresql.conf")), set)
 	return cmp.Or(set["data_directory"], given.dir)
 }
 

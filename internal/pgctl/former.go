@@ -116,11 +116,8 @@ func (i *Instance) replaceKeepingFormer(r *replacement) error {
 func (i *Instance) changeFiles(ctx context.Context, change func() error) error {
 	i.control.Lock()
 	defer i.control.Unlock()
-	if i.Running() {
-		return i.failed(errRunning)
-	}
-	if err := i.AwaitTools(ctx); err != nil {
-		return err
+	if err := i.awaitIdle(ctx); err != nil {
+		return i.failed(err)
 	}
 	if err := i.finishClone(); err != nil {
 		return i.failed(err)

@@ -37,7 +37,7 @@ func (i *Instance) aboveOursLocked() (map[string]string, error) {
 		return nil, err
 	}
 	set := map[string]string{}
-	readConfFile(filepath.Join(i.cfg.Dir, autoConf), maxIncludes, set)
+	readConfFile(filepath.Join(i.cfg.Dir, autoConf), set)
 	maps.Copy(set, parseArgs(args).set)
 	return set, nil
 }

@@ -36,10 +36,7 @@ func (i *Instance) LocalData(ctx context.Context) (LocalData, error) {
 
 // localData is like LocalData, for callers that have locked the field control.
 func (i *Instance) localData(ctx context.Context) (LocalData, error) {
-	if i.Running() {
-		return LocalData{}, errRunning
-	}
-	if err := i.AwaitTools(ctx); err != nil {
+	if err := i.awaitIdle(ctx); err != nil {
 		return LocalData{}, err
 	}
 	if err := i.finishClone(); err != nil {
@@ -265,10 +262,7 @@ func (i *Instance) startReplica(ctx context.Context, opt RejoinOptions) error {
 func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoined, error) {
 	i.control.Lock()
 	defer i.control.Unlock()
-	if i.Running() {
-		return Rejoined{}, errRunning
-	}
-	if err := i.AwaitTools(ctx); err != nil {
+	if err := i.awaitIdle(ctx); err != nil {
 		return Rejoined{}, err
 	}
 	if err := i.restoreConfigFiles(); err != nil {

@@ -53,11 +53,8 @@ var ErrStarting = errors.New("is still starting")
 func (i *Instance) Start(ctx context.Context) error {
 	i.control.Lock()
 	defer i.control.Unlock()
-	if i.Running() {
-		return i.failed(errRunning)
-	}
-	if err := i.AwaitTools(ctx); err != nil {
-		return err
+	if err := i.awaitIdle(ctx); err != nil {
+		return i.failed(err)
 	}
 	if err := errors.Join(i.finishReplacement(), i.checkPrograms()); err != nil {
 		return i.failed(err)

@@ -98,15 +98,26 @@ func (i *Instance) endOrphans() {
 	postmaster.EndOrphans(pid)
 }
 
+// awaitIdle returns an error if the server runs, and waits until no tool uses its files. The caller has
+// locked the field control.
+func (i *Instance) awaitIdle(ctx context.Context) error {
+	if i.Running() {
+		return errRunning
+	}
+	return i.awaitTools(ctx)
+}
+
 // AwaitTools waits until no tool of an earlier process is changing the data directory. It does not
 // hold a lock after it returns.
-func (i *Instance) AwaitTools(ctx context.Context) error {
+func (i *Instance) AwaitTools(ctx context.Context) error { return i.failed(i.awaitTools(ctx)) }
+
+func (i *Instance) awaitTools(ctx context.Context) error {
 	if _, err := os.Stat(filepath.Join(i.cfg.State, toolLock)); err != nil {
-		return i.failed(ignoreGone(err)) // no tool was ever run
+		return ignoreGone(err) // no tool was ever run
 	}
 	lock, err := i.lockTools(ctx)
 	if err != nil || lock == nil {
-		return i.failed(err)
+		return err
 	}
-	return i.failed(lock.Close())
+	return lock.Close()
 }

@@ -101,7 +101,7 @@ func (i *Instance) nextSettings(parameters map[string]string) (map[string]string
 		return nil, err
 	}
 	set := map[string]string{}
-	readConfFile(path, maxIncludes, set, SharedFile)
+	readConfFile(path, set, SharedFile)
 	maps.Copy(set, parameters)
 	for name, ours := range i.settings {
 		switch {
@@ -111,7 +111,7 @@ func (i *Instance) nextSettings(parameters map[string]string) (map[string]string
 			set[name] = ours
 		}
 	}
-	readConfFile(filepath.Join(i.cfg.Dir, autoConf), maxIncludes, set)
+	readConfFile(filepath.Join(i.cfg.Dir, autoConf), set)
 	maps.Copy(set, parseArgs(args).set)
 	return set, nil
 }
