@@ -222,6 +222,7 @@ type Transition struct {
 	Aborted   string       `json:"aborted,omitempty"`  // why the epoch's primary did not become ready
 
 	InPlace bool `json:"in_place,omitempty"` // Planned: From was to be restarted, and to stay the primary
+	Upgrade bool `json:"upgrade,omitempty"`  // Planned: From was stopped for a major upgrade
 }
 
 // Timing shows how long each step of a transition took.

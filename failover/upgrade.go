@@ -144,7 +144,7 @@ func (s *State) beginUpgrade(at time.Time, step UpgradeStep) error {
 		return fmt.Errorf("PostgreSQL %d cannot be upgraded to %d", step.From, step.To)
 	}
 	err := s.fence(at, Fence{Epoch: s.Epoch + 1, Reason: fmt.Sprintf("upgrade from PostgreSQL %d to %d", step.From, step.To)})
-	s.last().Planned = true
+	s.last().Planned, s.last().Upgrade = true, true
 	s.Upgrade = Upgrade{From: step.From, To: step.To, Node: s.Primary, OldSystemID: s.SystemID}
 	return err
 }

@@ -91,6 +91,11 @@ func TestARollbackRestoresTheOldSystem(t *testing.T) {
 		if !reflect.DeepEqual(got, want) || len(s.Transitions()) != int(epoch) {
 			t.Errorf("from %s: %v and %d transitions, want %v and %d", stage, got, len(s.Transitions()), want, epoch)
 		}
+		for _, tr := range s.Transitions() {
+			if want := tr.Epoch == before.Epoch+1; tr.Upgrade != want {
+				t.Errorf("from %s: Upgrade of epoch %d = %v, want %v", stage, tr.Epoch, tr.Upgrade, want)
+			}
+		}
 	}
 }
 

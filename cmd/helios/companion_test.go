@@ -89,7 +89,7 @@ func wellLag() stats.Report {
 	}}}
 }
 
-// wellHistory returns a failover and an aborted switchover.
+// wellHistory returns a failover, an aborted switchover and an upgrade.
 func wellHistory() api.History {
 	at := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 	return api.History{Transitions: []api.Transition{
@@ -98,6 +98,7 @@ func wellHistory() api.History {
 			Timing:     api.Timing{DetectMS: 12, FenceMS: 3, SealMS: 20, ElectMS: 4, PromoteMS: 80, TotalMS: 119},
 		},
 		{Transition: failover.Transition{Epoch: 4, From: "n1", Reason: "by order", Planned: true, At: at, Aborted: "it did not stop"}},
+		{Transition: failover.Transition{Epoch: 5, From: "n1", To: "n1", Reason: "to 17", Planned: true, Upgrade: true, At: at}},
 	}}
 }
 
@@ -406,7 +407,7 @@ func TestOutputOfCompanionCommands(t *testing.T) {
 		},
 		"lag":           {"REPLICA  LAG   BEHIND  TREND   1 MIN P50/P95/P99  10 MIN          1 H\nn2       12ms  4096 B  +3ms/s  10ms/15ms/1.5s     11ms/16ms/2.0s  -\n"},
 		"lag --json":    {`"lag_ms": 12,`},
-		"history":       {"failover    n2    n1  3   12      3      20    4      80       119    n2 is dead\n", "switchover  n1    -   -   0       0      0     0      0        0      by order; aborted: it did not stop\n"},
+		"history":       {"failover    n2    n1  3   12      3      20    4      80       119    n2 is dead\n", "switchover  n1    -   -   0       0      0     0      0        0      by order; aborted: it did not stop\n", "upgrade     n1    n1"},
 		"replicas list": {"n2      companion-of-n2  db2:5432  yes    yes        yes   5         eu1a\n", "w1      companion-of-w1  -         yes    no         no    0         -\n"},
 		"settings show": {"lease             2s     2s           how long a primary"},
 		"replicas add n4 --pgdata /data/n4 --host db4":     {"helios server --name n4 --pgdata /data/n4 --listen 0.0.0.0:7101 --advertise db4:7101 --peers companion-of-n1,companion-of-n2,companion-of-w1\n"},

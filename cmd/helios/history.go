@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/pglog"
@@ -46,7 +45,7 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 		kind = "forced"
 	case tr.InPlace:
 		kind = "restart"
-	case tr.Planned && strings.HasPrefix(tr.Reason, "upgrade from "):
+	case tr.Upgrade:
 		kind = "upgrade"
 	case tr.Planned:
 		kind = "switchover"

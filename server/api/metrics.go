@@ -146,7 +146,7 @@ func (t *transitions) count(s *failover.State) {
 		cause := causeOf(history, i)
 		outcome := outcomeOf(h, cause)
 		t.ended.WithLabelValues(reasonOf(cause), outcome).Inc()
-		if outcome == "done" {
+		if outcome == "done" && !h.Upgrade { // the minutes of pg_upgrade would hide the other durations
 			t.observe(h.Timing)
 		}
 	}
@@ -172,9 +172,9 @@ func reasonOf(h failover.Transition) string {
 }
 
 // outcomeOf returns the outcome of h. A switchover that leaves the same primary is aborted, and so
-// is a restart in place that leaves another one.
+// is a restart in place or a major upgrade that leaves another one.
 func outcomeOf(h, cause failover.Transition) string {
-	if h.Aborted != "" || cause.Planned && (h.To == h.From) != cause.InPlace {
+	if h.Aborted != "" || cause.Planned && (h.To == h.From) != (cause.InPlace || h.Upgrade) {
 		return "aborted"
 	}
 	return "done"

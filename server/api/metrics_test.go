@@ -125,7 +125,7 @@ func TestFailoversAreCountedOnceTheyHaveEnded(t *testing.T) {
 				}
 			}
 		}
-		timed := want["failure done"] + want["planned done"] + want["forced done"]
+		timed := want["failure done"] + want["planned done"] + want["forced done"] - want["not timed"]
 		if series := `helios_failover_seconds_count{node="n1",phase="promote"}`; timed > 0 && got[series] != fmt.Sprint(timed) {
 			t.Errorf("%s: %s = %q, want %d", when, series, got[series], timed)
 		}
@@ -156,4 +156,9 @@ func TestFailoversAreCountedOnceTheyHaveEnded(t *testing.T) {
 		)
 	})
 	expect("three transitions between scrapes", map[string]int{"failure done": 1, "planned aborted": 1, "planned done": 1, "forced done": 1})
+
+	c.SetState(func(s *failover.State) {
+		s.Epoch, s.History = 7, []failover.Transition{{Epoch: 7, From: "n1", To: "n1", At: later, Planned: true, Upgrade: true}}
+	})
+	expect("after a major upgrade", map[string]int{"failure done": 1, "planned aborted": 1, "planned done": 2, "forced done": 1, "not timed": 1})
 }

@@ -43,7 +43,7 @@ function row(t, longest) {
   const segments = parts.map(
     ({ name, ms }, i) => ms > 0 && h("span", { class: `step ${name}`, style: `flex-grow: ${ms}` }, ms > longest / 50 && String(i + 1)),
   );
-  const planned = t.in_place ? "Restart" : t.to === t.from ? "Planned stop" : "Switchover";
+  const planned = t.upgrade ? "Major upgrade" : t.in_place ? "Restart" : t.to === t.from ? "Planned stop" : "Switchover";
   const kind = t.planned ? planned : t.forced ? "Forced failover" : "Failover";
   let outcome = t.timeline ? duration(total) : "under way";
   if (t.aborted) outcome = `aborted: ${t.aborted}`;

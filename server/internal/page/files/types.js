@@ -76,6 +76,7 @@
  * @property {string} reason
  * @property {boolean} [planned]
  * @property {boolean} [in_place]
+ * @property {boolean} [upgrade]
  * @property {boolean} [forced]
  * @property {boolean} [lossless]
  * @property {string} [aborted]
