@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -22,14 +19,7 @@ func dryRunFlag(fs *flag.FlagSet) *bool {
 // sendDryRun sends a dry run and prints its steps. If there is no leader, it asks again until the
 // time of --timeout has passed.
 func (c *companion) sendDryRun(ctx context.Context, w io.Writer, ask func() (*api.Plan, error)) error {
-	began := time.Now()
-	plan, err := ask()
-	for errors.Is(err, &api.Error{Code: api.CodeNoLeader}) && time.Since(began) < c.timeout {
-		if err := wait.For(ctx, retryInterval); err != nil {
-			return err
-		}
-		plan, err = ask()
-	}
+	plan, err := repeat(ctx, c.timeout, lacksLeader, ask)
 	switch {
 	case err != nil:
 		return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -31,20 +30,11 @@ func orderCommand(base cli.Command, bind func(*flag.FlagSet, *companion) order) 
 	})
 }
 
-// retryInterval is the interval at which an order is repeated during an election.
-const retryInterval = 100 * time.Millisecond
-
 // sendOrder sends an order and prints the result. If there is no leader, it repeats the order until
-// the time of --timeout has passed. This is safe, because without a leader no order is carried out.
+// the time of --timeout has passed.
 func (c *companion) sendOrder(ctx context.Context, w io.Writer, do func() (*api.Done, error)) error {
 	began := time.Now()
-	done, err := do()
-	for errors.Is(err, &api.Error{Code: api.CodeNoLeader}) && time.Since(began) < c.timeout {
-		if err := wait.For(ctx, retryInterval); err != nil {
-			return err
-		}
-		done, err = do()
-	}
+	done, err := repeat(ctx, c.timeout, lacksLeader, do)
 	if err != nil {
 		return err
 	}

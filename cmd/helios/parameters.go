@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -13,9 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/textfile"
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/server/client"
 )
 
 // parametersCommand groups the commands for the parameters of PostgreSQL.
@@ -162,22 +159,12 @@ func (c *companion) repeatOrder(ctx context.Context, progress io.Writer, do func
 		}
 	}
 	say("checking the change on all nodes, then storing and applying it")
-	limit := time.Now().Add(c.timeout)
-	for lost := false; ; {
-		_, err := do()
-		told, answered := errors.AsType[*api.Error](err)
-		switch {
-		case answered && told.Code == api.CodeNoLeader:
-		case !errors.Is(err, client.ErrUnanswered) && (!answered || !isTemporary(told.Code)):
-			return err
-		case !lost:
-			say("the outcome is unknown: repeating the order")
-			lost, limit = true, time.Now().Add(orderPatience)
-		}
-		if time.Now().After(limit) || wait.For(ctx, 2*retryInterval) != nil {
-			return err
-		}
+	_, err := repeat(ctx, c.timeout, lacksLeader, do)
+	if isUnsettled(err) && !lacksLeader(err) {
+		say("the outcome is unknown: repeating the order")
+		_, err = repeat(ctx, orderPatience, isUnsettled, do)
 	}
+	return err
 }
 
 // writeParameters writes the stored parameters, the differences between nodes, and the next step.

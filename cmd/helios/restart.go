@@ -16,7 +16,6 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/server/client"
 )
 
 // restartCommand restarts PostgreSQL on one node after the other.
@@ -81,19 +80,13 @@ func (r *restartRun) run(ctx context.Context, s cli.Streams, args []string) (err
 	return r.follow(ctx, s)
 }
 
-// repeat sends an order that can be repeated, until its outcome is known or the time of --timeout has passed.
-func (r *restartRun) repeat(ctx context.Context, send func() (*api.Done, error)) (*api.Done, error) {
-	for began := time.Now(); ; {
-		done, err := send()
-		told, isTold := errors.AsType[*api.Error](err)
-		if isTold && told.Code == api.CodeNotFound {
-			return nil, &api.Error{Code: told.Code, Message: "the companion is of an earlier release, which does not know this order", Hint: "upgrade helios on all nodes first"}
-		}
-		again := errors.Is(err, client.ErrUnanswered) || isTold && isTemporary(told.Code)
-		if !again || time.Since(began) >= r.timeout || wait.For(ctx, retryInterval) != nil {
-			return done, err
-		}
+// give sends an order until its outcome is known or the time of --timeout has passed.
+func (r *restartRun) give(ctx context.Context, send func() (*api.Done, error)) (*api.Done, error) {
+	done, err := repeat(ctx, r.timeout, isUnsettled, send)
+	if errors.Is(err, &api.Error{Code: api.CodeNotFound}) {
+		err = &api.Error{Code: api.CodeNotFound, Message: "the companion is of an earlier release, which does not know this order", Hint: "upgrade helios on all nodes first"}
 	}
+	return done, err
 }
 
 // send gives the order, unless the same one is under way.
@@ -102,13 +95,13 @@ func (r *restartRun) send(ctx context.Context) error {
 	if o, err := r.client.Cluster(ctx); err == nil && o.Restart.Running() && r.order.Matches(o.Restart) {
 		r.order.ID = o.Restart.ID
 	}
-	_, err := r.repeat(ctx, func() (*api.Done, error) { return r.client.Restart(ctx, r.order) })
+	_, err := r.give(ctx, func() (*api.Done, error) { return r.client.Restart(ctx, r.order) })
 	return err
 }
 
 // sendCancel cancels the restart that is under way.
 func (r *restartRun) sendCancel(ctx context.Context, w io.Writer) error {
-	done, err := r.repeat(ctx, func() (*api.Done, error) { return r.client.CancelRestart(ctx) })
+	done, err := r.give(ctx, func() (*api.Done, error) { return r.client.CancelRestart(ctx) })
 	switch {
 	case err != nil:
 		return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -15,7 +14,6 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/server/client"
 )
 
 // upgradeCommand groups the commands of a major upgrade.
@@ -185,10 +183,7 @@ func writeUpgrade(w io.Writer, p upgradeProgress) error {
 
 // orderUpgrade sends an order, and shows the progress until the cluster serves in the stage want.
 func (c *companion) orderUpgrade(ctx context.Context, s cli.Streams, want failover.UpgradeStage, do func() (*api.Done, error)) error {
-	done, err := do() // it is safe to repeat, also if its outcome is unknown
-	for began := time.Now(); mayPass(err) && time.Since(began) < c.timeout && wait.For(ctx, retryInterval) == nil; {
-		done, err = do()
-	}
+	done, err := repeat(ctx, c.timeout, mayPass, do)
 	if err != nil {
 		return err
 	}
@@ -202,14 +197,6 @@ func (c *companion) orderUpgrade(ctx context.Context, s cli.Streams, want failov
 		return cli.WriteJSON(s.Out, p)
 	}
 	return writeUpgrade(s.Out, p)
-}
-
-// mayPass reports whether a request has failed for a reason that may soon be over.
-func mayPass(err error) bool {
-	if refusal, ok := errors.AsType[*api.Error](err); ok {
-		return isTemporary(refusal.Code)
-	}
-	return errors.Is(err, client.ErrAway) || errors.Is(err, client.ErrUnanswered)
 }
 
 // upgradePatience is how long a command waits for companions that do not answer or report. They start again
