@@ -13,7 +13,7 @@ func newPage(s *Server) *page.Page {
 	if !s.cfg.ui {
 		return nil
 	}
-	return page.New(page.Config{API: s.api, Bulletin: s.board.read, Silent: s.silentMembers})
+	return page.New(page.Config{API: s.api, Bulletin: s.board.read, SilentAfter: silentAfter, Silent: s.silentMembers})
 }
 
 // clientHandler returns the handler for operators and drivers: the API and the page.

@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
-	"time"
 
 	"github.com/heliosdb/helios/topology"
 )
-
-// longestSilence is the age beyond which a bulletin or a node's report is not shown as current.
-const longestSilence = 3 * time.Second
 
 // An absence knows which companions do not answer while no leader reports on them.
 type absence struct {

@@ -31,6 +31,8 @@ type Config struct {
 	API API
 	// Bulletin returns the newest bulletin and the time when it arrived.
 	Bulletin func() (*topology.Bulletin, time.Time)
+	// SilentAfter is the age beyond which a bulletin is not shown as current.
+	SilentAfter time.Duration
 	// Silent asks the other companions, and returns why some do not answer, by name. It is called only while
 	// there is no leader.
 	Silent func(ctx context.Context) map[string]error
@@ -46,7 +48,7 @@ type Page struct {
 
 // New returns a page. Its charts stay empty without Run.
 func New(cfg Config) *Page {
-	p := &Page{cfg: cfg}
+	p := &Page{cfg: cfg, recorder: recorder{silentAfter: cfg.SilentAfter}}
 	files, err := fs.Sub(embedded, "files")
 	if err != nil {
 		panic(err) // the name is valid
@@ -126,7 +128,7 @@ type state struct {
 func (p *Page) state(now time.Time) state {
 	o := p.cfg.API.Overview()
 	_, at := p.cfg.Bulletin()
-	s := state{Now: now, Cluster: o, Current: o.Leader.Name != "" && o.Bulletin != nil && now.Sub(at) <= longestSilence, Silent: []string{}}
+	s := state{Now: now, Cluster: o, Current: o.Leader.Name != "" && o.Bulletin != nil && now.Sub(at) <= p.cfg.SilentAfter, Silent: []string{}}
 	silent := unreported(o.Bulletin)
 	if !s.Current {
 		silent = p.absence.get()

@@ -19,6 +19,8 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
+const silentAfter = 3 * time.Second
+
 // healthy returns a cluster whose primary is n1. The first five members vote.
 func healthy(nodes int) *api.Overview {
 	o := &api.Overview{
@@ -92,7 +94,7 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 }
 
 func TestTheRecorderKeepsTheLastHour(t *testing.T) {
-	var r recorder
+	r := recorder{silentAfter: silentAfter}
 	b, start := healthy(3).Bulletin, time.Unix(1_000_000, 0)
 	at := func(second int) time.Time { return start.Add(time.Duration(second) * time.Second) }
 	for second := range 7200 {
@@ -148,14 +150,14 @@ func TestAnOldBulletinIsNotShownAsCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, arrived := healthy(3), time.Now()
 		p := New(Config{
-			API: fakeAPI{o}, Bulletin: func() (*topology.Bulletin, time.Time) { return o.Bulletin, arrived },
+			API: fakeAPI{o}, SilentAfter: silentAfter, Bulletin: func() (*topology.Bulletin, time.Time) { return o.Bulletin, arrived },
 			Silent: func(context.Context) map[string]error { return map[string]error{"n3": errors.New("no answer")} },
 		})
 		go p.Run(t.Context())
 		if s := p.state(time.Now()); !s.Current || len(s.Findings) > 0 {
 			t.Errorf("at first: current is %v, and the findings are %v", s.Current, s.Findings)
 		}
-		time.Sleep(longestSilence + time.Second)
+		time.Sleep(silentAfter + time.Second)
 		if s := p.state(time.Now()); s.Current || s.Verdict.Writes.Level != levelBad || !slices.Equal(s.Silent, []string{"n3"}) {
 			t.Errorf("later: current is %v, the verdict is %v, and %v are silent", s.Current, s.Verdict.Writes, s.Silent)
 		}
@@ -164,7 +166,7 @@ func TestAnOldBulletinIsNotShownAsCurrent(t *testing.T) {
 
 func TestEveryAnswerHasThePolicy(t *testing.T) {
 	o := healthy(3)
-	p := New(Config{API: fakeAPI{o}, Bulletin: func() (*topology.Bulletin, time.Time) { return o.Bulletin, time.Now() }})
+	p := New(Config{API: fakeAPI{o}, SilentAfter: silentAfter, Bulletin: func() (*topology.Bulletin, time.Time) { return o.Bulletin, time.Now() }})
 	for path, want := range map[string]int{"/ui/": 200, "/ui/page.js": 200, "/ui/uplot/LICENSE": 200, "/ui/state.json": 200, "/ui/charts.json?after=x": 200, "/ui/page.go": 404} {
 		if w := get(p, path); w.Code != want || w.Header().Get("Content-Security-Policy") != policy {
 			t.Errorf("GET %s: status %d, policy %q, want status %d", path, w.Code, w.Header().Get("Content-Security-Policy"), want)
@@ -176,7 +178,7 @@ func TestEveryAnswerHasThePolicy(t *testing.T) {
 func BenchmarkState(b *testing.B) {
 	for _, nodes := range []int{3, 50} {
 		o := healthy(nodes)
-		p := New(Config{API: fakeAPI{o}, Bulletin: func() (*topology.Bulletin, time.Time) { return o.Bulletin, time.Now() }})
+		p := New(Config{API: fakeAPI{o}, SilentAfter: silentAfter, Bulletin: func() (*topology.Bulletin, time.Time) { return o.Bulletin, time.Now() }})
 		b.Run(fmt.Sprint("nodes=", nodes), func(b *testing.B) {
 			for b.Loop() {
 				get(p, "/ui/state.json")

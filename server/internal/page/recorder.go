@@ -28,6 +28,8 @@ type step struct {
 
 // A recorder keeps the last hour of the cluster. Its zero value is ready for use. It is safe for concurrent use.
 type recorder struct {
+	silentAfter time.Duration // older bulletins leave a gap
+
 	mu      sync.Mutex
 	steps   []step      // guarded by mu; those that have ended, the oldest first
 	open    step        // guarded by mu; End is 0 before the first sample
@@ -53,7 +55,7 @@ func (r *recorder) add(b *topology.Bulletin, arrived, now time.Time) {
 		r.beginStepLocked(end)
 	}
 	last := r.last
-	if r.last = (walSample{}); now.Sub(arrived) > longestSilence {
+	if r.last = (walSample{}); now.Sub(arrived) > r.silentAfter {
 		return
 	}
 	if b.SystemID != r.cluster { // a major upgrade begins the positions again
