@@ -168,7 +168,7 @@ func (s *Server) propose(ctx context.Context, c failover.Command) error {
 	c.At = time.Now()
 	err := s.log.Propose(ctx, c)
 	if why, ok := errors.AsType[*consensus.RefusedError](err); ok {
-		return refused("", "%s", strings.TrimPrefix(why.Err.Error(), "failover: "))
+		return refusedByLog(why.Err)
 	}
 	switch {
 	case errors.Is(err, consensus.ErrNotLeader):
@@ -177,6 +177,11 @@ func (s *Server) propose(ctx context.Context, c failover.Command) error {
 		return &api.Error{Code: api.CodeTimeout, Message: "the leader lost its leadership during the order, and its outcome is unknown", Hint: "check with helios status before you repeat it"}
 	}
 	return err
+}
+
+// refusedByLog returns the answer to an order whose command [failover.State.Apply] has rejected.
+func refusedByLog(err error) error {
+	return refused("", "%s", strings.TrimPrefix(err.Error(), "failover: "))
 }
 
 // changeSettings changes some settings and keeps the others.

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -92,43 +91,24 @@ func (c *configurer) writtenHere(context.Context, empty) (failover.PostgresConfi
 	return k.Written()
 }
 
-// A nodeAnswer is the answer of one node to a call.
-type nodeAnswer[T any] struct {
-	node string
-	out  T
-	err  error
-	away bool // its companion does not answer at all
-}
+var errAway = errors.New("its companion does not answer")
 
-// askNodes makes a call at once to all given members that have a PostgreSQL server. It does not wait
-// for the whole budget if a companion is away.
-func askNodes[In, Out any](ctx context.Context, s *Server, members []failover.Member, budget time.Duration, path string, in In,
+// askKeepers makes a call about the configuration to the given members. It does not wait for the whole
+// budget if a companion is away: the error of that node is errAway.
+func askKeepers[In, Out any](ctx context.Context, s *Server, members []failover.Member, budget time.Duration, path string, in In,
 	here func(context.Context, In) (Out, error),
 ) []nodeAnswer[Out] {
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, fmt.Errorf("no answer within %v", budget))
 	defer cancel()
-	members = slices.DeleteFunc(slices.Clone(members), func(m failover.Member) bool { return m.Witness })
-	answers := make([]nodeAnswer[Out], len(members))
-	var asking sync.WaitGroup
-	for i, m := range members {
-		a := &answers[i]
-		a.node = m.Name
-		asking.Go(func() {
-			switch {
-			case m.Name == s.cfg.Self.Name:
-				a.out, a.err = here(ctx, in)
-			case !s.answersAs(ctx, m, callBudget):
-				a.err, a.away = errors.New("its companion does not answer"), true
-			default:
-				a.err = s.peers.callMember(ctx, m, path, in, &a.out)
-			}
-			if errors.Is(a.err, &api.Error{Code: codeOlder}) {
-				a.err = errors.New("its companion is of an earlier release")
-			}
-		})
-	}
-	asking.Wait()
-	return answers
+	return askNodes(members, func(m failover.Member) (out Out, err error) {
+		if m.Name != s.cfg.Self.Name && !s.answersAs(ctx, m, callBudget) {
+			return out, errAway
+		}
+		if out, err = callNode(ctx, s, budget, m.Name, path, in, here); errors.Is(err, &api.Error{Code: codeOlder}) {
+			err = errors.New("its companion is of an earlier release")
+		}
+		return out, err
+	})
 }
 
 // surveyBudget limits the time for the nodes' answers to a query. Clients wait 5 s by default.
@@ -151,7 +131,7 @@ func (c *configurer) survey(ctx context.Context) (failover.PostgresConfig, []nod
 	if err != nil {
 		stored = state.PostgresConfig // the answer names the primary as unknown
 	}
-	return stored, askNodes(ctx, c.s, state.Members, surveyBudget, pathInspectConfig, 0, c.inspectHere), nil
+	return stored, askKeepers(ctx, c.s, state.Members, surveyBudget, pathInspectConfig, 0, c.inspectHere), nil
 }
 
 // base returns the configuration that an order changes. Until the cluster has stored one, this is
@@ -161,7 +141,7 @@ func (c *configurer) base(ctx context.Context, state *failover.State) (failover.
 		return state.PostgresConfig, nil
 	}
 	primary, _ := state.Member(state.Primary)
-	a := askNodes(ctx, c.s, []failover.Member{primary}, callBudget, pathWrittenConfig, empty{}, c.writtenHere)[0]
+	a := askKeepers(ctx, c.s, []failover.Member{primary}, callBudget, pathWrittenConfig, empty{}, c.writtenHere)[0]
 	if a.err != nil {
 		return a.out, refused("try again when the cluster has a primary", "the configuration of the primary %s cannot be read: %v", a.node, a.err)
 	}
@@ -194,9 +174,9 @@ func (c *configurer) check(ctx context.Context, o api.Order) (change configChang
 		return change, nil
 	}
 	call := nodeconfig.Change{From: state.PostgresConfig, To: change.to}
-	for _, a := range askNodes(ctx, c.s, state.Members, nodeconfig.TrialLimit+callBudget, pathTryConfig, call, c.tryHere) {
+	for _, a := range askKeepers(ctx, c.s, state.Members, nodeconfig.TrialLimit+callBudget, pathTryConfig, call, c.tryHere) {
 		switch {
-		case a.away || a.out.Unchecked:
+		case errors.Is(a.err, errAway) || a.out.Unchecked:
 			change.absent = append(change.absent, a.node)
 		case a.err != nil:
 			return change, refused("repeat the order", "nothing was changed, because %s could not check it: %v", a.node, a.err)
@@ -231,7 +211,7 @@ func (c *configurer) order(ctx context.Context, o api.Order) error {
 	}
 	state := c.s.log.State()
 	// The change is stored in any case. A query shows the nodes that lack it.
-	askNodes(ctx, c.s, state.Members, nodeconfig.AwaitLimit+callBudget, pathInspectConfig, state.PostgresConfig.Revision, c.inspectHere)
+	askKeepers(ctx, c.s, state.Members, nodeconfig.AwaitLimit+callBudget, pathInspectConfig, state.PostgresConfig.Revision, c.inspectHere)
 	return nil
 }
 

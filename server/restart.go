@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -69,37 +67,19 @@ const checkBudget = 20 * time.Second
 // inspect asks all nodes for their reports. The nodes for which check returns true are checked first.
 func (s *Server) inspect(ctx context.Context, state *failover.State, check func(node string) bool) restart.Cluster {
 	c := restart.Cluster{State: state, Reports: map[string]failover.Report{}, Objections: map[string]string{}}
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, m := range state.Members {
-		if m.Witness {
-			continue
+	answers := askNodes(state.Members, func(m failover.Member) (inspection, error) {
+		call, budget := inspectCall{check(m.Name)}, callBudget
+		if call.Check {
+			budget = checkBudget
 		}
-		asking.Go(func() {
-			call, budget := inspectCall{check(m.Name)}, callBudget
-			if call.Check {
-				budget = checkBudget
-			}
-			got, err := callNode(ctx, s, budget, m.Name, pathInspect, call, s.handleInspect)
-			mu.Lock()
-			defer mu.Unlock()
-			if err == nil {
-				c.Reports[m.Name], c.Objections[m.Name] = got.Report, got.Objection
-			}
-		})
-	}
-	asking.Wait()
-	return c
-}
-
-// callNode calls the companion of a node, or the handler if the node is this companion's own.
-func callNode[In, Out any](ctx context.Context, s *Server, budget time.Duration, node, path string, in In, handler func(context.Context, In) (Out, error)) (Out, error) {
-	var failed error
-	out, err := onNode(ctx, s.conductor, budget, node, path, in, func(ctx context.Context) (out Out) {
-		out, failed = handler(ctx, in)
-		return out
+		return callNode(ctx, s, budget, m.Name, pathInspect, call, s.handleInspect)
 	})
-	return out, errors.Join(err, failed)
+	for _, a := range answers {
+		if a.err == nil {
+			c.Reports[a.node], c.Objections[a.node] = a.out.Report, a.out.Objection
+		}
+	}
+	return c
 }
 
 // restartLimit is the default of api.Restart.Limit.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -103,7 +102,7 @@ func (s *Server) planUpgrade(ctx context.Context, o api.Order) (c failover.Comma
 // refusalOf returns the error with which the log would refuse c.
 func refusalOf(state *failover.State, c failover.Command) error {
 	if _, err := state.Apply(c); err != nil {
-		return refused("", "%s", strings.TrimPrefix(err.Error(), "failover: "))
+		return refusedByLog(err)
 	}
 	return nil
 }
@@ -153,28 +152,20 @@ func (s *Server) planBeginning(ctx context.Context, state *failover.State, o api
 
 // checkUpgrade asks all nodes with data at once, and returns their answers by name.
 func (s *Server) checkUpgrade(ctx context.Context, state *failover.State, to int) (map[string]upgradeAnswer, error) {
-	var mu sync.Mutex
-	var asking sync.WaitGroup
+	all := askNodes(state.Members, func(m failover.Member) (a upgradeAnswer, err error) {
+		err = s.peers.callMember(ctx, m, pathCheckUpgrade, upgradeCall{To: to}, &a)
+		return a, err
+	})
 	var problems []string
 	answers := map[string]upgradeAnswer{}
-	for _, m := range state.Members {
-		if m.Witness {
-			continue
+	for _, a := range all {
+		answers[a.node] = a.out
+		if refusal, ok := errors.AsType[*api.Error](a.err); ok {
+			problems = append(problems, a.node+": "+refusal.Message)
+		} else if a.err != nil {
+			problems = append(problems, a.node+": "+a.err.Error())
 		}
-		asking.Go(func() {
-			var a upgradeAnswer
-			err := s.peers.callMember(ctx, m, pathCheckUpgrade, upgradeCall{To: to}, &a)
-			mu.Lock()
-			defer mu.Unlock()
-			answers[m.Name] = a
-			if refusal, ok := errors.AsType[*api.Error](err); ok {
-				problems = append(problems, m.Name+": "+refusal.Message)
-			} else if err != nil {
-				problems = append(problems, m.Name+": "+err.Error())
-			}
-		})
 	}
-	asking.Wait()
 	if slices.Sort(problems); len(problems) > 0 {
 		return nil, refused("nothing was changed; docs/upgrade.md lists the checks", "%s", strings.Join(problems, "; "))
 	}
