@@ -20,14 +20,13 @@ func (i *Instance) elsewhereLocked() (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	args, err := i.argsLocked()
+	above, err := i.aboveOursLocked()
 	if err != nil {
 		return nil, err
 	}
 	set := map[string]string{}
 	readConfFile(path, set)
-	readConfFile(filepath.Join(i.cfg.Dir, autoConf), set)
-	maps.Copy(set, parseArgs(args).set)
+	maps.Copy(set, above)
 	return set, nil
 }
 

@@ -356,3 +356,11 @@ func TestOnlyTheOwnerReadsTheLog(t *testing.T) {
 		t.Errorf("the mode of the log is %o, want 600", mode)
 	}
 }
+
+func TestAFailedStartQuotesTheEndOfALongLog(t *testing.T) {
+	i := &Instance{cfg: Config{Log: filepath.Join(t.TempDir(), "log")}}
+	ok(t, WriteFile(i.cfg.Log, strings.Repeat("LOG: restored a file\n", 100_000)+"FATAL: the cause\n"))
+	if got := i.logTail(0).Error(); !strings.HasSuffix(got, "\nFATAL: the cause") || strings.Count(got, "\n") != 12 {
+		t.Errorf("logTail = %q, want the last twelve lines", got)
+	}
+}

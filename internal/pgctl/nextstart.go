@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -66,13 +67,7 @@ func (i *Instance) NextStart(ctx context.Context, conn *pgx.Conn) (NextStart, er
 }
 
 // limitNames returns the names of the settings in controlNames.
-func limitNames() []string {
-	var names []string
-	for _, name := range controlNames {
-		names = append(names, name)
-	}
-	return names
-}
+func limitNames() []string { return slices.Collect(maps.Values(controlNames)) }
 
 // configuredLimits returns the limits with which the server would start if it needed none of its primary's.
 func (i *Instance) configuredLimits() (map[string]int, error) {

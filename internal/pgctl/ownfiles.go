@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/durable"
 )
 
 // maxConfigFile is the largest size of a configuration file.
@@ -149,14 +151,7 @@ func (i *Instance) installFile(from, to string) error {
 	return i.user.Replace(to, in, info.Mode().Perm(), true)
 }
 
-// syncDir flushes the entries of a directory to disk.
+// syncDir flushes the entries of a directory to disk. A directory that is gone is no error.
 func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		if gone(err) {
-			return nil
-		}
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return ignoreGone(durable.SyncDir(dir))
 }

@@ -1,7 +1,6 @@
 package pgctl
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -190,13 +189,7 @@ func (i *Instance) logTail(from int64) error {
 		return err
 	}
 	defer log.Close() //nolint:errcheck // only read
-	text, err := io.ReadAll(io.NewSectionReader(log, from, 1<<20))
-	if err != nil {
-		return err
-	}
-	lines := bytes.Split(bytes.TrimSpace(text), []byte("\n"))
-	lines = lines[max(0, len(lines)-12):]
-	return fmt.Errorf("the server's log ends with:\n%s", bytes.Join(lines, []byte("\n")))
+	return fmt.Errorf("the server's log ends with:\n%s", lastLines(endOfLog(log, from), 12))
 }
 
 // Stop stops the server and returns when it has ended. It succeeds if the server does not

@@ -96,7 +96,7 @@ func (i *Instance) nextSettings(parameters map[string]string) (map[string]string
 	if err != nil {
 		return nil, err
 	}
-	args, err := i.argsLocked()
+	above, err := i.aboveOursLocked()
 	if err != nil {
 		return nil, err
 	}
@@ -111,8 +111,7 @@ func (i *Instance) nextSettings(parameters map[string]string) (map[string]string
 			set[name] = ours
 		}
 	}
-	readConfFile(filepath.Join(i.cfg.Dir, autoConf), set)
-	maps.Copy(set, parseArgs(args).set)
+	maps.Copy(set, above)
 	return set, nil
 }
 

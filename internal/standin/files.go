@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -99,15 +100,7 @@ func (f *files) create(name string, content []byte, copies uint64) error {
 	if err := os.Link(path, filepath.Join(f.dir, name)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(f.dir)
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return durable.SyncDir(f.dir)
 }
 
 // errReplaced means that written WAL is lost. The server checks that a name is free before it gives
