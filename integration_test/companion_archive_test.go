@@ -37,9 +37,7 @@ func startArchiving(t *testing.T, conf string) *archivingCluster {
 	var err error
 	c.binaries, err = pgctl.FindBinaries()
 	pgtest.OK(t, err)
-	c.dir, err = pgctl.MakeTempDir("helios-archive-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(c.dir) })
+	c.dir = tempDirOfServers(t)
 	pgtest.OK(t, pgctl.MakeDir(c.archived("")))
 	n1 := c.Nodes[0]
 	path := filepath.Join(n1.Dir, "postgresql.conf")

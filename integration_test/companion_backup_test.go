@@ -9,7 +9,6 @@ import (
 	osexec "os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/companions"
@@ -52,15 +51,6 @@ func newBackupSite(t *testing.T, conf string) *backupSite {
 	s := &backupSite{t: t, dir: tempDirOfServers(t), conf: conf}
 	s.path = strings.Join([]string{strings.TrimSpace(string(programs)), s.dir, binaries.Dir, os.Getenv("PATH")}, ":")
 	return s
-}
-
-// tempDirOfServers returns a directory that servers may use until the end of the test.
-func tempDirOfServers(t *testing.T) string {
-	t.Helper()
-	dir, err := pgctl.MakeTempDir("helios-backup-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
 }
 
 // on returns a text of the manual for the machine of a node.
@@ -116,28 +106,10 @@ func (s *backupSite) restore(nodes int, command string) *companions.Cluster {
 	}})
 }
 
-// A companionLog collects the output of a node's companion.
-type companionLog struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *companionLog) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *companionLog) has(text string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Contains(l.text.String(), text)
-}
-
 // restartLogging starts the companion of a node again with other flags, and returns its output.
-func restartLogging(t *testing.T, n *companions.Node, env []string, flags ...string) *companionLog {
+func restartLogging(t *testing.T, n *companions.Node, env []string, flags ...string) *logText {
 	t.Helper()
-	log := &companionLog{}
+	log := &logText{}
 	if n.Running() {
 		pgtest.OK(t, n.StopCompanion())
 	}
@@ -195,7 +167,7 @@ func TestDocsBackup(t *testing.T) {
 	log := restartLogging(t, first, s.environment(first), cloneCommandOf(examplesOf(t, "clones.md")), "--clone_command_only", "--join="+second.Companion)
 	c.awaitHealthy()
 	c.awaitReplay(second, first)
-	if rows := valueOn(t, first, "SELECT count(*)::text FROM t"); rows != fmt.Sprint(c.rows) || !log.has("clone_command has made the copy") {
+	if rows := valueOn(t, first, "SELECT count(*)::text FROM t"); rows != fmt.Sprint(c.rows) || !strings.Contains(log.String(), "clone_command has made the copy") {
 		t.Errorf("%s has %s rows, want %d from the backup", first.Name, rows, c.rows)
 	}
 
@@ -318,7 +290,7 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 	await(t, "the companion to end", func() bool { return !n3.Running() })
 	log := restartLogging(t, n3, nil, n3.Flags...)
 	await(t, "the companion to end again", func() bool { return !n3.Running() })
-	if !log.has("would be a member of an existing cluster") {
+	if !strings.Contains(log.String(), "would be a member of an existing cluster") {
 		t.Error("the companion has not said why it refuses the backup")
 	}
 	if b := awaitBulletin(t, source, "there is a primary", companions.NewPrimary("")); len(b.Nodes) != 2 || !isThere(filepath.Join(cfg.PGData, "backup_label")) {

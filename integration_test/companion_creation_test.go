@@ -12,16 +12,7 @@ import (
 // settingsOn returns the values of PostgreSQL's settings on a node, or the text of an error.
 func settingsOn(t *testing.T, n *companions.Node, names ...string) string {
 	t.Helper()
-	conn, err := reach(pgtest.Context(t), n)
-	if err != nil {
-		return err.Error()
-	}
-	defer conn.Close(context.Background())
-	var values []string
-	if err := conn.QueryRow(pgtest.Context(t), "SELECT array(SELECT current_setting(unnest($1::text[])))", names).Scan(&values); err != nil {
-		return err.Error()
-	}
-	return strings.Join(values, " ")
+	return valueOn(t, n, "SELECT concat_ws(' ', current_setting('"+strings.Join(names, "'), current_setting('")+"'))")
 }
 
 func TestNewServersFollowTheConfiguration(t *testing.T) {

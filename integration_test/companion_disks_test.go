@@ -20,9 +20,7 @@ import (
 // scratchDir returns a directory of PostgreSQL's user that is removed at the end of the test.
 func scratchDir(t testing.TB) string {
 	t.Helper()
-	dir, err := pgctl.MakeTempDir("helios-disks-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := tempDirOfServers(t)
 	return dir
 }
 
@@ -65,17 +63,6 @@ func answerOf(t testing.TB, n *companions.Node, query string) (value string) {
 	return value
 }
 
-// runOn runs statements on a node.
-func runOn(t testing.TB, n *companions.Node, statements ...string) {
-	t.Helper()
-	conn := connectTo(t, n)
-	defer conn.Close(context.Background())
-	for _, statement := range statements {
-		_, err := conn.Exec(pgtest.Context(t), statement)
-		pgtest.OK(t, err)
-	}
-}
-
 // awaitNote waits until status shows a node in a state, with a text in its reason.
 func awaitNote(t testing.TB, c *companions.Cluster, n *companions.Node, state, text string) {
 	t.Helper()
@@ -112,7 +99,7 @@ func TestAnExistingEmptyDataDirectoryIsFilled(t *testing.T) {
 func TestDataThatIsRemovedUnderACompanionIsClonedAgain(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	first, second := c.Node("n1"), c.Node("n2")
-	runOn(t, first, "CREATE TABLE t AS SELECT 1")
+	execOn(t, first, "CREATE TABLE t AS SELECT 1")
 	started := answerOf(t, second, "pg_postmaster_start_time()")
 	pgtest.OK(t, os.Rename(second.Dir, second.Dir+".away"))
 	await(t, "n2 to be cloned", func() bool {

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"os"
 	osexec "os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -392,4 +393,44 @@ func reach(ctx context.Context, n *companions.Node) (*pgx.Conn, error) {
 	}
 	cfg.DialFunc = n.Dial
 	return pgx.ConnectConfig(ctx, cfg)
+}
+
+// execOn executes statements on a node.
+func execOn(t testing.TB, n *companions.Node, statements ...string) {
+	t.Helper()
+	conn := connectTo(t, n)
+	defer conn.Close(context.Background())
+	for _, sql := range statements {
+		if _, err := conn.Exec(pgtest.Context(t), sql); err != nil {
+			t.Fatalf("%s: %s: %v", n.Name, sql, err)
+		}
+	}
+}
+
+// valueOn returns the result of a query on a node, or the error as text.
+func valueOn(t testing.TB, n *companions.Node, sql string) (value string) {
+	t.Helper()
+	conn, err := reach(pgtest.Context(t), n)
+	if err == nil {
+		defer conn.Close(context.Background())
+		err = conn.QueryRow(pgtest.Context(t), sql).Scan(&value)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return value
+}
+
+// othersThan returns the nodes except one.
+func othersThan(c *companions.Cluster, n *companions.Node) []*companions.Node {
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(other *companions.Node) bool { return other == n })
+}
+
+// tempDirOfServers returns a directory that servers may use until the end of the test.
+func tempDirOfServers(t testing.TB) string {
+	t.Helper()
+	dir, err := pgctl.MakeTempDir("helios-")
+	pgtest.OK(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
 }

@@ -36,9 +36,7 @@ type hookFiles struct {
 // newHookFiles writes the hook, and the manual's hook for PgBouncer.
 func newHookFiles(t *testing.T) hookFiles {
 	t.Helper()
-	dir, err := pgctl.MakeTempDir("helios-hook-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := tempDirOfServers(t)
 	page, err := os.ReadFile("../docs/hooks.md")
 	pgtest.OK(t, err)
 	_, example, _ := strings.Cut(string(page), "## Example: PgBouncer")
@@ -116,7 +114,7 @@ func TestHooksFollowTheRolesAndDelayNoFailover(t *testing.T) {
 	primary = h.awaitRoles(c)
 	awaitPooled(t, pooler, primary)
 
-	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *companions.Node) bool { return n == primary })
+	others := othersThan(c, primary)
 	for _, n := range others {
 		pgtest.OK(t, n.StopCompanion())
 		if got := h.lastCall(n); !strings.HasPrefix(got, "none ") {

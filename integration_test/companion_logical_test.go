@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -56,30 +55,6 @@ func decodeWAL(t testing.TB, c *companions.Cluster) {
 	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), "")
 	pgtest.OK(t, err)
 	awaitBulletin(t, c, "the former primary is a replica", companions.Healthy(len(c.Nodes)))
-}
-
-// execOn executes a statement on a node.
-func execOn(t testing.TB, n *companions.Node, sql string) {
-	t.Helper()
-	conn := connectTo(t, n)
-	defer conn.Close(context.Background())
-	if _, err := conn.Exec(pgtest.Context(t), sql); err != nil {
-		t.Fatalf("%s: %s: %v", n.Name, sql, err)
-	}
-}
-
-// valueOn returns the result of a query on a node, or the error as text.
-func valueOn(t testing.TB, n *companions.Node, sql string) (value string) {
-	t.Helper()
-	conn, err := reach(pgtest.Context(t), n)
-	if err == nil {
-		defer conn.Close(context.Background())
-		err = conn.QueryRow(pgtest.Context(t), sql).Scan(&value)
-	}
-	if err != nil {
-		return err.Error()
-	}
-	return value
 }
 
 // A logicalSubscriber is a server that subscribes to a table of the cluster.

@@ -35,11 +35,6 @@ func pageOf(n *companions.Node) string {
 	return "http://" + n.Companion + "/ui/"
 }
 
-// othersThan returns the nodes except one.
-func othersThan(c *companions.Cluster, n *companions.Node) []*companions.Node {
-	return slices.DeleteFunc(slices.Clone(c.Nodes), func(other *companions.Node) bool { return other == n })
-}
-
 func wantQuietConsole(t *testing.T, b *browser.Browser) {
 	t.Helper()
 	if errs := b.Errors(); len(errs) > 0 {
@@ -100,9 +95,7 @@ func TestThePageFollowsACrash(t *testing.T) {
 
 func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
 	b := startBrowser(t)
-	dir, err := pgctl.MakeTempDir("helios-page-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := tempDirOfServers(t)
 	const token, readToken = "order-0123456789abcdef", "read-0123456789abcdef"
 	pgtest.OK(t, pgctl.WriteFile(filepath.Join(dir, "token"), token))
 	pgtest.OK(t, pgctl.WriteFile(filepath.Join(dir, "read"), readToken))

@@ -21,23 +21,10 @@ import (
 	"github.com/heliosdb/helios/server/doctor"
 )
 
-// textOn returns the result of a query on a node, from a new session; "" if the node does not answer.
-func textOn(t testing.TB, n *companions.Node, query string) string {
-	t.Helper()
-	conn, err := reach(pgtest.Context(t), n)
-	if err != nil {
-		return ""
-	}
-	defer conn.Close(context.Background())
-	var text string
-	conn.QueryRow(pgtest.Context(t), query).Scan(&text)
-	return text
-}
-
 func awaitParameter(t testing.TB, name, want string, nodes ...*companions.Node) {
 	t.Helper()
 	for _, n := range nodes {
-		await(t, fmt.Sprintf("%s to be %s on %s", name, want, n.Name), func() bool { return textOn(t, n, "SHOW "+name) == want })
+		await(t, fmt.Sprintf("%s to be %s on %s", name, want, n.Name), func() bool { return valueOn(t, n, "SHOW "+name) == want })
 	}
 }
 
@@ -122,7 +109,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	awaitParameter(t, "maintenance_work_mem", "70MB", c.Nodes...)
 	awaitParameter(t, "work_mem", "4MB", c.Nodes...)
 	await(t, "the rule on "+away.Name, func() bool {
-		return textOn(t, away, "SELECT auth_method FROM pg_hba_file_rules WHERE user_name = '{guest}'") == "reject"
+		return valueOn(t, away, "SELECT auth_method FROM pg_hba_file_rules WHERE user_name = '{guest}'") == "reject"
 	})
 
 	// A later node copies the primary's files, but keeps only what its own configuration allows.
@@ -204,7 +191,7 @@ func TestRulesOfTheClusterDoNotLockOutCompanions(t *testing.T) {
 	pgtest.OK(t, change(api.HBAPatch{Remove: rules}))
 	for _, n := range c.Nodes {
 		await(t, n.Name+" to drop the rule", func() bool {
-			return textOn(t, n, "SELECT count(*)::text FROM pg_hba_file_rules WHERE auth_method = 'reject'") == "0"
+			return valueOn(t, n, "SELECT count(*)::text FROM pg_hba_file_rules WHERE auth_method = 'reject'") == "0"
 		})
 	}
 }

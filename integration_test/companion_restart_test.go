@@ -87,16 +87,8 @@ func (c *restartCluster) alter(nodes []*companions.Node, settings ...string) {
 }
 
 // show returns the result of a query for one text on a node, or the error.
-func (c *restartCluster) show(n *companions.Node, expression string) (text string) {
-	conn, err := reach(pgtest.Context(c.t), n)
-	if err == nil {
-		defer conn.Close(context.Background())
-		err = conn.QueryRow(pgtest.Context(c.t), "SELECT ("+expression+")::text").Scan(&text)
-	}
-	if err != nil {
-		return err.Error()
-	}
-	return text
+func (c *restartCluster) show(n *companions.Node, expression string) string {
+	return valueOn(c.t, n, "SELECT ("+expression+")::text")
 }
 
 func (c *restartCluster) want(setting, want string) {
@@ -231,7 +223,7 @@ func TestARestartSurvivesTheLossOfTheLeader(t *testing.T) {
 func TestRestartsWithWrongConfigurations(t *testing.T) {
 	c := newRestartCluster(t)
 	primary := primaryOf(t, c.Cluster)
-	replicas := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *companions.Node) bool { return n == primary })
+	replicas := othersThan(c.Cluster, primary)
 	limit := c.show(primary, "current_setting('max_connections')")
 	refused := func(r api.Restart, want string) {
 		t.Helper()

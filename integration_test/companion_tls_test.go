@@ -18,9 +18,7 @@ import (
 // directory and the client's identity. PostgreSQL's user can read the files of both.
 func certificates(t testing.TB) (dir string, ops *certs.Identity) {
 	t.Helper()
-	root, err := pgctl.MakeTempDir("helios-certs-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(root) })
+	root := tempDirOfServers(t)
 	dir = filepath.Join(root, "ca")
 	pgtest.OK(t, certs.Init(certs.Request{Dir: dir, Now: time.Now()}))
 	made, err := certs.Client(certs.Request{Dir: dir, Name: "ops", Now: time.Now()})

@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,9 +17,7 @@ import (
 // tokenFile returns a file with a token that PostgreSQL's user can read.
 func tokenFile(t testing.TB, secret string) string {
 	t.Helper()
-	dir, err := pgctl.MakeTempDir("helios-token-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := tempDirOfServers(t)
 	file := filepath.Join(dir, "token")
 	pgtest.OK(t, pgctl.WriteFile(file, secret))
 	return file

@@ -74,7 +74,7 @@ func TestDataDirectoriesMayBeMountPoints(t *testing.T) {
 		return nil
 	}})
 	n := c.Node("n2")
-	runOn(t, c.Node("n1"), "CREATE TABLE t AS SELECT 1")
+	execOn(t, c.Node("n1"), "CREATE TABLE t AS SELECT 1")
 	reinitAndWait(t, c, n)
 	awaitNoLeftovers(t, n.Dir, n.Dir+"/pg_wal")
 	if info, err := os.Lstat(n.Dir + "/pg_wal"); err != nil || !info.IsDir() || answerOf(t, n, "SELECT count(*) FROM t") != "1" {
@@ -102,7 +102,7 @@ func TestACloneLeavesTablespacesAndWALOnTheirVolumes(t *testing.T) {
 	pgtest.OK(t, errors.Join(n.StopCompanion(), n.StopPostgres(pgtest.Context(t), pgctl.Fast)))
 	pgtest.OK(t, osexec.CommandContext(t.Context(), "sh", "-ec", `mv "$0"/* "$1"; rmdir "$0"; ln -s "$1" "$0"`, n.Dir+"/pg_wal", log).Run())
 	pgtest.OK(t, n.Start())
-	runOn(t, c.Node("n1"), "CREATE TABLESPACE ts LOCATION '"+ts+"'", "CREATE TABLE t TABLESPACE ts AS SELECT generate_series(1, 100000)")
+	execOn(t, c.Node("n1"), "CREATE TABLESPACE ts LOCATION '"+ts+"'", "CREATE TABLE t TABLESPACE ts AS SELECT generate_series(1, 100000)")
 	wantPlaces := func(match func(got, volume string) bool) {
 		t.Helper()
 		await(t, "n2 to have the table", func() bool { return answerOf(t, n, "SELECT count(*) FROM t") == "100000" })

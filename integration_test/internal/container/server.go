@@ -26,6 +26,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // script creates a data directory at the first start of a container, and then runs the postmaster.
@@ -143,21 +144,9 @@ func (s *server) await(ctx context.Context) error {
 			text, logErr := s.Log()
 			return errors.Join(fmt.Errorf("ended with code %d during its start; its log ends with:\n%s", state.ExitCode, text), logErr)
 		}
-		if pause(ctx) != nil {
+		if wait.For(ctx, pollInterval) != nil {
 			return errors.Join(context.Cause(ctx), err)
 		}
-	}
-}
-
-// pause waits for one interval, or returns the cause if ctx ends.
-func pause(ctx context.Context) error {
-	timer := time.NewTimer(pollInterval)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 
@@ -226,7 +215,7 @@ func (s *server) Promote(ctx context.Context) error {
 		if err := conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&replica); err != nil || !replica {
 			return err
 		}
-		if err := pause(ctx); err != nil {
+		if err := wait.For(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
@@ -266,7 +255,7 @@ func reload(ctx context.Context, conn *pgx.Conn) error {
 		if err := conn.QueryRow(ctx, "SELECT pg_conf_load_time() > $1", before).Scan(&loaded); err != nil || loaded {
 			return err
 		}
-		if err := pause(ctx); err != nil {
+		if err := wait.For(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
