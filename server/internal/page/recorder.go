@@ -26,7 +26,7 @@ type step struct {
 	TPS map[string]float64 `json:"tps"`           // transactions per second of each node
 }
 
-// A recorder keeps the last hour of the cluster. Its zero value is ready for use. It is safe for concurrent use.
+// A recorder keeps the last hour of the cluster. It is safe for concurrent use.
 type recorder struct {
 	silentAfter time.Duration // older bulletins leave a gap
 
