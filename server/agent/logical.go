@@ -56,7 +56,8 @@ func slotOf(prefix, member string) string {
 	return prefix + name[:min(len(name), 63-len(prefix))]
 }
 
-// A slotKeeper keeps logical replication slots usable after a change of the primary.
+// A slotKeeper keeps logical replication slots usable after a change of the primary. Its session also
+// owns unreadSlot.
 type slotKeeper struct {
 	a    *Agent
 	conn *sharedConn        // owns the temporary slots
@@ -135,7 +136,7 @@ func (k *slotKeeper) step(ctx context.Context) error {
 			k.started, k.copies = started, can
 		}
 		if !standby && survey {
-			if err := k.findBound(ctx, conn); err != nil {
+			if err := errors.Join(keepUnread(ctx, conn, a.relay.Replicator().Position().LSN), k.findBound(ctx, conn)); err != nil {
 				return err
 			}
 		}

@@ -39,8 +39,7 @@ func TestACopyFromABackupThatIsBehind(t *testing.T) {
 	fill()
 	fill()
 	m.wantRows(n1, 3)
-	n1.exec("ALTER SYSTEM SET wal_keep_size = 0")
-	n1.exec("SELECT pg_reload_conf()")
+	n1.keepNoWAL()
 	n2.exec("ALTER SYSTEM SET restore_command = 'cp " + backup + ".wal/%f %p'")
 	reinit := func(strandedFor time.Duration) {
 		t.Helper()

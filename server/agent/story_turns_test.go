@@ -601,8 +601,7 @@ func TestAStandbyWhoseWALWasRemovedIsCloned(t *testing.T) {
 	n1, n2 := m.nodes[0], m.nodes[1]
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
-	n1.exec("ALTER SYSTEM SET wal_keep_size = 0")
-	n1.exec("SELECT pg_reload_conf()")
+	n1.keepNoWAL()
 	m.writeWhileAway(n2, n1, func() {
 		for range 3 {
 			n1.exec("INSERT INTO t SELECT generate_series(1, 100)")
