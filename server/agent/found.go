@@ -146,9 +146,14 @@ func (a *Agent) socketPath() string {
 
 // CloneFrom makes the data directory a copy of a member's, and starts the server as its standby.
 // The directory must be missing or empty, or contain only the remains of this node's server.
+// During a major upgrade, CloneFrom waits until the upgrade allows a clone, and then copies the primary.
 func (a *Agent) CloneFrom(ctx context.Context, m failover.Member) error {
 	if a.HasData() {
 		return fmt.Errorf("agent: %s already contains a server", a.cfg.DataDir)
+	}
+	m, err := a.awaitUpgrade(ctx, m)
+	if err != nil {
+		return err
 	}
 	if err := a.lockServer(ctx); err != nil {
 		return err
@@ -157,7 +162,7 @@ func (a *Agent) CloneFrom(ctx context.Context, m failover.Member) error {
 	if err := a.checkData(ctx); err != nil || a.HasData() { // another step was replacing the files
 		return err
 	}
-	err := a.cloneFirst(ctx, m)
+	err = a.cloneFirst(ctx, m)
 	a.clones.noteResult("the clone has failed", err, a.clock())
 	if err != nil {
 		return err

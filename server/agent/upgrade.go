@@ -79,6 +79,25 @@ func (a *Agent) CheckUpgrade(ctx context.Context, major int) (from int, programs
 	return a.pg.Major(), o.Programs.Dir, o.Archive, err
 }
 
+// awaitUpgrade waits until an upgrade allows a clone, and returns the primary of that time. Without an
+// upgrade it returns m. The log may name a ready primary before the assignment does. After the restart that
+// follows setAside, it even names those of earlier epochs.
+func (a *Agent) awaitUpgrade(ctx context.Context, m failover.Member) (failover.Member, error) {
+	upgrading := a.pg.Former() != ""
+	err := wait.Until(ctx, 20*time.Millisecond, func() (bool, error) {
+		a.mu.Lock()
+		as := a.assignment
+		a.mu.Unlock()
+		held := a.upgrade.holds(as.Upgrade)
+		if upgrading = upgrading || held; !upgrading {
+			return true, nil
+		}
+		m = as.Primary
+		return !held && as.Phase == failover.PhaseReady, nil
+	})
+	return m, err
+}
+
 // upgradePause is the time after which a part of an upgrade that has failed is repeated.
 const upgradePause = 2 * time.Second
 
