@@ -30,7 +30,7 @@ func archiveState(p *picture) []Finding {
 				Fix:  "give all nodes the same archive_mode and archive_command; after a change of archive_mode, run helios restart --pending",
 			})
 		case a.Problem != "" && n.State == "up" && !p.knowsUnarchived(n.Name):
-			found = append(found, archiveProblem(n, primary))
+			found = append(found, p.archiveProblem(n, primary))
 		}
 		found = append(found, archiveNotes(n, primary)...)
 	}
@@ -53,7 +53,7 @@ func (p *picture) knowsUnarchived(node string) bool {
 }
 
 // archiveProblem describes a primary that does not archive, or a replica that does not keep the WAL.
-func archiveProblem(n topology.Reported, primary bool) Finding {
+func (p *picture) archiveProblem(n topology.Reported, primary bool) Finding {
 	if !primary {
 		return Finding{
 			Code: "archive", Severity: Problem, Node: n.Name, What: n.Archive.Problem,
@@ -64,8 +64,17 @@ func archiveProblem(n topology.Reported, primary bool) Finding {
 	return Finding{
 		Code: "archive", Severity: Problem, Node: n.Name, What: n.Archive.Problem,
 		Why: fmt.Sprintf("backups cannot be restored to a point after %s, and the nodes keep all later WAL until the primary's disk is full", n.Archive.Complete),
-		Fix: fmt.Sprintf("correct archive_command or its target; PostgreSQL's log on %s has the error; if a file is on no node that answers, start the other nodes", n.Name),
+		Fix: fmt.Sprintf("correct archive_command or its target; PostgreSQL's log on %s has the error; if a file is on no node that answers, start the other nodes", n.Name) + p.afterUpgrade(),
 	}
+}
+
+// afterUpgrade returns what to add to the remedy of a failing archive if the cluster has changed its major
+// version. A rollback from the new version is such a change too.
+func (p *picture) afterUpgrade() string {
+	if p.Overview == nil || p.Overview.Upgrade.Retired() == 0 {
+		return ""
+	}
+	return "; after a change of the major version, pgBackRest needs: pgbackrest --stanza=NAME stanza-upgrade"
 }
 
 // archiveNotes describes the files that are missing in the archive, or may be.

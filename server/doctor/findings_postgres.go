@@ -269,7 +269,7 @@ func archives(p *picture) []Finding {
 				Code: "archive", Severity: Problem, Node: s.Node,
 				What: fmt.Sprintf("the WAL file %s cannot be archived", s.Unarchived),
 				Why:  "PostgreSQL keeps all WAL until the disk is full, and backups cannot be restored to a point after this file",
-				Fix:  fmt.Sprintf("correct archive_command or its target; PostgreSQL's log on %s has the error", s.Node),
+				Fix:  fmt.Sprintf("correct archive_command or its target; PostgreSQL's log on %s has the error", s.Node) + p.afterUpgrade(),
 			})
 		}
 	}

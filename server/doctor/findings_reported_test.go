@@ -60,6 +60,24 @@ func TestWhatCompanionsReportIsFoundOnce(t *testing.T) {
 	}
 }
 
+func TestAFailingArchiveAfterAMajorUpgradeNamesTheStanza(t *testing.T) {
+	for source, spoil := range map[string]func(*picture){
+		"the server":    func(p *picture) { p.Servers[0].Unarchived = "000000010000000000000005" },
+		"the companion": func(p *picture) { p.Overview.Bulletin.Nodes[0].Archive = &wal.Archive{Mode: "on", Problem: "it fails"} },
+	} {
+		for stage, want := range map[failover.UpgradeStage]bool{"": false, failover.UpgradeTrial: true, failover.UpgradeFinished: true} {
+			p := healthyPicture()
+			spoil(p)
+			p.Overview.Upgrade = failover.Upgrade{Stage: stage, OldSystemID: 1}
+			found := p.findings()
+			got := slices.ContainsFunc(found, func(f Finding) bool { return f.Code == "archive" && strings.Contains(f.Fix, "stanza-upgrade") })
+			if got != want {
+				t.Errorf("reported by %s in the stage %q: findings = %+v, want stanza-upgrade: %v", source, stage, found, want)
+			}
+		}
+	}
+}
+
 func TestNoRemedyDiscardsTheDataOfANodeThatIsAhead(t *testing.T) {
 	const reason = "it has WAL up to 0/9: run helios promote n2"
 	for name, spoil := range map[string]func(p *picture, n2 *topology.Reported){
