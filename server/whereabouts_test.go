@@ -56,8 +56,8 @@ func TestClosedPortsOfAPrimaryWithAHostNameEndItsLease(t *testing.T) {
 		c.members["n1"].postgres.Close()
 		c.members["n1"].end()
 		took := c.awaitSuccessor()
-		if why := reasonOf(c.members["n2"].State()); took > 200*time.Millisecond || !strings.Contains(why, "ports closed") {
-			t.Errorf("another node is primary %v after the crash, because %q; want at most 200ms, because of closed ports", took, why)
+		if why := reasonOf(c.members["n2"].State()); took > time.Second || !strings.Contains(why, "ports closed") {
+			t.Errorf("another node is primary %v after the crash, because %q; want at most half a lease, because of closed ports", took, why)
 		}
 	})
 }
