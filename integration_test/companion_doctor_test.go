@@ -274,6 +274,6 @@ func (p *doctorCluster) noHints(n *companions.Node) {
 	i.Release()
 	pgtest.OK(p.t, n.Start())
 	p.finds("wal_log_hints off", "no_rewind "+n.Name, "pending_restart "+n.Name) // the companion has turned it on for the next start
-	pgtest.OK(p.t, n.StopPostgres(pgtest.Context(p.t), pgctl.Fast)) // the companion starts it
+	pgtest.OK(p.t, n.StopPostgres(pgtest.Context(p.t), pgctl.Fast))              // the companion starts it
 	p.finds("wal_log_hints on")
 }
