@@ -11,17 +11,41 @@ import (
 	"github.com/heliosdb/helios/pool"
 )
 
+// dialAsBehindAPooler returns a direct connection that behaves as behind a pooler without prepared statements.
+func dialAsBehindAPooler(t *testing.T, n *pgtest.Node) *pool.Conn {
+	t.Helper()
+	config, err := pgx.ParseConfig(n.DSN())
+	pgtest.OK(t, err)
+	path := &paths.Path{Pooler: paths.Pooler{Found: true, Shares: true, Unnamed: true}}
+	conn, err := pool.Dial(pgtest.Context(t), pool.DialOptions{Config: config, Traffic: new(pool.Traffic), Path: path})
+	pgtest.OK(t, err)
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// A group that gives up reuses its memory at once, and its answers are read in the background.
+func TestTheAnswersToABatchAreReadAfterItsMemoryIsReused(t *testing.T) {
+	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	conn := dialAsBehindAPooler(t, c.Primary())
+	p, err := conn.Prepare(ctx, "SELECT 1", false)
+	pgtest.OK(t, err)
+	var bound pool.Bound
+	pgtest.OK(t, bound.Encode(conn, p, nil, nil))
+	batch := []*pool.Bound{&bound, &bound}
+	call := conn.NewCall()
+	call.Batch = batch
+	pgtest.OK(t, conn.Send(ctx))
+	clear(batch)
+	if err := conn.Drain(ctx); err != nil || !call.Completed || !conn.Clean() {
+		t.Errorf("Drain = %v; completed %v, clean %v", err, call.Completed, conn.Clean())
+	}
+}
+
 // A pooler may pass a read to a session in which the proof is not prepared. DEALLOCATE ALL has the same effect on a
 // direct connection, at a moment that the test chooses.
 func TestAReadSucceedsInASessionThatLacksTheProof(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
-	ctx := pgtest.Context(t)
-	config, err := pgx.ParseConfig(c.Primary().DSN())
-	pgtest.OK(t, err)
-	path := &paths.Path{Pooler: paths.Pooler{Found: true, Shares: true, Unnamed: true}}
-	conn, err := pool.Dial(ctx, pool.DialOptions{Config: config, Traffic: new(pool.Traffic), Path: path})
-	pgtest.OK(t, err)
-	defer conn.Close()
+	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	conn := dialAsBehindAPooler(t, c.Primary())
 	run := func(text string) {
 		conn.NewCall().Text = text
 		pgtest.OK(t, nodes.Exchange(ctx, conn))

@@ -24,7 +24,7 @@ type Call struct {
 	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, in its own transaction
 	Begin       string    // the BEGIN of a transaction; "" for none
 	Main        *Prepared // the application's statement, for which Bind was called; nil if there is none
-	Batch       []*Bound  // instead of Main: several statements, executed in one transaction
+	Batch       []*Bound  // instead of Main: several statements, executed in one transaction; not read after Send
 	Text        string    // instead of Main: a text with several statements, for the simple protocol
 	Look        bool      // send HelperSight
 	Identify    bool      // send HelperIdentity

@@ -83,8 +83,9 @@ type Conn struct {
 	out        outbox      // messages for the next flush
 
 	call     Call
-	snapshot []byte // buffer of call.Snapshot
-	tag      []byte // buffer of call.Tag
+	snapshot []byte      // buffer of call.Snapshot
+	tag      []byte      // buffer of call.Tag
+	batch    []*Prepared // of call.Batch, whose memory the caller may reuse after Send
 	watch    watch
 	limit    limit
 	writing  bool           // whether a goroutine was started to send a large batch

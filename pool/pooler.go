@@ -84,7 +84,7 @@ func (c *Conn) running() *Prepared {
 	case stepMain:
 		return r.Main
 	case stepBatch:
-		return r.Batch[len(r.Batch)-r.left].Prepared
+		return c.batch[len(c.batch)-r.left]
 	default:
 		return nil
 	}

@@ -272,8 +272,10 @@ func (c *Conn) parseHelper(h Helper) {
 // sendBatch sends the statements of a batch.
 func (c *Conn) sendBatch(r *Call) {
 	c.add(r, step{kind: stepBatch})
-	r.left = len(r.Batch)
+	clear(c.batch)
+	r.left, c.batch = len(r.Batch), c.batch[:0]
 	for _, b := range r.Batch {
+		c.batch = append(c.batch, b.Prepared)
 		c.out.buf = append(c.out.buf, b.messages...)
 		r.size += len(b.messages)
 	}
