@@ -71,7 +71,7 @@ func (p Pooler) Refuse(what string) error {
 	if p.Assumed {
 		remedy += "; if the pooler is in session mode, add pooler=session"
 	}
-	return fmt.Errorf("%s is refused behind %s: %w: %s", what, p, ErrNeedsSession, remedy)
+	return fmt.Errorf("refused behind %s (%s): %w: %s", p, what, ErrNeedsSession, remedy)
 }
 
 // Guard changes config for a connection that the application may use through pgx. pgx then executes no statement of
