@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"database/sql"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +16,20 @@ import (
 // BenchmarkBehindPgBouncer reports the throughput of helios as a multiple of that of pgx under database/sql, both behind
 // the same poolers in transaction mode. They take turns, and the result is the median of the ratios.
 func BenchmarkBehindPgBouncer(b *testing.B) {
-	const clients, calls = 8, 50
+	const mostClients = 16
+	workloads := []struct {
+		name string
+		call func(db *sql.DB, id int) error
+	}{
+		{"read", func(db *sql.DB, id int) error {
+			var name string
+			return db.QueryRow("SELECT id, name FROM t WHERE id = $1", id).Scan(&id, &name)
+		}},
+		{"write", func(db *sql.DB, id int) error {
+			_, err := db.Exec("UPDATE t SET name = name WHERE id = $1", id)
+			return err
+		}},
+	}
 	for _, tt := range []struct {
 		name, mode string // pgx needs another exec mode if the pooler does not track prepared statements
 		pooler     fronts.PgBouncer
@@ -28,34 +42,39 @@ func BenchmarkBehindPgBouncer(b *testing.B) {
 		ours := openDSN(b, "helios://postgres@"+strings.Join(addrs, ",")+"/postgres?sslmode=disable")
 		theirs, err := sql.Open("pgx", "postgres://postgres@"+addrs[0]+"/postgres?sslmode=disable&default_query_exec_mode="+tt.mode)
 		pgtest.OK(b, err)
-		theirs.SetMaxIdleConns(clients)
-		ours.SetMaxIdleConns(clients)
+		theirs.SetMaxIdleConns(mostClients)
+		ours.SetMaxIdleConns(mostClients)
 		b.Cleanup(func() { theirs.Close() })
 		exec(b, b.Context(), ours, "CREATE TABLE t AS SELECT id, 'name ' || id AS name FROM generate_series(0, 999) id; ALTER TABLE t ADD PRIMARY KEY (id)")
-		for workload, text := range map[string]string{"read": "SELECT id, name FROM t WHERE id = $1", "write": "UPDATE t SET name = name WHERE id = $1"} {
-			turn := func(db *sql.DB) float64 {
-				var running sync.WaitGroup
-				begun := time.Now()
-				for client := range clients {
-					running.Go(func() {
-						for i := range calls {
-							if _, err := db.Exec(text, client*calls+i); err != nil {
-								b.Error(err)
-							}
-						}
-					})
-				}
-				running.Wait()
-				return time.Since(begun).Seconds()
+		for _, w := range workloads {
+			for _, clients := range []int{1, 8, mostClients} {
+				b.Run(fmt.Sprintf("pgbouncer=%s/workload=%s/clients=%d", tt.name, w.name, clients), func(b *testing.B) {
+					var ratios []float64
+					for b.Loop() {
+						ratios = append(ratios, timeOfTurn(b, theirs, clients, w.call)/timeOfTurn(b, ours, clients, w.call))
+					}
+					slices.Sort(ratios)
+					b.ReportMetric(ratios[len(ratios)/2], "x-pgx")
+				})
 			}
-			b.Run("pgbouncer="+tt.name+"/workload="+workload, func(b *testing.B) {
-				var ratios []float64
-				for b.Loop() {
-					ratios = append(ratios, turn(theirs)/turn(ours))
-				}
-				slices.Sort(ratios)
-				b.ReportMetric(ratios[len(ratios)/2], "x-pgx")
-			})
 		}
 	}
+}
+
+// timeOfTurn returns the seconds that the clients need for 50 calls each.
+func timeOfTurn(b *testing.B, db *sql.DB, clients int, call func(db *sql.DB, id int) error) float64 {
+	const calls = 50
+	var running sync.WaitGroup
+	begun := time.Now()
+	for client := range clients {
+		running.Go(func() {
+			for i := range calls {
+				if err := call(db, client*calls+i); err != nil {
+					b.Error(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return time.Since(begun).Seconds()
 }

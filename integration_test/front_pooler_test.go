@@ -2,6 +2,9 @@ package integration_test
 
 import (
 	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/heliosdb/helios"
@@ -41,6 +44,48 @@ func TestColumnsMayChangeBehindAPooler(t *testing.T) {
 			}
 			pgtest.OK(t, rows.Close())
 		}
+	}
+}
+
+// Fewer clients than connections. Reads of one transaction have the same now().
+func TestFewReadersShareRoundTripsBehindAPooler(t *testing.T) {
+	const clients = 8
+	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	skipWithTLS(t, c)
+	ctx := pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t AS SELECT generate_series(0, 7) AS id, 0 AS n"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	for _, pooler := range []fronts.PgBouncer{{}, {Old: true}} {
+		db := openDSN(t, "helios://postgres@"+strings.Join(startPoolers(t, pooler, nodeAddrs(c.Nodes)), ",")+"/postgres?sslmode=disable&pool_max_conns=20")
+		db.SetMaxIdleConns(clients)
+		round := 0
+		await(t, "a round with 20 reads in groups", func() bool {
+			var running sync.WaitGroup
+			var transactions sync.Map
+			var shared atomic.Int64
+			round++
+			for id := range clients {
+				running.Go(func() {
+					own := helios.WithSession(ctx, helios.NewSession())
+					_, err := db.ExecContext(own, "UPDATE t SET n = $1 WHERE id = $2", round, id)
+					for i := 0; i < 20 && err == nil; i++ {
+						var n int
+						var now string
+						if err = db.QueryRowContext(own, "SELECT n, now() FROM t WHERE id = $1", id).Scan(&n, &now); err == nil && n != round {
+							err = fmt.Errorf("a read finds %d, want %d", n, round)
+						}
+						if _, seen := transactions.LoadOrStore(now, nil); seen {
+							shared.Add(1)
+						}
+					}
+					if err != nil {
+						t.Errorf("%+v: %v", pooler, err)
+					}
+				})
+			}
+			running.Wait()
+			return shared.Load() >= 20 || t.Failed()
+		})
 	}
 }
 

@@ -1,8 +1,8 @@
 // Package share lets concurrent reads share round trips.
 //
-// A node is crowded if it has more statements than connections. Reads for such a node form a group. The
-// first read is the leader: its caller waits for a connection, and then sends all reads that have joined,
-// with one Sync. There is no central sender, and several groups run at the same time.
+// A node is crowded if it has more statements than connections, or concurrent ones behind a pooler. Reads
+// for such a node form a group. The first read is the leader: its caller waits for a connection, and then sends
+// all reads that have joined, with one Sync. There is no central sender, and several groups run at the same time.
 //
 //	sharer.go   Sharer.Do, which a caller of a read calls
 //	texts.go    which texts have been fast and small

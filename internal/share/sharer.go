@@ -26,8 +26,13 @@ func New(set *nodes.Set, conns int, schema func() uint64) *Sharer {
 	return &Sharer{nodes: set, conns: max(conns, 1), schema: schema}
 }
 
-// Crowded reports whether n has so many statements that one more would wait for a connection.
-func (s *Sharer) Crowded(n *nodes.Node) bool { return n.Running() >= s.conns }
+// Crowded reports whether n has so many statements that one more would wait for a connection. Behind a
+// pooler, one other statement is enough: each round trip there carries a proof, and wakes one more process.
+// Such a group takes only the reads that are ready, and waits for no other.
+func (s *Sharer) Crowded(n *nodes.Node) bool {
+	running := n.Running()
+	return running >= s.conns || running > 0 && n.Path().Shares()
+}
 
 // A Caller encodes the arguments of a read and keeps its rows. The goroutine of the leader calls it. After an
 // error or a panic, only this read has no answer.
