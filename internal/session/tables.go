@@ -17,13 +17,14 @@ const slots = 4093
 // A position only needs to be an upper bound. So it may be one of an older timeline: readers take the lower of it
 // and the session's own position.
 type ByTable struct {
-	all    slot // for writes that may affect every table
-	tables [slots]slot
-
 	mu        sync.Mutex
 	open      []*slot // guarded by mu; those with a write whose position is not known
 	located   uint64  // guarded by mu; the highest first argument of locate
 	locatedAt uint64  // guarded by mu; the position that covers it
+
+	// These come last, because the garbage collector scans a value up to its last pointer.
+	all    slot // for writes that may affect every table
+	tables [slots]slot
 }
 
 type slot struct {

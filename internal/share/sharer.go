@@ -15,9 +15,9 @@ type Sharer struct {
 	nodes  *nodes.Set
 	conns  int           // maximum number of connections to a node
 	schema func() uint64 // the version for pool.Conn.Schema
-	texts  texts
-	lines  sync.Map  // from *nodes.Node to *line
-	groups sync.Pool // of unused *group
+	lines  sync.Map      // from *nodes.Node to *line
+	groups sync.Pool     // of unused *group
+	texts  texts         // last, because the garbage collector scans a value up to its last pointer
 }
 
 // New returns a sharer for nodes with at most conns connections each. The result of schema changes when
