@@ -26,8 +26,9 @@ func (s *Set) heard(o *topology.Observation) {
 	}
 }
 
-// apply makes the routes for a new view and acts on what has changed.
-func (s *Set) apply(old, view *topology.View) {
+// apply makes the routes for a new view and acts on what has changed. The board calls it, but only later if
+// another goroutine is delivering a change. So a caller that needs its own change in the routes calls it too.
+func (s *Set) apply(view *topology.View) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if view.Version <= s.applied {
@@ -43,10 +44,10 @@ func (s *Set) apply(old, view *topology.View) {
 	after := s.routes.Load()
 	for i := range view.Nodes {
 		if n := s.nodes[view.Nodes[i].Name]; n != nil {
-			s.followNodeLocked(n, nodeNear(old, i, n.name), &view.Nodes[i])
+			s.followNodeLocked(n, nodeNear(before.View, i, n.name), &view.Nodes[i])
 		}
 	}
-	s.followEpochLocked(old, view)
+	s.followEpochLocked(before.View, view)
 	s.followPrimaryLocked(before, after)
 }
 

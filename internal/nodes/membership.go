@@ -37,7 +37,9 @@ func (s *Set) add(a Address, onlyReported bool) error {
 		declared := s.declareLocked(a)
 		s.nodes[a.Name].onlyReported = onlyReported
 		s.mu.Unlock()
-		return s.board.Add(declared)
+		err = s.board.Add(declared)
+		s.apply(s.board.Peek())
+		return err
 	}
 	s.mu.Unlock()
 	return err
@@ -114,9 +116,10 @@ func (s *Set) takeOut(n *Node) error {
 	if err := s.board.Remove(n.name); err != nil {
 		return err
 	}
+	s.apply(s.board.Peek())
 	s.mu.Lock()
 	delete(s.nodes, n.name)
-	s.rebuildLocked(s.board.Peek())
+	s.rebuildLocked(s.View())
 	s.mu.Unlock()
 	if n.down.Load() {
 		n.pool.Fence(fault.Unsent(n.name, errors.New("node is down and was removed from the cluster")))

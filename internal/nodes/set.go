@@ -80,7 +80,7 @@ func New(cfg Config) *Set {
 	if cfg.SleepAfter > 0 {
 		s.sleeper = &sleeper{set: s, after: cfg.SleepAfter, alarm: make(chan struct{}, 1)}
 	}
-	s.board.OnChange(s.apply)
+	s.board.OnChange(func(_, view *topology.View) { s.apply(view) })
 	s.rebuildLocked(s.board.Peek())
 	return s
 }
