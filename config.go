@@ -170,7 +170,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.TextVar(&c.Retry, "retry", c.Retry, "whether the driver sends statements again that certainly had no effect: `safe | off`")
 	fs.TextVar(&c.Resolve, "resolve", c.Resolve, "for which writes the driver finds out the outcome if the answer to the commit was lost: `transactions | all | off`")
 	fs.TextVar(&c.Pooler, "pooler", c.Pooler, "the mode of a pooler that does not tell it: `auto | session | transaction`")
-	fs.TextVar(&c.ShareReads, "share_reads", c.ShareReads, "whether small reads that would wait for a connection are sent together: `on | off`")
+	fs.TextVar(&c.ShareReads, "share_reads", c.ShareReads, "whether concurrent small reads are sent together: `on | off`")
 	fs.Var((*nameList)(&c.ReadFunctions), "read_functions", "functions of the application that only read, even if the catalog says otherwise: `price_of,app.report`")
 	fs.Var((*nameList)(&c.WriteFunctions), "write_functions", "functions of the application that must run on the primary, even if the catalog says otherwise: `audit,app.next_number`")
 	fs.TextVar(&c.TargetSessionAttrs, sessionAttrsKey, c.TargetSessionAttrs, "which nodes may be used, as in libpq: `any | read-write | read-only | primary | standby | prefer-standby`")
