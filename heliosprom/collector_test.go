@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -127,8 +128,10 @@ type other struct{ driver.Driver }
 
 func (other) Open(string) (driver.Conn, error) { return nil, errors.New("not here") }
 
+var registerOther = sync.OnceFunc(func() { sql.Register("other", other{}) })
+
 func TestAnotherDriverIsRefused(t *testing.T) {
-	sql.Register("other", other{})
+	registerOther()
 	db, err := sql.Open("other", "")
 	if err != nil {
 		t.Fatal(err)

@@ -126,8 +126,12 @@ func TestARestartedNodeSoonKnowsTheState(t *testing.T) {
 			c.await("the state on the node", func() bool { return has(restarted.State(), number) })
 			// The transport waits up to a second for answers that were pending when the node was
 			// closed.
-			if took := time.Since(back); took > time.Second+4*heartbeatInterval {
-				t.Errorf("after %v away, the node had the state in %v, want 1.8 s at most", gone, took)
+			limit := time.Second + 4*heartbeatInterval
+			if gone < heartbeatInterval { // the leader may not notice the absence before raft's own check
+				limit += 2 * raftCommitInterval
+			}
+			if took := time.Since(back); took > limit {
+				t.Errorf("after %v away, the node had the state in %v, want %v at most", gone, took, limit)
 			}
 		}
 	})
