@@ -32,6 +32,9 @@ var NewRaftLog = newRaftLog
 // RepeatAfter is the time after which a warning is repeated.
 const RepeatAfter = repeatAfter
 
+// RaftCommitInterval is half of the longest time until raft itself checks a follower.
+const RaftCommitInterval = raftCommitInterval
+
 // Target returns an address with the name of the intended node.
 func Target(name, addr string) raft.ServerAddress {
 	return target(raft.ServerID(name), raft.ServerAddress(addr))

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/heliosdb/helios/failover/consensus"
 )
 
 // heartbeatInterval is the interval between heartbeats of a leader in these tests.
@@ -128,7 +130,7 @@ func TestARestartedNodeSoonKnowsTheState(t *testing.T) {
 			// closed.
 			limit := time.Second + 4*heartbeatInterval
 			if gone < heartbeatInterval { // the leader may not notice the absence before raft's own check
-				limit += 2 * raftCommitInterval
+				limit += 2 * consensus.RaftCommitInterval
 			}
 			if took := time.Since(back); took > limit {
 				t.Errorf("after %v away, the node had the state in %v, want %v at most", gone, took, limit)
