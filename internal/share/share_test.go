@@ -40,6 +40,8 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 		{"fast once more", func() { text.owe(-1) }, 0},
 		{"doubted twice", func() { text.doubt(); text.doubt() }, owedAtFirst},
 		{"harmful, then doubted", func() { text.owe(owedForHarm); text.doubt() }, owedForHarm},
+		{"slow once", text.delayed, owedForDelay},
+		{"harmful, then slow again", func() { text.owe(owedForHarm); text.owe(-100); text.delayed() }, owedForHarm},
 		{"harmful for a long time", func() { text.owe(1 << 20) }, mostOwed},
 	} {
 		if step.change(); runs() != step.want {

@@ -214,7 +214,7 @@ func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
 	case conn.Received()-w.received > smallSize, slow && w.suspect:
 		w.text.owe(owedForHarm)
 	case slow:
-		w.text.owe(owedForDelay)
+		w.text.delayed()
 	case fast && w.answered:
 		w.text.owe(-1)
 	}

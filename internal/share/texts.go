@@ -102,6 +102,17 @@ func (t text) owe(n int) { t.change(func(owed int) int { return min(max(owed+n, 
 // doubt makes the text owe at least as much as a new one.
 func (t text) doubt() { t.change(func(owed int) int { return max(owed, owedAtFirst) }) }
 
+// delayed records a slow execution without a group. If the text still owes for harm, it owes all of that again.
+// Otherwise a text that is slow once in a hundred times would be trusted, and delay a group, again and again.
+func (t text) delayed() {
+	t.change(func(owed int) int {
+		if owed > owedForHarm/2 {
+			return max(owed, owedForHarm)
+		}
+		return owed + owedForDelay
+	})
+}
+
 func (t text) change(f func(owed int) int) {
 	for {
 		entry, old, owed := t.find()
