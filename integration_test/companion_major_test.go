@@ -68,7 +68,7 @@ func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
 	}
 	c.awaitWarning(primary.Name, "paused")
 	c.pause(false)
-	if b := c.awaitWarning(primary.Name, "was upgraded", "to keep the upgrade"); b.Epoch != epoch+1 {
+	if b := c.awaitWarning(primary.Name, "has no failover", "was upgraded", "to keep the upgrade"); b.Epoch != epoch+1 {
 		t.Errorf("the cluster is in epoch %d, want %d: no node may have been elected", b.Epoch, epoch+1)
 	}
 
