@@ -34,6 +34,7 @@ func TestNoOtherDirectoryIsTriedWithHELIOSPGBIN(t *testing.T) {
 		t.Skip(err)
 	}
 	t.Setenv("HELIOS_PG_BIN", found.Dir)
+	found.Searched = false
 	if got, err := FindBinaries(); got != found || err != nil {
 		t.Errorf("FindBinaries with HELIOS_PG_BIN=%s = %v, %v; want %v", found.Dir, got, err, found)
 	}
