@@ -23,18 +23,6 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// runAll executes statements on one connection to a node.
-func runAll(t *testing.T, n *companions.Node, statements ...string) {
-	t.Helper()
-	conn := connectTo(t, n)
-	defer conn.Close(context.Background())
-	for _, sql := range statements {
-		if _, err := conn.Exec(pgtest.Context(t), sql); err != nil {
-			t.Fatalf("%s: %s: %v", n.Name, sql, err)
-		}
-	}
-}
-
 // awaitHealthRoute returns when a health route of the node answers with the status, and a reason that
 // contains the text.
 func awaitHealthRoute(t *testing.T, n *companions.Node, path string, status int, reason string) {
@@ -137,20 +125,20 @@ func TestTheDoctorFindsWrongAndDifferentConfigurations(t *testing.T) {
 	awaitFinding(t, c, "hba_differs", replica, primary.Name)
 	restore()
 
-	runAll(t, replica, "ALTER SYSTEM SET shared_preload_libraries = absent, plpgsql")
+	execOn(t, replica, "ALTER SYSTEM SET shared_preload_libraries = absent, plpgsql")
 	refusesSwitchover(t, c, "", "absent does not exist")
-	runAll(t, replica, "ALTER SYSTEM RESET shared_preload_libraries")
+	execOn(t, replica, "ALTER SYSTEM RESET shared_preload_libraries")
 
-	runAll(t, primary, "ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
+	execOn(t, primary, "ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
 	await(t, "a read-only primary to be reported or corrected", func() bool {
 		auto, err := os.ReadFile(filepath.Join(primary.Dir, "postgresql.auto.conf"))
 		pgtest.OK(t, err)
 		return !strings.Contains(string(auto), "read_only") || hasFinding(t, c, "read_only", primary, "postgresql.auto.conf")
 	})
-	runAll(t, primary, "ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
+	execOn(t, primary, "ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
 	awaitNoProblem(t, c)
 
-	runAll(t, replica, "ALTER SYSTEM SET max_connections = 123")
+	execOn(t, replica, "ALTER SYSTEM SET max_connections = 123")
 	pgtest.OK(t, replica.StopPostgres(pgtest.Context(t), pgctl.Fast))
 	awaitFinding(t, c, "limits_differ", replica, "max_connections is 123")
 }
@@ -168,7 +156,7 @@ func TestTheDoctorFindsLoginsThatNoLongerWork(t *testing.T) {
 	}
 	restore := editHBA(t, primary, func(rules string) string { return "host postgres all all reject\n" + rules })
 	run("SELECT pg_reload_conf()")
-	runAll(t, replica, "SELECT pg_reload_conf()") // the replica then tests its logins at once
+	execOn(t, replica, "SELECT pg_reload_conf()") // the replica then tests its logins at once
 	awaitFinding(t, c, "login_refused", replica, "pg_hba.conf rejects")
 	restore()
 	if primary.TLS() != nil {
@@ -224,7 +212,7 @@ func TestAReplicaWithALongQueryIsPromoted(t *testing.T) {
 	old := primaryOf(t, c)
 	execOn(t, old, "CREATE TABLE held AS SELECT 1 AS n")
 	for _, n := range replicaNodes(c, old) {
-		runAll(t, n, "ALTER SYSTEM SET max_standby_streaming_delay = -1", "ALTER SYSTEM SET max_standby_archive_delay = -1", "SELECT pg_reload_conf()")
+		execOn(t, n, "ALTER SYSTEM SET max_standby_streaming_delay = -1", "ALTER SYSTEM SET max_standby_archive_delay = -1", "SELECT pg_reload_conf()")
 		conn := connectTo(t, n)
 		defer conn.Close(context.Background())
 		await(t, n.Name+" to have the table", func() bool {
@@ -244,7 +232,7 @@ func TestADelayedReplicaIsShownAsSuch(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
 	old := primaryOf(t, c)
 	next, delayed := replicaNodes(c, old)[0], replicaNodes(c, old)[1]
-	runAll(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
+	execOn(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
 	refusesSwitchover(t, c, delayed.Name, "recovery_min_apply_delay")
 	execOn(t, old, "CREATE TABLE late ()")
 	await(t, "a switchover", func() bool {
@@ -262,7 +250,7 @@ func TestADelayedReplicaIsShownAsSuch(t *testing.T) {
 	pgtest.OK(t, old.Kill())
 	awaitHealthRoute(t, next, "/primary", http.StatusServiceUnavailable, "commits wait")
 	awaitFinding(t, c, "commits_wait", next, "too few")
-	runAll(t, delayed, "ALTER SYSTEM RESET recovery_min_apply_delay", "SELECT pg_reload_conf()")
+	execOn(t, delayed, "ALTER SYSTEM RESET recovery_min_apply_delay", "SELECT pg_reload_conf()")
 	awaitHealthRoute(t, next, "/primary", http.StatusOK, "")
 	awaitHealthRoute(t, delayed, "/replica", http.StatusOK, "")
 }

@@ -81,7 +81,7 @@ func TestADelayedMemberKeepsReceivingAndIsPromotedByForce(t *testing.T) {
 		})
 	}
 	switchTo(n2)
-	runAll(t, n2, "INSERT INTO late VALUES (2)", "SELECT pg_switch_wal()", "INSERT INTO late VALUES (3)")
+	execOn(t, n2, "INSERT INTO late VALUES (2)", "SELECT pg_switch_wal()", "INSERT INTO late VALUES (3)")
 	awaitReceived(t, c, n2, delayed)
 
 	pgtest.OK(t, delayed.Kill())
@@ -110,7 +110,7 @@ func TestADelayedMemberKeepsReceivingAndIsPromotedByForce(t *testing.T) {
 func TestADelayedReplicaIsPromotedOnlyByForce(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	old, delayed := c.Node("n1"), c.Node("n2")
-	runAll(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
+	execOn(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
 	awaitBulletin(t, c, "the delay is reported", func(b *topology.Bulletin) bool { return reportedIn(b, delayed).ApplyDelay == "1h" })
 	refusesSwitchover(t, c, delayed.Name, "delayed by 1h")
 	execOn(t, old, "CREATE TABLE late AS SELECT 1 AS n")

@@ -78,7 +78,7 @@ func TestAPrimaryThatRefusesEverySessionIsReplaced(t *testing.T) {
 			pgtest.OK(t, syscall.Kill(postmasterOf(t, n), syscall.SIGTERM))
 		},
 		"library that sessions cannot load": func(t *testing.T, n *companions.Node) {
-			runAll(t, n, "ALTER SYSTEM SET session_preload_libraries = absent", "SELECT pg_reload_conf()")
+			execOn(t, n, "ALTER SYSTEM SET session_preload_libraries = absent", "SELECT pg_reload_conf()")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
