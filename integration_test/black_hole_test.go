@@ -89,8 +89,7 @@ func TestFailoverFromAPrimaryInABlackHole(t *testing.T) {
 	closeAll()
 	tally := all.audit(t, "black hole", next)
 	onlyKinds(t, tally, "ok", "outcome unknown", "not committed", "session lost")
-	left, err := pgtest.Value[int](ctx, old, "SELECT count(*) FROM once WHERE id >= $1", began)
-	pgtest.OK(t, err)
+	left := valueOf[int](t, ctx, old, "SELECT count(*) FROM once WHERE id >= $1", began)
 	if left > 0 {
 		t.Errorf("the old primary has %d rows of calls that began after it was reachable again, want 0", left)
 	}
@@ -100,8 +99,7 @@ func TestFailoverFromAPrimaryInABlackHole(t *testing.T) {
 // primary.
 func committedOrNot(t testing.TB, result error, next *pgtest.Node) {
 	t.Helper()
-	rows, err := pgtest.Value[int](pgtest.Context(t), next, "SELECT count(*) FROM aside WHERE n = 1")
-	pgtest.OK(t, err)
+	rows := valueOf[int](t, pgtest.Context(t), next, "SELECT count(*) FROM aside WHERE n = 1")
 	switch {
 	case result == nil && rows != 1:
 		t.Error("Commit in a black hole succeeded, but the new primary does not have the row")
@@ -120,8 +118,7 @@ func openTransactions(t testing.TB, db *sql.DB, n int) []*sql.Tx {
 	exec(t, pgtest.Context(t), db, "CREATE TABLE IF NOT EXISTS aside (n int)")
 	all := make([]*sql.Tx, n)
 	for i := range all {
-		tx, err := db.BeginTx(context.Background(), nil)
-		pgtest.OK(t, err)
+		tx := beginTx(t, context.Background(), db, nil)
 		exec(t, pgtest.Context(t), tx, "INSERT INTO aside VALUES ($1)", i+1)
 		all[i] = tx
 	}
@@ -191,7 +188,7 @@ func TestReadsLeaveAReplicaInABlackHole(t *testing.T) {
 	pgtest.OK(t, silent.Proxy.Heal())
 	awaitReads(t, known, silent, 100)
 	t.Logf("FIGURES silent replica: it took reads again %v after it fell silent", time.Since(swallowed).Round(time.Millisecond))
-	readers.stop(t)
+	readers.succeeded(t, "reads")
 }
 
 // A silence shorter than the probe timeout delays statements and has no other effect.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // modulePath is the module that applications require.
@@ -156,8 +157,7 @@ func (r *release) install(t *testing.T, dsn string) {
 	r.env = append(slices.Clip(env), "GOBIN="+bin, "DSN="+dsn)
 	defer func() { r.env = env }()
 
-	source, err := os.ReadFile("testdata/application/main.go")
-	pgtest.OK(t, err)
+	source := must.ReadFile(t, "testdata/application/main.go")
 	pgtest.OK(t, os.WriteFile(filepath.Join(dir, "main.go"), source, 0o644))
 	r.goes(t, dir, "get", modulePath+"@"+r.version)
 	if answer := r.run(t, dir, "go", "run", "."); answer != "42" {

@@ -364,8 +364,7 @@ func listed(counts map[string]int) string {
 func partsOf(t testing.TB, n *pgtest.Node) map[int]map[int]int {
 	t.Helper()
 	ctx := pgtest.Context(t)
-	pgtest.OK(t, n.Await(ctx, `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
-		WHERE backend_type = 'client backend' AND application_name <> 'pgtest')`))
+	pgtest.OK(t, n.Await(ctx, noDriverConnections))
 	found, err := n.Conn(t).Query(ctx, "SELECT id, part, count(*) FROM once GROUP BY id, part")
 	pgtest.OK(t, err)
 	defer found.Close()

@@ -21,19 +21,7 @@ func TestACancelledStatementEndsOnTheServerAndKeepsItsConnection(t *testing.T) {
 	db := open(t, c, "pool_max_conns=1")
 	known := clusterOf(t, db)
 	ctx := helios.Primary(pgtest.Context(t))
-	pid := value[int](t, ctx, db, "SELECT pg_backend_pid()")
-	for range 5 {
-		short, cancel := context.WithTimeout(ctx, 30*time.Millisecond)
-		_, err := db.ExecContext(short, "SELECT pg_sleep(555)")
-		cancel()
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("a statement whose deadline passed = %v, want DeadlineExceeded", err)
-		}
-		pgtest.OK(t, c.Primary().Await(ctx, noSleepRuns))
-		if got := value[int](t, ctx, db, "SELECT pg_backend_pid()"); got != pid {
-			t.Fatalf("the next statement ran on backend %d, want %d as before", got, pid)
-		}
-	}
+	pid := cancelOften(t, c, db)
 
 	s := conn(t, db) // a session with state must keep its connection too
 	exec(t, ctx, s, "SET work_mem = '6MB'")

@@ -63,11 +63,9 @@ func TestUnusualNamesAreNotTakenForHarmless(t *testing.T) {
 	awaitRoute(t, ctx, db, "SELECT * FROM t148.own", "replica", "")
 
 	onReplica := func(query string) bool { // in a read-only transaction with the path of a tenant
-		tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
 		defer tx.Rollback()
-		_, err = tx.ExecContext(ctx, "SELECT set_config('search_path', $1, true)", "t149")
-		pgtest.OK(t, err)
+		exec(t, ctx, tx, "SELECT set_config('search_path', $1, true)", "t149")
 		return value[bool](t, ctx, tx, query)
 	}
 	await(t, "a tenant's table on the replica", func() bool { return onReplica("SELECT pg_is_in_recovery() FROM (SELECT count(*) FROM own) n") })
@@ -84,11 +82,9 @@ func TestALockedTableDoesNotDelayLookUps(t *testing.T) {
 		ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (i > 0)`))
 	other, db := open(t, c), open(t, c)
 	awaitRoute(t, ctx, db, "SELECT 1", "replica", "")
-	tx, err := other.BeginTx(ctx, nil)
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, other, nil)
 	defer tx.Rollback()
-	_, err = tx.ExecContext(ctx, "LOCK t, v, w")
-	pgtest.OK(t, err)
+	exec(t, ctx, tx, "LOCK t, v, w")
 	awaitRoute(t, ctx, db, "SELECT * FROM v", "replica", "")
 	awaitRoute(t, ctx, db, "SELECT * FROM w", "primary", "relation w uses pg_try_advisory_lock")
 }

@@ -77,8 +77,7 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 	}
 	for _, tt := range tests {
 		awaitRoute(t, ctx, db, tt.query, tt.role, tt.reason)
-		_, err := db.ExecContext(ctx, tt.query)
-		pgtest.OK(t, err)
+		exec(t, ctx, db, tt.query)
 	}
 	pgtest.OK(t, c.Primary().Exec(ctx, "CHECKPOINT")) // the next read may need WAL that is not flushed yet
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
@@ -86,8 +85,7 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 		t.Error("a function that only reads was executed on the primary")
 	}
 
-	_, err := db.ExecContext(ctx, "ALTER FUNCTION app.price(int) VOLATILE")
-	pgtest.OK(t, err)
+	exec(t, ctx, db, "ALTER FUNCTION app.price(int) VOLATILE")
 	if got := value[bool](t, ctx, db, "SELECT pg_is_in_recovery() AND app.price(1) = 1"); got {
 		t.Error("a function was executed on a replica after this program had made it volatile")
 	}

@@ -49,8 +49,7 @@ func TestCloseEndsAllGoroutinesAndConnections(t *testing.T) {
 			exec(t, ctx, s, "SET work_mem = '5MB'")
 		},
 		"with a transaction open": func(t *testing.T, ctx context.Context, db *sql.DB) {
-			tx, err := db.BeginTx(ctx, nil)
-			pgtest.OK(t, err)
+			tx := beginTx(t, ctx, db, nil)
 			exec(t, ctx, tx, "CREATE TABLE never (n int)")
 		},
 		"with rows open": func(t *testing.T, ctx context.Context, db *sql.DB) {
@@ -110,8 +109,7 @@ func TestCloseEndsStatementsUnderWay(t *testing.T) {
 	await(t, "all statements to run", func() bool {
 		asleep = 0
 		for _, n := range c.Nodes {
-			count, err := pgtest.Value[int](ctx, n, "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%pg_sleep(50)%' AND wait_event = 'PgSleep'")
-			pgtest.OK(t, err)
+			count := valueOf[int](t, ctx, n, "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%pg_sleep(50)%' AND wait_event = 'PgSleep'")
 			asleep += count
 		}
 		return asleep == 12

@@ -3,10 +3,7 @@ package integration_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"testing"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
@@ -46,7 +43,7 @@ func TestACommitThatFailsIsToldAsTheFailureOfItsStatement(t *testing.T) {
 		db := open(t, c, params...)
 		for name, run := range ways {
 			err := run(pgtest.Context(t), db)
-			if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "23505" {
+			if code(err) != "23505" {
 				t.Errorf("%s with %v = %v, want a unique violation (23505)", name, params, err)
 			}
 		}

@@ -46,13 +46,9 @@ func TestAllNodesGetNewAddresses(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	markClusterData(t, c)
 	restart := func(change func()) {
-		for _, n := range c.Nodes {
-			pgtest.OK(t, n.Kill())
-		}
+		onEach(t, c.Nodes, (*companions.Node).Kill)
 		change()
-		for _, n := range c.Nodes {
-			pgtest.OK(t, n.Start())
-		}
+		onEach(t, c.Nodes, (*companions.Node).Start)
 		awaitMarked(t, c)
 	}
 	restart(func() {

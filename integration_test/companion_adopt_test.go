@@ -37,13 +37,7 @@ const handMadeSlots = 35
 
 func (s *handMadeServer) run(program string, args ...string) {
 	s.t.Helper()
-	bin, err := pgctl.FindBinaries()
-	pgtest.OK(s.t, err)
-	cmd, err := pgctl.Command(pgtest.Context(s.t), filepath.Dir(s.node.Dir), bin.Program(program), args...)
-	pgtest.OK(s.t, err)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		s.t.Fatalf("%v: %v\n%s", cmd.Args, err, out)
-	}
+	runAsServer(s.t, filepath.Dir(s.node.Dir), "", program, args...)
 }
 
 // configure moves the configuration out of the data directory.
@@ -269,9 +263,7 @@ func TestAHandMadeClusterIsAdoptedAndLeaves(t *testing.T) {
 			return err == nil && !slices.ContainsFunc(o.Members, func(m failover.Member) bool { return m.Name == name })
 		})
 	}
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.StopCompanion())
-	}
+	onEach(t, c.Nodes, (*companions.Node).StopCompanion)
 	primary.withdraw()
 	replica.withdraw()
 	if now := primary.files(); !maps.Equal(now, files) {

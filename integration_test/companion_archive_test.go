@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"context"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -20,10 +20,9 @@ import (
 // An archivingCluster is a cluster that archives its WAL into a directory.
 type archivingCluster struct {
 	*companions.Cluster
-	t        *testing.T
-	binaries pgctl.Binaries
-	dir      string // contains the archive and a base backup
-	rows     int
+	t    *testing.T
+	dir  string // contains the archive and a base backup
+	rows int
 }
 
 // refusingCommand is the archive_command of PostgreSQL's documentation. ARCHIVE is replaced by the
@@ -34,36 +33,26 @@ const refusingCommand = "archive_command = 'test ! -f ARCHIVE/%f && cp %p ARCHIV
 func startArchiving(t *testing.T, conf string) *archivingCluster {
 	t.Helper()
 	c := &archivingCluster{Cluster: startCompanions(t, companions.Options{Nodes: 1, Flags: []string{"--lease=4s"}}), t: t}
-	var err error
-	c.binaries, err = pgctl.FindBinaries()
-	pgtest.OK(t, err)
 	c.dir = tempDirOfServers(t)
 	pgtest.OK(t, pgctl.MakeDir(c.archived("")))
 	n1 := c.Nodes[0]
 	path := filepath.Join(n1.Dir, "postgresql.conf")
-	text, err := os.ReadFile(path)
-	pgtest.OK(t, err)
+	text := must.ReadFile(t, path)
 	conf = "archive_mode = on\nwal_keep_size = 0\n" + strings.ReplaceAll(conf, "ARCHIVE", c.archived(""))
 	pgtest.OK(t, pgctl.WriteFile(path, string(text)+conf))
 	pgtest.OK(t, n1.StopPostgres(pgtest.Context(t), pgctl.Fast))
 	await(t, "the restart", func() bool { return valueOn(t, n1, "SHOW archive_mode") == "on" })
 	c.add("n2", false)
 	execOn(t, n1, "CREATE TABLE t (i int)")
-	host, port, err := net.SplitHostPort(n1.Postgres)
-	pgtest.OK(t, err)
-	c.program("", "pg_basebackup", "-h", host, "-p", port, "-U", pgctl.Superuser, "-D", filepath.Join(c.dir, "backup"), "-X", "none", "-c", "fast", "-N")
+	baseBackup(t, n1, filepath.Join(c.dir, "backup"), "-X", "none")
 	return c
 }
 
-// program runs a program of PostgreSQL as the server's user.
-func (c *archivingCluster) program(input, name string, args ...string) {
-	c.t.Helper()
-	cmd, err := pgctl.Command(pgtest.Context(c.t), c.dir, c.binaries.Program(name), args...)
-	pgtest.OK(c.t, err)
-	cmd.Stdin = strings.NewReader(input)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		c.t.Fatalf("%s: %v\n%s", name, err, out)
-	}
+// baseBackup copies a node into dir with pg_basebackup.
+func baseBackup(t testing.TB, n *companions.Node, dir string, flags ...string) {
+	t.Helper()
+	host, port, _ := strings.Cut(n.Postgres, ":")
+	runAsServer(t, "/", "", "pg_basebackup", append(flags, "-h", host, "-p", port, "-U", pgctl.Superuser, "-D", dir, "-c", "fast", "-N")...)
 }
 
 func (c *archivingCluster) add(name string, witness bool) *companions.Node {
@@ -80,11 +69,6 @@ func (c *archivingCluster) awaitHealthy() {
 }
 
 func (c *archivingCluster) archived(name string) string { return filepath.Join(c.dir, "wal", name) }
-
-func isThere(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
 
 func inWAL(n *companions.Node, name string) string { return filepath.Join(n.Dir, "pg_wal", name) }
 
@@ -128,8 +112,7 @@ func (c *archivingCluster) awaitReplay(primary *companions.Node, standbys ...*co
 // archives the file and fails before it can report that.
 func (c *archivingCluster) putIntoArchive(n *companions.Node, name string) {
 	c.t.Helper()
-	content, err := os.ReadFile(inWAL(n, name))
-	pgtest.OK(c.t, err)
+	content := must.ReadFile(c.t, inWAL(n, name))
 	pgtest.OK(c.t, pgctl.WriteFile(c.archived(name), string(content)))
 }
 
@@ -149,7 +132,7 @@ func (c *archivingCluster) awaitArchive(what string, ok func(*wal.Archive) bool)
 func (c *archivingCluster) awaitComplete(primary *companions.Node) *wal.Archive {
 	c.t.Helper()
 	last := c.fillSegment(primary)
-	await(c.t, last+" in the archive", func() bool { return isThere(c.archived(last)) })
+	await(c.t, last+" in the archive", func() bool { return fileExists(c.archived(last)) })
 	return c.awaitArchive("the archive is complete", func(a *wal.Archive) bool { return isPast(a, last) && a.Problem == "" })
 }
 
@@ -157,11 +140,8 @@ func (c *archivingCluster) awaitComplete(primary *companions.Node) *wal.Archive 
 func (c *archivingCluster) restoreAll() {
 	c.t.Helper()
 	ctx, dir := pgtest.Context(c.t), filepath.Join(c.dir, "backup")
-	port, err := pgtest.TakePort(ctx)
-	pgtest.OK(c.t, err)
-	defer pgtest.GivePort(port)
 	pgtest.OK(c.t, pgctl.WriteFile(filepath.Join(dir, "recovery.signal"), ""))
-	restored, err := pgctl.New(pgctl.Config{Dir: dir, Port: port, Settings: map[string]string{
+	restored, err := pgctl.New(pgctl.Config{Dir: dir, Port: freePort(c.t), Settings: map[string]string{
 		"archive_mode": "off", "restore_command": "cp " + c.archived("%f") + " %p", "max_wal_senders": "32", "hot_standby": "off",
 	}})
 	pgtest.OK(c.t, err)
@@ -197,13 +177,13 @@ func TestTheArchiveIsCompleteAfterTwoFailovers(t *testing.T) {
 		execOn(t, n1, "CHECKPOINT")
 		c.awaitReplay(n1, n2)
 		execOn(t, n2, "CHECKPOINT")
-		return !isThere(inWAL(n2, old))
+		return !fileExists(inWAL(n2, old))
 	})
-	if !isThere(inWAL(n2, unarchived)) {
+	if !fileExists(inWAL(n2, unarchived)) {
 		t.Errorf("n2 has removed %s, which is not archived", unarchived)
 	}
 	n3 := c.add("n3", false)
-	await(t, "n3 to fetch "+unarchived, func() bool { return isThere(inWAL(n3, unarchived)) })
+	await(t, "n3 to fetch "+unarchived, func() bool { return fileExists(inWAL(n3, unarchived)) })
 	c.awaitArchive("the failure is reported", func(a *wal.Archive) bool { return strings.Contains(a.Problem, twice) && a.Waiting >= 2 })
 	c.awaitReplay(n1, n2, n3)
 	pgtest.OK(t, n1.Kill())
@@ -217,7 +197,7 @@ func TestTheArchiveIsCompleteAfterTwoFailovers(t *testing.T) {
 	pgtest.OK(t, err)
 	c.repairArchive()
 	c.putIntoArchive(n1, twice)
-	if a := c.awaitComplete(third); !slices.Equal(a.Unverified, []string{twice}) || len(a.Missing) > 0 || !isThere(filepath.Join(a.Dir, twice)) {
+	if a := c.awaitComplete(third); !slices.Equal(a.Unverified, []string{twice}) || len(a.Missing) > 0 || !fileExists(filepath.Join(a.Dir, twice)) {
 		t.Errorf("the archive is reported as %+v, want only %s as unverified, with a copy", a, twice)
 	}
 	c.restoreAll()
@@ -226,13 +206,8 @@ func TestTheArchiveIsCompleteAfterTwoFailovers(t *testing.T) {
 // The old primary has written WAL that the cluster lacks. It returns and becomes the primary again.
 // The archive gets none of that WAL, and all of the cluster's.
 func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
-	binaries, err := pgctl.FindBinaries()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip(err)
-	}
-	pgtest.OK(t, err)
 	conf := refusingCommand
-	if binaries.Major() >= 15 {
+	if major >= 15 {
 		conf = "archive_library = basic_archive\nbasic_archive.archive_directory = 'ARCHIVE'\n"
 	}
 	c := startArchiving(t, conf)
@@ -244,12 +219,12 @@ func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 	pgtest.OK(t, n1.Kill())
 	awaitBulletin(t, c.Cluster, "n1 is replaced", companions.NewPrimary("n1"))
 	pgtest.OK(t, os.Remove(filepath.Join(n1.Dir, "postmaster.pid"))) // the killed process may be a zombie
-	c.program(strings.Repeat("INSERT INTO t VALUES (0)\nSELECT pg_switch_wal()\n", 2), "postgres", "--single", "-D", n1.Dir, "-c", "synchronous_commit=local", "postgres")
+	runAsServer(t, c.dir, strings.Repeat("INSERT INTO t VALUES (0)\nSELECT pg_switch_wal()\n", 2), "postgres", "--single", "-D", n1.Dir, "-c", "synchronous_commit=local", "postgres")
 	c.fillSegment(n2)
 	pgtest.OK(t, n1.Start())
 	c.awaitHealthy()
 	c.awaitReplay(n2, n1)
-	_, err = operator(t, c.Nodes...).Switchover(pgtest.Context(t), "n1")
+	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), "n1")
 	pgtest.OK(t, err)
 	c.repairArchive()
 	if a := c.awaitComplete(n1); a.Dir != "" {
@@ -289,7 +264,7 @@ func TestAGapInTheArchiveIsReported(t *testing.T) {
 	pgtest.OK(t, n1.Start())
 	c.awaitHealthy()
 	a := c.awaitComplete(n2)
-	if !slices.Equal(a.Missing, []string{lost}) || len(a.Unverified) > 0 || !isThere(c.archived(kept)) {
+	if !slices.Equal(a.Missing, []string{lost}) || len(a.Unverified) > 0 || !fileExists(c.archived(kept)) {
 		t.Fatalf("the archive is reported as %+v, want only %s as missing, and %s archived", a, lost, kept)
 	}
 	awaitBulletin(t, c.Cluster, "n1 knows of the gap", func(b *topology.Bulletin) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/wal"
@@ -31,25 +32,14 @@ type backupSite struct {
 // examplesOf returns a reader for the examples of a page of the manual.
 func examplesOf(t *testing.T, file string) *operatorOfDocs {
 	t.Helper()
-	page, err := os.ReadFile("../docs/" + file)
-	pgtest.OK(t, err)
-	return &operatorOfDocs{t: t, page: string(page)}
+	return &operatorOfDocs{t: t, page: string(must.ReadFile(t, "../docs/"+file))}
 }
 
 func newBackupSite(t *testing.T, conf string) *backupSite {
 	t.Helper()
-	var said strings.Builder
-	script := osexec.CommandContext(t.Context(), "../scripts/get-pgbackrest")
-	script.Stderr = &said
-	programs, err := script.Output()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip("no pgBackRest:", err, &said)
-	}
-	pgtest.OK(t, err)
-	binaries, err := pgctl.FindBinaries()
-	pgtest.OK(t, err)
+	programs := getPrograms(t, "get-pgbackrest")
 	s := &backupSite{t: t, dir: tempDirOfServers(t), conf: conf}
-	s.path = strings.Join([]string{strings.TrimSpace(string(programs)), s.dir, binaries.Dir, os.Getenv("PATH")}, ":")
+	s.path = strings.Join([]string{programs, s.dir, postgresPrograms(t).Dir, os.Getenv("PATH")}, ":")
 	return s
 }
 
@@ -76,22 +66,14 @@ func (s *backupSite) run(n *companions.Node, commands string) string {
 	cmd, err := pgctl.Command(pgtest.Context(s.t), s.dir, "sh", "-ec", s.on(n, commands))
 	pgtest.OK(s.t, err)
 	cmd.Env = append(cmd.Environ(), s.environment(n)...)
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		s.t.Fatalf("on %s: %s: %v\n%s", n.Name, commands, err, out)
-	}
-	return string(out)
+	return outputOf(s.t, cmd)
 }
 
 // order runs commands of the manual as an operator.
 func (s *backupSite) order(c *companions.Cluster, commands string) {
 	s.t.Helper()
-	var addrs []string
-	for _, n := range c.Nodes {
-		addrs = append(addrs, n.Companion)
-	}
 	buildGo(s.t, filepath.Join(s.dir, "helios"), modulePath+"/cmd/helios")
-	s.t.Log(s.run(c.Nodes[0], "export HELIOS_COMPANION="+strings.Join(addrs, ",")+"\n"+commands))
+	s.t.Log(s.run(c.Nodes[0], "export HELIOS_COMPANION="+strings.Join(companionAddrs(c.Nodes), ",")+"\n"+commands))
 }
 
 // restore starts a new cluster whose first node has run a command.
@@ -174,9 +156,7 @@ func TestDocsBackup(t *testing.T) {
 	page = examplesOf(t, "restore.md")
 	toEnd, toTime := strings.TrimSpace(page.example("sh")), page.example("sh")
 	source := valueOn(t, second, systemIDSQL)
-	for _, n := range c.Nodes { // this saves processor time
-		pgtest.OK(t, n.Kill())
-	}
+	onEach(t, c.Nodes, (*companions.Node).Kill) // this saves processor time
 	const listArchive = "find /mnt/backup/archive -type f | sort"
 	archive := s.run(first, listArchive)
 	for name, tt := range map[string]struct {
@@ -215,10 +195,8 @@ func crashWithBacklog(c *archivingCluster, s *backupSite, primary *companions.No
 		c.fillSegment(primary)
 	}
 	c.awaitArchive("the failure is reported", func(a *wal.Archive) bool { return a.Waiting >= 3 })
-	for _, n := range c.Nodes {
-		if n != primary {
-			c.awaitReplay(primary, n)
-		}
+	for _, n := range othersThan(c.Cluster, primary) {
+		c.awaitReplay(primary, n)
 	}
 	pgtest.OK(c.t, primary.Kill())
 	s.run(primary, "chmod -R u+w /mnt/backup/archive")
@@ -247,24 +225,16 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 	primary, replica := primaryOf(t, source), standbyOf(t, source)
 	pgtest.OK(t, setParameters(t, operator(t, source.Nodes...), "work_mem=7MB"))
 	awaitParameter(t, "work_mem", "7MB", replica)
-	backUp := func(dir string) {
-		host, port, err := net.SplitHostPort(replica.Postgres)
-		pgtest.OK(t, err)
-		c := archivingCluster{t: t, dir: "/"}
-		c.binaries, err = pgctl.FindBinaries()
-		pgtest.OK(t, err)
-		c.program("", "pg_basebackup", "-h", host, "-p", port, "-U", pgctl.Superuser, "-D", dir, "-c", "fast", "-N")
-	}
 	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 2, Peers: true, Flags: []string{"--lease=4s"}, Place: func(n *companions.Node) error {
 		if n.Name == "n2" {
-			backUp(n.Dir)
+			baseBackup(t, replica, n.Dir)
 		}
 		return nil
 	}}))
 	const passwordSQL = "SELECT rolpassword FROM pg_authid WHERE rolname = current_user"
 	for _, n := range c.Nodes {
 		wantOwnIdentity(t, n, valueOn(t, primary, systemIDSQL))
-		if key := valueOn(t, n, "SHOW ssl_key_file"); key != filepath.Join(strings.TrimPrefix(n.Flags[0], "--tls="), "node.key") {
+		if key := valueOn(t, n, "SHOW ssl_key_file"); key != filepath.Join(certificateDir(t, n), "node.key") {
 			t.Errorf("%s uses the key %s", n.Name, key)
 		}
 		if valueOn(t, n, passwordSQL) == valueOn(t, primary, passwordSQL) || valueOn(t, n, "SHOW work_mem") != "4MB" {
@@ -275,7 +245,7 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 	cfg := config.Default()
 	cfg.Name, cfg.PGData, cfg.Join = "n3", filepath.Join(tempDirOfServers(t), "n3"), []string{primary.Companion}
 	cfg.State, cfg.Postgres = cfg.PGData+".helios", "127.0.0.1:1"
-	backUp(cfg.PGData)
+	baseBackup(t, replica, cfg.PGData)
 	pgtest.OK(t, pgctl.WriteFile(filepath.Join(cfg.PGData, "recovery.signal"), ""))
 	pgtest.OK(t, pgctl.WriteFile(filepath.Join(cfg.PGData, "postgresql.auto.conf"), "recovery_target_name = 'before'\n"))
 	for _, joins := range []bool{true, false} {
@@ -293,7 +263,7 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 	if !strings.Contains(log.String(), "would be a member of an existing cluster") {
 		t.Error("the companion has not said why it refuses the backup")
 	}
-	if b := awaitBulletin(t, source, "there is a primary", companions.NewPrimary("")); len(b.Nodes) != 2 || !isThere(filepath.Join(cfg.PGData, "backup_label")) {
+	if b := awaitBulletin(t, source, "there is a primary", companions.NewPrimary("")); len(b.Nodes) != 2 || !fileExists(filepath.Join(cfg.PGData, "backup_label")) {
 		t.Errorf("the source has %d members, or the backup was started", len(b.Nodes))
 	}
 }

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	osexec "os/exec"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -32,16 +30,7 @@ type patroniCampaign struct {
 }
 
 // patroniPrograms returns the directory with Patroni and etcd.
-var patroniPrograms = sync.OnceValues(func() (string, error) {
-	cmd := osexec.Command("../scripts/get-patroni")
-	var said strings.Builder
-	cmd.Stderr = &said
-	dir, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("%w: %s", err, said.String())
-	}
-	return strings.TrimSpace(string(dir)), nil
-})
+var patroniPrograms = sync.OnceValues(func() (string, error) { return runScript(context.Background(), "get-patroni") })
 
 // A patroniRound causes a fault and ends it.
 type patroniRound func(*patroniCampaign, context.Context)
@@ -162,8 +151,7 @@ func startPatroniCampaign(t *testing.T, result *campaignResult) *patroniCampaign
 	pgtest.OK(t, err)
 	k.db = sql.OpenDB(connector)
 	t.Cleanup(func() { k.db.Close() })
-	_, err = k.db.ExecContext(ctx, "CREATE TABLE ledger (id bigint PRIMARY KEY)")
-	pgtest.OK(t, err)
+	exec(t, ctx, k.db, "CREATE TABLE ledger (id bigint PRIMARY KEY)")
 	writing, stop := context.WithCancel(t.Context())
 	k.stop = stop
 	for range writerCount {

@@ -226,12 +226,8 @@ func (r *campaign) giveUp(err error) {
 
 // helios runs the helios command for the cluster, and logs and returns its output.
 func (r *campaign) helios(args ...string) (string, error) {
-	var addrs []string
-	for _, n := range r.c.Nodes {
-		addrs = append(addrs, n.Companion)
-	}
 	cmd := osexec.CommandContext(r.limit(), r.program, args...)
-	cmd.Env = append(os.Environ(), "HELIOS_COMPANION="+strings.Join(addrs, ","))
+	cmd.Env = append(os.Environ(), "HELIOS_COMPANION="+strings.Join(companionAddrs(r.c.Nodes), ","))
 	if r.wrap != nil {
 		r.wrap(cmd)
 	}

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -151,11 +152,7 @@ func (r *campaignResult) String() string {
 	if r.failed {
 		rounds += fmt.Sprintf(" of %d, **failed**", r.rounds)
 	}
-	archive := r.archive
-	if archive == "" {
-		archive = "–"
-	}
-	return fmt.Sprintf("| %s | %s | %s | %v | %v | %d | %d | %d | %s |", r.fault.text, r.fault.system, rounds, r.gaps, r.backs, r.commands, r.lost, r.stale, archive)
+	return fmt.Sprintf("| %s | %s | %s | %v | %v | %d | %d | %d | %s |", r.fault.text, r.fault.system, rounds, r.gaps, r.backs, r.commands, r.lost, r.stale, cmp.Or(r.archive, "–"))
 }
 
 type durations []time.Duration

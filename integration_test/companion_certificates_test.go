@@ -2,10 +2,7 @@ package integration_test
 
 import (
 	"crypto/tls"
-	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,7 +11,6 @@ import (
 	"github.com/heliosdb/helios/internal/certs"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // PostgreSQL reads its certificates only at a start and at a reload. After a renewal the companion
@@ -37,16 +33,11 @@ func TestPostgreSQLUsesRenewedCertificates(t *testing.T) {
 // renewCertificate renews the certificate of a node, as docs/maintenance.md says.
 func renewCertificate(t testing.TB, n *companions.Node) {
 	t.Helper()
-	at := slices.IndexFunc(n.Flags, func(flag string) bool { return strings.HasPrefix(flag, "--tls=") })
-	home := strings.TrimPrefix(n.Flags[at], "--tls=")
+	home := certificateDir(t, n)
 	ca := filepath.Join(filepath.Dir(home), "ca") // see certify
 	made := filepath.Join(ca, n.Name)
 	pgtest.OK(t, certs.Renew(certs.Request{Dir: ca, Now: time.Now()}, made))
-	for _, file := range []string{"ca.crt", "node.crt", "node.key"} {
-		text, err := os.ReadFile(filepath.Join(made, file))
-		pgtest.OK(t, err)
-		pgtest.OK(t, pgctl.WriteFile(filepath.Join(home, file), string(text)))
-	}
+	pgtest.OK(t, copyCertificate(made, home))
 }
 
 // servedCertificate returns the serial number of the certificate that a node's PostgreSQL shows.

@@ -73,11 +73,7 @@ func (h *primaryHistory) compare(t testing.TB, c *companions.Cluster) {
 // operator returns a client of the companions of these nodes.
 func operator(t testing.TB, nodes ...*companions.Node) *client.Client {
 	t.Helper()
-	var addrs []string
-	for _, n := range nodes {
-		addrs = append(addrs, n.Companion)
-	}
-	asked, err := client.New(addrs, client.Options{Dial: nodes[0].Dial, TLS: nodes[0].TLS()})
+	asked, err := client.New(companionAddrs(nodes), client.Options{Dial: nodes[0].Dial, TLS: nodes[0].TLS()})
 	pgtest.OK(t, err)
 	t.Cleanup(asked.Close)
 	return asked
@@ -88,4 +84,12 @@ func epochOf(t testing.TB, c *companions.Cluster) string {
 	t.Helper()
 	b := awaitBulletin(t, c, "there is a primary", companions.NewPrimary(""))
 	return fmt.Sprintf("%s in epoch %d", b.Primary, b.Epoch)
+}
+
+// wantEpoch fails the test if the result of epochOf has changed.
+func wantEpoch(t testing.TB, c *companions.Cluster, before string) {
+	t.Helper()
+	if now := epochOf(t, c); now != before {
+		t.Errorf("the primary is %s, want still %s", now, before)
+	}
 }

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -19,15 +18,7 @@ func TestTheOldPrimaryTakesOverWhenItsSuccessorIsLost(t *testing.T) {
 	old := primaryOf(t, c)
 	arm()
 	pgtest.OK(t, old.Kill())
-	var lost *companions.Node
-	await(t, "the elected standby to crash", func() bool {
-		for _, n := range c.Nodes {
-			if n != old && !n.Running() {
-				lost = n
-			}
-		}
-		return lost != nil
-	})
+	lost := awaitCrash(t, "the elected standby", othersThan(c, old))
 	pgtest.OK(t, lost.Kill())
 	back := time.Now()
 	pgtest.OK(t, old.Start())
@@ -53,8 +44,8 @@ func TestASwitchoverContinuesWhenTheOldPrimarysCompanionCrashes(t *testing.T) {
 }
 
 // switchWithoutCompanion orders a switchover, and kills and restarts the companion of the old
-// primary while PostgreSQL stops. It returns the same durations as failOverOnce.
-func switchWithoutCompanion(t *testing.T, c *companions.Cluster, k *ledgerWriters) (gap, back time.Duration) {
+// primary while PostgreSQL stops. It returns when all nodes are healthy.
+func switchWithoutCompanion(t *testing.T, c *companions.Cluster, k *ledgerWriters) {
 	t.Helper()
 	old, to := primaryOf(t, c), standbyOf(t, c)
 	began := time.Now()
@@ -71,13 +62,11 @@ func switchWithoutCompanion(t *testing.T, c *companions.Cluster, k *ledgerWriter
 		return err != nil
 	})
 	pgtest.OK(t, old.KillCompanion())
-	mended := time.Now()
 	pgtest.OK(t, old.Start())
 	k.await(20)
-	gap = k.ledger.Gap(began)
+	gap := k.ledger.Gap(began)
 	t.Logf("FIGURES write gap %v; %s; the order: %v", gap, epochOf(t, c), <-ordered)
 	awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
-	return gap, time.Since(mended)
 }
 
 // noTwoStandbysFailed fails the test if two standbys in a row were elected and could not be
@@ -118,17 +107,8 @@ func TestAllMachinesLosePowerAndTheElectedNodeCrashes(t *testing.T) {
 		all.Wait()
 		arm()
 		back := time.Now()
-		for _, n := range c.Nodes {
-			pgtest.OK(t, n.Start())
-		}
-		var lost *companions.Node
-		await(t, "the elected node to crash", func() bool {
-			i := slices.IndexFunc(c.Nodes, func(n *companions.Node) bool { return !n.Running() })
-			if i >= 0 {
-				lost = c.Nodes[i]
-			}
-			return i >= 0
-		})
+		onEach(t, c.Nodes, (*companions.Node).Start)
+		lost := awaitCrash(t, "the elected node", c.Nodes)
 		pgtest.OK(t, lost.Kill())
 		pgtest.OK(t, lost.Start())
 		k.await(20)

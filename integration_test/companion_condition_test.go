@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/server/doctor"
@@ -27,13 +28,9 @@ import (
 // contains the text.
 func awaitHealthRoute(t *testing.T, n *companions.Node, path string, status int, reason string) {
 	t.Helper()
-	url := "http://" + n.Companion + path
-	if n.TLS() != nil {
-		url = "https://" + n.Companion + path
-	}
 	asker := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: n.Dial, TLSClientConfig: n.TLS()}}
 	await(t, fmt.Sprintf("%s of %s to answer %d %q", path, n.Name, status, reason), func() bool {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, urlOf(n, path), nil)
 		pgtest.OK(t, err)
 		res, err := asker.Do(req)
 		if err != nil {
@@ -48,10 +45,7 @@ func awaitHealthRoute(t *testing.T, n *companions.Node, path string, status int,
 // problemsOf returns the problems that helios doctor finds without --dsn and --pgdata.
 func problemsOf(t *testing.T, c *companions.Cluster) []doctor.Finding {
 	t.Helper()
-	r := doctor.Request{Options: client.Options{TLS: c.Nodes[0].TLS(), Timeout: 5 * time.Second, Dial: c.Dial}}
-	for _, n := range c.Nodes {
-		r.Addrs = append(r.Addrs, n.Companion)
-	}
+	r := doctor.Request{Addrs: companionAddrs(c.Nodes), Options: client.Options{TLS: c.Nodes[0].TLS(), Timeout: 5 * time.Second, Dial: c.Dial}}
 	return slices.DeleteFunc(doctor.Look(pgtest.Context(t), r), func(f doctor.Finding) bool {
 		return f.Severity != doctor.Problem || strings.Contains(f.Code, "voter")
 	})
@@ -104,8 +98,7 @@ func replicaNodes(c *companions.Cluster, primary *companions.Node) []*companions
 func editHBA(t *testing.T, n *companions.Node, edit func(string) string) (restore func()) {
 	t.Helper()
 	path := filepath.Join(n.Dir, "pg_hba.conf")
-	rules, err := os.ReadFile(path)
-	pgtest.OK(t, err)
+	rules := must.ReadFile(t, path)
 	pgtest.OK(t, pgctl.WriteFile(path, edit(string(rules))))
 	return func() { pgtest.OK(t, pgctl.WriteFile(path, string(rules))) }
 }
@@ -131,8 +124,7 @@ func TestTheDoctorFindsWrongAndDifferentConfigurations(t *testing.T) {
 
 	execOn(t, primary, "ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
 	await(t, "a read-only primary to be reported or corrected", func() bool {
-		auto, err := os.ReadFile(filepath.Join(primary.Dir, "postgresql.auto.conf"))
-		pgtest.OK(t, err)
+		auto := must.ReadFile(t, filepath.Join(primary.Dir, "postgresql.auto.conf"))
 		return !strings.Contains(string(auto), "read_only") || hasFinding(t, c, "read_only", primary, "postgresql.auto.conf")
 	})
 	execOn(t, primary, "ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
@@ -149,13 +141,8 @@ func TestTheDoctorFindsLoginsThatNoLongerWork(t *testing.T) {
 	replica := replicaNodes(c, primary)[0]
 	conn := connectTo(t, primary)
 	defer conn.Close(context.Background())
-	run := func(sql string) {
-		t.Helper()
-		_, err := conn.Exec(pgtest.Context(t), sql)
-		pgtest.OK(t, err)
-	}
 	restore := editHBA(t, primary, func(rules string) string { return "host postgres all all reject\n" + rules })
-	run("SELECT pg_reload_conf()")
+	pgxExec(t, pgtest.Context(t), conn, "SELECT pg_reload_conf()")
 	execOn(t, replica, "SELECT pg_reload_conf()") // the replica then tests its logins at once
 	awaitFinding(t, c, "login_refused", replica, "pg_hba.conf rejects")
 	restore()
@@ -164,12 +151,11 @@ func TestTheDoctorFindsLoginsThatNoLongerWork(t *testing.T) {
 	}
 	for n, admin := range map[*companions.Node]*pgx.Conn{replica: connectTo(t, replica), primary: conn} {
 		editHBA(t, n, func(rules string) string { return strings.ReplaceAll(rules, " trust", " scram-sha-256") })
-		_, err := admin.Exec(pgtest.Context(t), "SELECT pg_reload_conf()")
-		pgtest.OK(t, err)
+		pgxExec(t, pgtest.Context(t), admin, "SELECT pg_reload_conf()")
 		t.Cleanup(func() { admin.Close(context.Background()) })
 	}
 	awaitNoProblem(t, c)
-	run("ALTER ROLE postgres PASSWORD 'changed'")
+	pgxExec(t, pgtest.Context(t), conn, "ALTER ROLE postgres PASSWORD 'changed'")
 	awaitFinding(t, c, "wrong_password", primary, "postgres")
 	awaitFinding(t, c, "wrong_password", replica, "postgres")
 	refusesSwitchover(t, c, replica.Name, "password")
@@ -219,8 +205,7 @@ func TestAReplicaWithALongQueryIsPromoted(t *testing.T) {
 			_, err := conn.Exec(pgtest.Context(t), "TABLE held")
 			return err == nil
 		})
-		_, err := conn.Exec(pgtest.Context(t), "BEGIN; TABLE held")
-		pgtest.OK(t, err)
+		pgxExec(t, pgtest.Context(t), conn, "BEGIN; TABLE held")
 	}
 	execOn(t, old, "ALTER TABLE held ADD added int")
 	pgtest.OK(t, old.Kill())

@@ -145,8 +145,7 @@ func TestSessionsReadTheirWritesThroughFailovers(t *testing.T) {
 	for i := range sessions {
 		sessions[i].session = helios.NewSession()
 	}
-	cluster, err := helios.ClusterOf(k.db)
-	pgtest.OK(t, err)
+	cluster := clusterOf(t, k.db)
 	r := startRegisterClients(ctx, k, len(sessions), func(ctx context.Context, r *registerClients, me int) {
 		v := &sessions[me]
 		v.joined.Do(func() { v.session.Advance(cluster.Token()) }) // from here on the session reads only from nodes that have the table

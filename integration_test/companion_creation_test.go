@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"context"
 	"strings"
 	"testing"
 
@@ -29,10 +28,7 @@ func TestNewServersFollowTheConfiguration(t *testing.T) {
 	// The relays, the election and the return of the old primary all depend on the size of segments.
 	writers := startLedgerWriters(t, c, 2)
 	old := primaryOf(t, c)
-	conn := connectTo(t, old)
-	defer conn.Close(context.Background())
-	_, err := conn.Exec(pgtest.Context(t), "CREATE TABLE filler AS SELECT generate_series(1, 100000)")
-	pgtest.OK(t, err)
+	execOn(t, old, "CREATE TABLE filler AS SELECT generate_series(1, 100000)")
 	pgtest.OK(t, old.Kill())
 	awaitBulletin(t, c, "there is a new primary", companions.NewPrimary(old.Name))
 	pgtest.OK(t, old.Start())

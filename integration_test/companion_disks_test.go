@@ -17,22 +17,12 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// scratchDir returns a directory of PostgreSQL's user that is removed at the end of the test.
-func scratchDir(t testing.TB) string {
-	t.Helper()
-	dir := tempDirOfServers(t)
-	return dir
-}
-
 // scriptedPrograms returns a directory with PostgreSQL's programs. Those in scripts first run the shell
 // commands given there, in which $real is the program and $dir the directory.
 func scriptedPrograms(t testing.TB, scripts map[string]string) string {
 	t.Helper()
-	installed, err := pgctl.FindBinaries()
-	if err != nil {
-		t.Skip(err)
-	}
-	dir := scratchDir(t)
+	installed := postgresPrograms(t)
+	dir := tempDirOfServers(t)
 	all, err := os.ReadDir(installed.Dir)
 	pgtest.OK(t, err)
 	for _, e := range all {
@@ -67,9 +57,8 @@ func answerOf(t testing.TB, n *companions.Node, query string) (value string) {
 func awaitNote(t testing.TB, c *companions.Cluster, n *companions.Node, state, text string) {
 	t.Helper()
 	awaitBulletin(t, c, fmt.Sprintf("%s is %s, with the reason %q", n.Name, state, text), func(b *topology.Bulletin) bool {
-		return slices.ContainsFunc(b.Nodes, func(r topology.Reported) bool {
-			return r.Name == n.Name && r.State == state && strings.Contains(r.Reason, text)
-		})
+		r := reportedIn(b, n)
+		return r.State == state && strings.Contains(r.Reason, text)
 	})
 }
 

@@ -75,10 +75,7 @@ func TestAStandbyPastTheForkAcknowledgesNothing(t *testing.T) {
 	watch := connectTo(t, behind)
 	defer watch.Close(context.Background())
 	await(t, "the commit to wait", func() bool {
-		var waiting bool
-		pgtest.OK(t, watch.QueryRow(pgtest.Context(t), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'SyncRep')",
-			conn.PgConn().PID()).Scan(&waiting))
-		return waiting
+		return pgxValue[bool](t, pgtest.Context(t), watch, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'SyncRep')", conn.PgConn().PID())
 	})
 	thawed := time.Now()
 	pgtest.OK(t, ahead.Thaw())
@@ -164,11 +161,7 @@ func readNot(ctx context.Context, t *testing.T, k *ledgerWriters, id int64) {
 // has() reports whether a node has the row.
 func (k *ledgerWriters) has(n *companions.Node, id int64) bool {
 	k.t.Helper()
-	conn := connectTo(k.t, n)
-	defer conn.Close(context.Background())
-	var there bool
-	pgtest.OK(k.t, conn.QueryRow(pgtest.Context(k.t), "SELECT EXISTS (SELECT FROM ledger WHERE id = $1)", id).Scan(&there))
-	return there
+	return queryOn[bool](k.t, n, "SELECT EXISTS (SELECT FROM ledger WHERE id = $1)", id)
 }
 
 // awaitRow returns when a node has the row.

@@ -13,8 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // operatorOfDocs sets up clusters as the manual describes. Commands, files and connection
@@ -31,9 +33,7 @@ type operatorOfDocs struct {
 // Operators can set up a cluster with the commands of the manual, on one machine and
 // on three.
 func TestDocsCompanion(t *testing.T) {
-	if _, err := pgctl.FindBinaries(); err != nil && os.Getenv("CI") != "true" {
-		t.Skip("companions take a PostgreSQL on this machine:", err)
-	}
+	postgresPrograms(t)
 	programs := t.TempDir()
 	buildGo(t, filepath.Join(programs, "helios"), modulePath+"/cmd/helios")
 	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs, "companion.md")) })
@@ -42,16 +42,13 @@ func TestDocsCompanion(t *testing.T) {
 
 func newOperatorOfDocs(t *testing.T, programs, file string) *operatorOfDocs {
 	t.Helper()
-	page, err := os.ReadFile("../docs/" + file)
-	pgtest.OK(t, err)
-	dir, err := pgctl.MakeTempDir("helios-docs-")
-	pgtest.OK(t, err)
-	o := &operatorOfDocs{t: t, page: string(page), dir: dir, env: append(os.Environ(), "PATH="+programs+":"+os.Getenv("PATH"))}
+	o := examplesOf(t, file)
+	o.dir, o.env = tempDirOfServers(t), append(os.Environ(), "PATH="+programs+":"+os.Getenv("PATH"))
 	t.Cleanup(o.removeServers) // runs after the companions have ended, because they would start the servers again
 	return o
 }
 
-// removeServers stops all PostgreSQL servers of the test and removes the test's files.
+// removeServers stops all PostgreSQL servers of the test.
 func (o *operatorOfDocs) removeServers() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -66,9 +63,6 @@ func (o *operatorOfDocs) removeServers() {
 		if err != nil {
 			o.t.Errorf("%s: %v", dir, err)
 		}
-	}
-	if err := os.RemoveAll(o.dir); err != nil {
-		o.t.Error(err)
 	}
 }
 
@@ -92,7 +86,7 @@ func followOneMachine(o *operatorOfDocs) {
 	o.t.Helper()
 	var places, listen []string
 	for _, node := range []string{"1", "2", "3"} {
-		companion, postgres := o.takeAddress(), o.takeAddress()
+		companion, postgres := fronts.Addr(o.t), fronts.Addr(o.t)
 		listen = append(listen, companion)
 		places = append(places, "127.0.0.1:710"+node, companion, "127.0.0.1:550"+node, postgres)
 	}
@@ -123,7 +117,7 @@ func followThreeMachines(o *operatorOfDocs) {
 	o.t.Helper()
 	var hosts, places []string
 	for _, name := range []string{"db1", "db2", "db3"} {
-		companion, postgres := o.takeAddress(), o.takeAddress()
+		companion, postgres := fronts.Addr(o.t), fronts.Addr(o.t)
 		hosts = append(hosts, postgres)
 		places = append(places, name+":7101", companion, name+":5432", postgres, name+",10.0.0."+name[2:], "127.0.0.1")
 	}
@@ -137,8 +131,7 @@ func followThreeMachines(o *operatorOfDocs) {
 	first := o.example("ini")
 	o.find("## 3. Start the companions")
 	o.example("sh") // skips systemctl: the test runs the command of the service itself
-	unit, err := os.ReadFile("../deploy/helios.service")
-	pgtest.OK(o.t, err)
+	unit := must.ReadFile(o.t, "../deploy/helios.service")
 	_, command, _ := strings.Cut(string(unit), "ExecStart=/usr/bin/")
 	command, _, _ = strings.Cut(command, "\n")
 	for _, n := range []string{"1", "2", "3"} {
@@ -161,11 +154,7 @@ func (o *operatorOfDocs) machine(name, file, command string) {
 	tls := filepath.Join(dir, "tls")
 	pgtest.OK(o.t, pgctl.MakeDir(dir))
 	pgtest.OK(o.t, pgctl.MakeDir(tls))
-	for _, certificate := range []string{"ca.crt", "node.crt", "node.key"} {
-		text, err := os.ReadFile(filepath.Join(o.dir, "ca", name, certificate))
-		pgtest.OK(o.t, err)
-		pgtest.OK(o.t, pgctl.WriteFile(filepath.Join(tls, certificate), string(text)))
-	}
+	pgtest.OK(o.t, copyCertificate(filepath.Join(o.dir, "ca", name), tls))
 	places := strings.NewReplacer("/var/lib/postgresql/"+name, filepath.Join(dir, "data"), "/etc/helios", dir)
 	companion := regexp.MustCompile(`advertise = '(.*)'`).FindStringSubmatch(o.places.Replace(file))
 	if companion == nil {
@@ -174,15 +163,6 @@ func (o *operatorOfDocs) machine(name, file, command string) {
 	file = strings.ReplaceAll(places.Replace(file), "0.0.0.0:7101", companion[1])
 	pgtest.OK(o.t, os.WriteFile(filepath.Join(dir, "helios.conf"), []byte(o.here(file)), 0o600))
 	o.serve(places.Replace(command))
-}
-
-// takeAddress returns an address on this machine with a free port.
-func (o *operatorOfDocs) takeAddress() string {
-	o.t.Helper()
-	port, err := pgtest.TakePort(o.t.Context())
-	pgtest.OK(o.t, err)
-	o.t.Cleanup(func() { pgtest.GivePort(port) })
-	return fmt.Sprintf("127.0.0.1:%d", port)
 }
 
 // find skips the page up to the end of this heading.
@@ -232,11 +212,7 @@ func (o *operatorOfDocs) command(ctx context.Context, command string) *osexec.Cm
 // run runs a command that must succeed, and returns its output.
 func (o *operatorOfDocs) run(command string) string {
 	o.t.Helper()
-	out, err := o.command(pgtest.Context(o.t), command).CombinedOutput()
-	if err != nil {
-		o.t.Fatalf("%s: %v\n%s", command, err, out)
-	}
-	return string(out)
+	return outputOf(o.t, o.command(pgtest.Context(o.t), command))
 }
 
 // serve starts a companion.
@@ -277,8 +253,7 @@ func (o *operatorOfDocs) onPrimary(addr, statements string) {
 	pgtest.OK(o.t, err)
 	defer db.Close()
 	for statement := range strings.SplitSeq(strings.TrimSpace(statements), ";\n") {
-		_, err := db.ExecContext(pgtest.Context(o.t), statement)
-		pgtest.OK(o.t, err)
+		exec(o.t, pgtest.Context(o.t), db, statement)
 	}
 }
 
@@ -289,8 +264,7 @@ func (o *operatorOfDocs) write(dsn string) {
 	db, err := sql.Open("helios", dsn)
 	pgtest.OK(o.t, err)
 	defer db.Close()
-	_, err = db.ExecContext(pgtest.Context(o.t), "CREATE TABLE visits (id int)")
-	pgtest.OK(o.t, err)
+	exec(o.t, pgtest.Context(o.t), db, "CREATE TABLE visits (id int)")
 }
 
 // stop ends the companions with SIGTERM, and checks that the PostgreSQL servers keep running.

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -45,32 +43,16 @@ func newDoctorCluster(t *testing.T) *doctorCluster {
 	p := &doctorCluster{Cluster: startCompanions(t, o), t: t, password: "open-sesame"}
 	p.secrets = []string{p.password}
 	primary := primaryOf(t, p.Cluster)
-	p.exec(
-		primary,
+	execOn(t, primary,
 		"SET password_encryption = 'scram-sha-256'", // version 13 would store it with md5
 		"CREATE ROLE "+doctorRole+" LOGIN PASSWORD '"+p.password+"' IN ROLE pg_monitor",
 	)
 	for _, n := range p.Nodes {
-		path := filepath.Join(n.Dir, "pg_hba.conf")
-		rules, err := os.ReadFile(path)
-		pgtest.OK(t, err)
-		pgtest.OK(t, pgctl.WriteFile(path, "host all "+doctorRole+" 127.0.0.1/32 scram-sha-256\n"+string(rules)))
-		p.exec(n, "SELECT pg_reload_conf()")
+		editHBA(t, n, func(rules string) string { return "host all " + doctorRole + " 127.0.0.1/32 scram-sha-256\n" + rules })
+		execOn(p.t, n, "SELECT pg_reload_conf()")
 	}
 	p.awaitReplay(primary)
 	return p
-}
-
-// exec executes each statement on one node, outside a transaction.
-func (p *doctorCluster) exec(n *companions.Node, statements ...string) {
-	p.t.Helper()
-	conn := connectTo(p.t, n)
-	defer conn.Close(context.Background())
-	for _, sql := range statements {
-		if _, err := conn.Exec(pgtest.Context(p.t), sql); err != nil {
-			p.t.Fatalf("%s: %s: %v", n.Name, sql, err)
-		}
-	}
 }
 
 // look runs the doctor and returns the code and node of each finding.
@@ -78,13 +60,10 @@ func (p *doctorCluster) look() []string {
 	p.t.Helper()
 	r := doctor.Request{
 		Options: client.Options{TLS: p.Nodes[0].TLS(), Timeout: 5 * time.Second, Dial: p.dial}, Timeout: 5 * time.Second,
-		Secrets: []string{p.password},
+		Addrs: companionAddrs(p.Nodes), Secrets: []string{p.password},
 		Connect: func(addr string) (*pgx.ConnConfig, error) {
 			return pgx.ParseConfig(fmt.Sprintf("postgres://%s:%s@%s/postgres?sslmode=disable", doctorRole, p.password, addr))
 		},
-	}
-	for _, n := range p.Nodes {
-		r.Addrs = append(r.Addrs, n.Companion)
 	}
 	p.asked = 0
 	findings := doctor.Look(pgtest.Context(p.t), r)
@@ -155,7 +134,7 @@ func TestTheDoctorFindsEachFault(t *testing.T) {
 	p := newDoctorCluster(t)
 	p.finds("a healthy cluster") // the nodes report their new pg_hba.conf one after the other
 	primary := primaryOf(t, p.Cluster)
-	others := slices.DeleteFunc(slices.Clone(p.Nodes), func(n *companions.Node) bool { return n == primary })
+	others := othersThan(p.Cluster, primary)
 	p.wrongPassword()
 	p.fullSlot(primary)
 	p.pausedReplay(others[0])
@@ -178,30 +157,30 @@ func (p *doctorCluster) wrongPassword() {
 }
 
 func (p *doctorCluster) fullSlot(primary *companions.Node) {
-	p.exec(primary, "CHECKPOINT", "SELECT pg_create_physical_replication_slot('forgotten', true)") // the slot begins at the checkpoint
+	execOn(p.t, primary, "CHECKPOINT", "SELECT pg_create_physical_replication_slot('forgotten', true)") // the slot begins at the checkpoint
 	p.finds("a new slot that holds no WAL")
 	const fill = "SELECT pg_switch_wal() FROM pg_logical_emit_message(false, 'helios', '')"
-	p.exec(primary, "ALTER SYSTEM SET wal_keep_size = 0", "ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'", "SELECT pg_reload_conf()", fill, fill, fill)
+	execOn(p.t, primary, "ALTER SYSTEM SET wal_keep_size = 0", "ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'", "SELECT pg_reload_conf()", fill, fill, fill)
 	p.finds("an inactive slot that is nearly full", "slot_inactive "+primary.Name)
-	p.exec(primary, fill, fill)
+	execOn(p.t, primary, fill, fill)
 	p.awaitReplay(primary) // otherwise the checkpoint removes WAL that is being sent, which ends the walreceivers
-	p.exec(primary, "CHECKPOINT")
+	execOn(p.t, primary, "CHECKPOINT")
 	p.finds("a full slot", "slot_full "+primary.Name)
-	p.exec(primary, "SELECT pg_drop_replication_slot('forgotten')", "ALTER SYSTEM RESET wal_keep_size", "ALTER SYSTEM RESET max_slot_wal_keep_size", "SELECT pg_reload_conf()")
+	execOn(p.t, primary, "SELECT pg_drop_replication_slot('forgotten')", "ALTER SYSTEM RESET wal_keep_size", "ALTER SYSTEM RESET max_slot_wal_keep_size", "SELECT pg_reload_conf()")
 	p.finds("the slot dropped")
 }
 
 func (p *doctorCluster) pausedReplay(n *companions.Node) {
-	p.exec(n, "SELECT pg_wal_replay_pause()")
+	execOn(p.t, n, "SELECT pg_wal_replay_pause()")
 	p.finds("a paused replay", "replay_paused "+n.Name)
-	p.exec(n, "SELECT pg_wal_replay_resume()")
+	execOn(p.t, n, "SELECT pg_wal_replay_resume()")
 	p.finds("the replay resumed")
 }
 
 func (p *doctorCluster) pendingRestart(n *companions.Node) {
-	p.exec(n, "ALTER SYSTEM SET max_wal_senders = 20", "SELECT pg_reload_conf()")
+	execOn(p.t, n, "ALTER SYSTEM SET max_wal_senders = 20", "SELECT pg_reload_conf()")
 	p.finds("a setting that waits for a restart", "pending_restart "+n.Name)
-	p.exec(n, "ALTER SYSTEM RESET max_wal_senders", "SELECT pg_reload_conf()")
+	execOn(p.t, n, "ALTER SYSTEM RESET max_wal_senders", "SELECT pg_reload_conf()")
 	p.finds("the setting reset")
 }
 
@@ -209,19 +188,11 @@ func (p *doctorCluster) pendingRestart(n *companions.Node) {
 // switch of WAL, the replay is at the next segment while the padding of the last one is still on its way.
 func (p *doctorCluster) awaitReplay(primary *companions.Node) {
 	p.t.Helper()
-	read := func(n *companions.Node, query string) (lsn string) {
-		conn := connectTo(p.t, n)
-		defer conn.Close(context.Background())
-		pgtest.OK(p.t, conn.QueryRow(pgtest.Context(p.t), query).Scan(&lsn))
-		return lsn
-	}
-	end := read(primary, "SELECT pg_current_wal_lsn()::text")
-	for _, n := range p.Nodes {
-		if n != primary {
-			await(p.t, n.Name+" to have replayed "+end, func() bool {
-				return read(n, "SELECT (least(pg_last_wal_replay_lsn(), coalesce(pg_last_wal_receive_lsn(), '0/0')) >= '"+end+"')::text") == "true"
-			})
-		}
+	end := queryOn[string](p.t, primary, "SELECT pg_current_wal_lsn()::text")
+	for _, n := range othersThan(p.Cluster, primary) {
+		await(p.t, n.Name+" to have replayed "+end, func() bool {
+			return queryOn[bool](p.t, n, "SELECT least(pg_last_wal_replay_lsn(), coalesce(pg_last_wal_receive_lsn(), '0/0')) >= '"+end+"'")
+		})
 	}
 }
 
@@ -249,7 +220,7 @@ func (p *doctorCluster) clocks(n *companions.Node) {
 func (p *doctorCluster) twoPrimaries(primary, n *companions.Node) {
 	pgtest.OK(p.t, n.KillCompanion())
 	p.finds("a companion that is down", "unreachable_companion "+n.Name)
-	p.exec(n, "SELECT pg_promote()")
+	execOn(p.t, n, "SELECT pg_promote()")
 	p.finds("two primaries", "two_primaries "+n.Name, "unreachable_companion "+n.Name)
 	pgtest.OK(p.t, n.Start())
 	p.finds("two primaries of which one was stopped", "astray "+n.Name, "postgres_ended "+n.Name)

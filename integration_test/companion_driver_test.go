@@ -10,7 +10,6 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/server/client"
 )
 
 // With companion= in the DSN, a switchover causes no errors, and only delays statements. The driver
@@ -24,11 +23,7 @@ func TestADriverWithCompanionsSeesNoErrorInASwitchover(t *testing.T) {
 	for range 2 {
 		k.running.Go(func() { k.readBack(readers) })
 	}
-	orders, err := client.New([]string{c.Nodes[0].Companion, c.Nodes[1].Companion, c.Nodes[2].Companion}, client.Options{TLS: c.Nodes[0].TLS()})
-	pgtest.OK(t, err)
-	defer orders.Close()
-	cluster, err := helios.ClusterOf(k.db)
-	pgtest.OK(t, err)
+	orders, cluster := operator(t, c.Nodes...), clusterOf(t, k.db)
 	for range 3 {
 		old := primaryOf(t, c)
 		began := time.Now()
@@ -44,13 +39,7 @@ func TestADriverWithCompanionsSeesNoErrorInASwitchover(t *testing.T) {
 		awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(3))
 	}
 	stop()
-	verdict := k.audit(0)
-	if verdict.Unknown > 0 {
-		t.Errorf("the outcome of %d writes is unknown, want none", verdict.Unknown)
-	}
-	for text, n := range k.errors() {
-		t.Errorf("%d calls of the application failed: %s", n, text)
-	}
+	k.auditExactly()
 	stats := cluster.Stats()
 	t.Logf("FIGURES %d reads, %d of them sent first to a replica that was behind, %d commits resolved", sum(stats.Reads), stats.Behind, stats.Resolved)
 }

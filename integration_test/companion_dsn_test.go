@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // connectAsTold connects with the strings of helios dsn, for a role and a database whose names need
@@ -29,9 +28,7 @@ func (o *operatorOfDocs) connectAsTold(addr, flags string) {
 		o.t.Errorf("the driver with %s reaches %q, %v, want %q", told("go"), got, err, want)
 	}
 
-	binaries, err := pgctl.FindBinaries()
-	pgtest.OK(o.t, err)
-	psql := osexec.CommandContext(pgtest.Context(o.t), binaries.Program("psql"), "-XAtc", query, told("libpq"))
+	psql := osexec.CommandContext(pgtest.Context(o.t), postgresPrograms(o.t).Program("psql"), "-XAtc", query, told("libpq"))
 	psql.Env = []string{"PGPASSWORD=secret", "PGCLIENTENCODING=UTF8", "HOME=" + o.dir}
 	if out, err := psql.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != want {
 		o.t.Errorf("psql with %s reaches %q, %v, want %q", told("libpq"), out, err, want)

@@ -2,9 +2,7 @@ package integration_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	osexec "os/exec"
 	"path/filepath"
@@ -14,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
@@ -48,7 +45,7 @@ func (c *countedCluster) on(n *companions.Node, statements ...string) {
 	for _, sql := range statements {
 		await(c.t, n.Name+" to accept "+sql, func() bool {
 			_, err := conn.Exec(pgtest.Context(c.t), sql)
-			if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "25006" {
+			if code(err) == "25006" {
 				return false
 			}
 			pgtest.OK(c.t, err)
@@ -108,29 +105,14 @@ func (c *countedCluster) expectHealed() {
 func (c *countedCluster) awaitWarning(words ...string) *topology.Bulletin {
 	c.t.Helper()
 	return awaitBulletin(c.t, c.Cluster, fmt.Sprintf("a warning has %q", words), func(b *topology.Bulletin) bool {
-		return slices.ContainsFunc(b.Warnings, func(w string) bool {
-			return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(w, word) })
-		})
+		return slices.ContainsFunc(b.Warnings, func(w string) bool { return containsAll(w, words...) })
 	})
 }
 
 // runProgram runs a program, which must succeed.
 func runProgram(t *testing.T, program string, args ...string) {
 	t.Helper()
-	if out, err := osexec.CommandContext(pgtest.Context(t), program, args...).CombinedOutput(); err != nil {
-		t.Fatalf("%s %v: %v\n%s", program, args, err, out)
-	}
-}
-
-// asOwnerOf makes cmd run as the owner of a directory.
-func asOwnerOf(t *testing.T, cmd *osexec.Cmd, dir string) {
-	t.Helper()
-	info, err := os.Stat(dir)
-	pgtest.OK(t, err)
-	cmd.Dir = dir
-	if owner := info.Sys().(*syscall.Stat_t); os.Getuid() == 0 {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
-	}
+	outputOf(t, osexec.CommandContext(pgtest.Context(t), program, args...))
 }
 
 // snapshotDisk copies the data and the state of a node while it is off. The result puts the copy back.
@@ -175,31 +157,15 @@ func (c *countedCluster) pause(on bool) {
 	})
 }
 
-// serverIn returns a server for a data directory that no companion manages at the moment.
-func serverIn(t *testing.T, dir string, port int) *pgctl.Instance {
-	t.Helper()
-	binaries, err := pgctl.FindBinaries()
-	pgtest.OK(t, err)
-	server, err := pgctl.New(pgctl.Config{Binaries: binaries, Name: "apart", Dir: dir, Port: port, SocketDir: "/tmp"})
-	pgtest.OK(t, err)
-	return server
-}
-
 // All machines were off, and the disk of the primary was put back to a snapshot.
 func TestAPrimaryFromASnapshotIsNotElectedAgain(t *testing.T) {
 	c := startCounted(t)
 	old, revert := c.snapshotPrimary()
 	epoch := c.epoch()
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.FreezeCompanion())
-	}
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.Kill())
-	}
+	onEach(t, c.Nodes, (*companions.Node).FreezeCompanion)
+	onEach(t, c.Nodes, (*companions.Node).Kill)
 	revert()
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.Start())
-	}
+	onEach(t, c.Nodes, (*companions.Node).Start)
 	if c.expectSuccessor(epoch) == old {
 		t.Errorf("%s is the primary again", old.Name)
 	}
@@ -215,14 +181,7 @@ func TestAPrimaryThatHasContinuedFromASnapshotIsReplaced(t *testing.T) {
 	c.pause(true)
 	pgtest.OK(t, old.Kill())
 	revert()
-	binaries, err := pgctl.FindBinaries()
-	pgtest.OK(t, err)
-	single := osexec.CommandContext(pgtest.Context(t), binaries.Program("postgres"), "--single", "-D", old.Dir, "-c", "synchronous_commit=local", "postgres")
-	single.Stdin = strings.NewReader("CREATE TABLE other AS SELECT generate_series(1, 50000)\n")
-	asOwnerOf(t, single, old.Dir)
-	if out, err := single.CombinedOutput(); err != nil {
-		t.Fatalf("postgres --single: %v\n%s", err, out)
-	}
+	runAsServer(t, old.Dir, "CREATE TABLE other AS SELECT generate_series(1, 50000)\n", "postgres", "--single", "-D", old.Dir, "-c", "synchronous_commit=local", "postgres")
 	pgtest.OK(t, old.Start())
 	c.awaitWarning(old.Name, "lacks WAL", "paused")
 	c.pause(false)
@@ -258,14 +217,12 @@ func TestAStandbyOnAForeignTimelineIsNotElected(t *testing.T) {
 	c.restoreBackupIntoArchive()
 	c.add(1000)
 	pgtest.OK(t, astray.Kill())
-	binaries, err := pgctl.FindBinaries()
-	pgtest.OK(t, err)
 	locks, _ := filepath.Glob(astray.Dir + ".run/*.lock")
 	for _, lock := range append(locks, filepath.Join(astray.Dir, "postmaster.pid")) {
 		pgtest.OK(t, os.Remove(lock)) // the killed process may still be a zombie
 	}
-	start := osexec.CommandContext(pgtest.Context(t), binaries.Program("pg_ctl"), "start", "-D", astray.Dir, "-l", filepath.Join(astray.Dir, "by-hand.log"))
-	asOwnerOf(t, start, astray.Dir)
+	start, err := pgctl.Command(pgtest.Context(t), astray.Dir, postgresPrograms(t).Program("pg_ctl"), "start", "-D", astray.Dir, "-l", filepath.Join(astray.Dir, "by-hand.log"))
+	pgtest.OK(t, err)
 	if err := start.Run(); err != nil {
 		log, _ := os.ReadFile(filepath.Join(astray.Dir, "by-hand.log"))
 		t.Fatalf("pg_ctl start: %v\n%s", err, log)
@@ -289,9 +246,6 @@ func (c *countedCluster) restoreBackupIntoArchive() {
 	primary := primaryOf(t, c.Cluster)
 	archive, restored := primary.Dir+".archive", primary.Dir+".restored"
 	pgtest.OK(t, pgctl.MakeDir(archive))
-	port, err := pgtest.TakePort(t.Context())
-	pgtest.OK(t, err)
-	defer pgtest.GivePort(port)
 	standby := standbyOf(t, c.Cluster)
 	pgtest.OK(t, standby.Freeze())
 	runProgram(t, "cp", "-a", standby.Dir, restored)
@@ -299,7 +253,9 @@ func (c *countedCluster) restoreBackupIntoArchive() {
 	for _, name := range []string{"postmaster.pid", "postmaster.opts", "pgctl.conf", "pgsql_tmp.pgctl.conf"} {
 		pgtest.OK(t, os.Remove(filepath.Join(restored, name)))
 	}
-	ctx, server := pgtest.Context(t), serverIn(t, restored, port)
+	ctx := pgtest.Context(t)
+	server, err := pgctl.New(pgctl.Config{Binaries: postgresPrograms(t), Name: "apart", Dir: restored, Port: freePort(t), SocketDir: "/tmp"})
+	pgtest.OK(t, err)
 	pgtest.OK(t, server.Configure(map[string]string{"max_wal_senders": "32", "archive_mode": "on", "archive_command": "cp %p '" + archive + "'/%f"}))
 	pgtest.OK(t, server.Start(ctx))
 	defer func() { pgtest.OK(t, server.HardStop(ctx, 0)) }()
@@ -307,14 +263,9 @@ func (c *countedCluster) restoreBackupIntoArchive() {
 	conn, err := pgx.Connect(ctx, server.ConnString())
 	pgtest.OK(t, err)
 	defer conn.Close(ctx)
-	_, err = conn.Exec(ctx, "DELETE FROM counted")
-	pgtest.OK(t, err)
-	var last string
-	pgtest.OK(t, conn.QueryRow(ctx, "SELECT pg_walfile_name(pg_switch_wal())").Scan(&last))
-	await(t, last+" to be archived", func() bool {
-		_, err := fs.Stat(os.DirFS(restored), "pg_wal/archive_status/"+last+".done")
-		return err == nil
-	})
+	pgxExec(t, ctx, conn, "DELETE FROM counted")
+	last := pgxValue[string](t, ctx, conn, "SELECT pg_walfile_name(pg_switch_wal())")
+	await(t, last+" to be archived", func() bool { return fileExists(restored + "/pg_wal/archive_status/" + last + ".done") })
 	for _, n := range c.Nodes {
 		c.on(n, "ALTER SYSTEM SET restore_command = 'cp "+archive+"/%f %p 2>/dev/null'", "SELECT pg_reload_conf()")
 	}
@@ -363,11 +314,7 @@ func TestTheOthersTakeOverWhenANewPrimaryIsLostAtOnce(t *testing.T) {
 // pidOf returns the process that a query names.
 func (c *countedCluster) pidOf(n *companions.Node, sql string) *os.Process {
 	c.t.Helper()
-	conn := connectTo(c.t, n)
-	defer conn.Close(context.Background())
-	var pid int
-	pgtest.OK(c.t, conn.QueryRow(pgtest.Context(c.t), sql).Scan(&pid))
-	p, err := os.FindProcess(pid)
+	p, err := os.FindProcess(queryOn[int](c.t, n, sql))
 	pgtest.OK(c.t, err)
 	return p
 }
@@ -408,9 +355,7 @@ func TestAStandbyThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 	other := thirdOf(c.Cluster, primary, ahead)
 	c.pause(true)
 	allOff := func(meanwhile func(n *companions.Node)) {
-		for _, n := range c.Nodes {
-			pgtest.OK(t, n.Kill())
-		}
+		onEach(t, c.Nodes, (*companions.Node).Kill)
 		for _, n := range []*companions.Node{primary, other} {
 			meanwhile(n)
 			pgtest.OK(t, n.Start())
@@ -432,9 +377,7 @@ func TestAStandbyThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 	})
 
 	pgtest.OK(t, ahead.Start())
-	awaitBulletin(t, c.Cluster, ahead.Name+" is ahead", func(b *topology.Bulletin) bool {
-		return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == ahead.Name && n.Ahead })
-	})
+	awaitBulletin(t, c.Cluster, ahead.Name+" is ahead", func(b *topology.Bulletin) bool { return reportedIn(b, ahead).Ahead })
 	await(t, "reinit to be refused", func() bool {
 		_, err := operator(t, c.Nodes...).Reinit(pgtest.Context(t), ahead.Name)
 		if err == nil {

@@ -28,17 +28,7 @@ func TestAPrimaryCutFromItsPeersTakesNoWrites(t *testing.T) {
 				pgtest.OK(t, errors.Join(d.primary.KillCompanion(), d.primary.Start()))
 			}
 			d.awaitSuccessor()
-			for _, write := range []string{
-				"INSERT INTO ledger VALUES (-1)",
-				"SET synchronous_commit = local; INSERT INTO ledger VALUES (-2)",
-				"BEGIN READ WRITE; INSERT INTO ledger VALUES (-3); COMMIT",
-			} {
-				if err := execCancelled(t, d.primary, write); err == nil {
-					t.Errorf("%s on the old primary succeeded, want an error", write)
-				} else {
-					t.Logf("%s: %v", write, err)
-				}
-			}
+			wantNoWrites(t, d.primary, "ledger")
 			d.heal()
 			d.healed("primary cut off from its peers, " + tt.name)
 			d.audit()

@@ -5,9 +5,6 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
@@ -31,25 +28,29 @@ func TestAPrimaryThatLostItsCompanionTakesNoWrites(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := startCompanions(t, companions.Options{Nodes: 3, Flags: tt.flags})
 			old := primaryOf(t, c)
-			conn := connectTo(t, old)
-			_, err := conn.Exec(pgtest.Context(t), "CREATE TABLE late (how text)")
-			pgtest.OK(t, err)
+			pgxExec(t, pgtest.Context(t), connectTo(t, old), "CREATE TABLE late (id int)")
 			pgtest.OK(t, tt.lose(old))
 			awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name))
-			for _, write := range []string{
-				"INSERT INTO late VALUES ('plain')",
-				"SET synchronous_commit = local; INSERT INTO late VALUES ('local')",
-				"BEGIN READ WRITE; INSERT INTO late VALUES ('read write'); COMMIT",
-			} {
-				if err := execCancelled(t, old, write); err == nil {
-					t.Errorf("%s on the old primary succeeded, want an error", write)
-				} else {
-					t.Logf("%s: %v", write, err)
-				}
-			}
+			wantNoWrites(t, old, "late")
 			pgtest.OK(t, tt.back(old))
 			awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(3))
 		})
+	}
+}
+
+// wantNoWrites fails the test if a replaced primary reports a write to the table as successful.
+func wantNoWrites(t *testing.T, old *companions.Node, table string) {
+	t.Helper()
+	for _, write := range []string{
+		"INSERT INTO " + table + " VALUES (-1)",
+		"SET synchronous_commit = local; INSERT INTO " + table + " VALUES (-2)",
+		"BEGIN READ WRITE; INSERT INTO " + table + " VALUES (-3); COMMIT",
+	} {
+		if err := execCancelled(t, old, write); err == nil {
+			t.Errorf("%s on the old primary succeeded, want an error", write)
+		} else {
+			t.Logf("%s: %v", write, err)
+		}
 	}
 }
 
@@ -91,9 +92,6 @@ func waitsForStandby(ctx context.Context, t *testing.T, n *companions.Node, pid 
 	}
 	defer conn.Close(context.Background())
 	err = conn.QueryRow(ctx, "SELECT wait_event = 'SyncRep' AND clock_timestamp() - query_start > $2::interval FROM pg_stat_activity WHERE pid = $1", pid, since).Scan(&waits)
-	if _, refused := errors.AsType[*pgconn.PgError](err); refused || errors.Is(err, pgx.ErrNoRows) {
-		return false
-	}
 	return err == nil && waits
 }
 
@@ -105,11 +103,8 @@ func TestAPrimaryOutlivesAllCompanions(t *testing.T) {
 	conn := connectTo(t, primary)
 	defer conn.Close(context.Background())
 	ctx := pgtest.Context(t)
-	_, err := conn.Exec(ctx, "CREATE TABLE kept (id int)")
-	pgtest.OK(t, err)
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.KillCompanion())
-	}
+	pgxExec(t, ctx, conn, "CREATE TABLE kept (id int)")
+	onEach(t, c.Nodes, (*companions.Node).KillCompanion)
 	done := make(chan error, 1)
 	go func() {
 		_, err := conn.Exec(ctx, "INSERT INTO kept VALUES (1)")
@@ -118,9 +113,7 @@ func TestAPrimaryOutlivesAllCompanions(t *testing.T) {
 	await(t, "the commit to have waited for longer than a lease", func() bool {
 		return waitsForStandby(ctx, t, primary, conn.PgConn().PID(), "3s")
 	})
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.Start())
-	}
+	onEach(t, c.Nodes, (*companions.Node).Start)
 	if err := <-done; err != nil {
 		t.Errorf("a commit that waited for the companions failed: %v", err)
 	}
@@ -136,23 +129,15 @@ func TestAReplicaWithAFrozenCompanionFollowsThePrimary(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	primary, replica := primaryOf(t, c), standbyOf(t, c)
 	pgtest.OK(t, replica.FreezeCompanion())
-	conn := connectTo(t, primary)
-	defer conn.Close(context.Background())
-	_, err := conn.Exec(pgtest.Context(t), "CREATE TABLE fresh (id int)")
-	pgtest.OK(t, err)
+	execOn(t, primary, "CREATE TABLE fresh (id int)")
 	on := connectTo(t, replica)
 	defer on.Close(context.Background())
 	await(t, "the replica to have the new table", func() bool {
-		var there bool
-		pgtest.OK(t, on.QueryRow(pgtest.Context(t), "SELECT to_regclass('fresh') IS NOT NULL").Scan(&there))
-		return there
+		return pgxValue[bool](t, pgtest.Context(t), on, "SELECT to_regclass('fresh') IS NOT NULL")
 	})
 	pgtest.OK(t, replica.ThawCompanion())
 	awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
 	await(t, "the replica to use its companion again", func() bool {
-		var host string
-		err := on.QueryRow(pgtest.Context(t), "SELECT coalesce((SELECT sender_host || ':' || sender_port FROM pg_stat_wal_receiver), '')").Scan(&host)
-		pgtest.OK(t, err)
-		return host == replica.Companion
+		return pgxValue[string](t, pgtest.Context(t), on, "SELECT coalesce((SELECT sender_host || ':' || sender_port FROM pg_stat_wal_receiver), '')") == replica.Companion
 	})
 }

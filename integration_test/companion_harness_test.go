@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
@@ -89,9 +88,7 @@ func companionCommand(args ...string) *osexec.Cmd {
 // the test.
 func startCompanions(t testing.TB, o companions.Options) *companions.Cluster {
 	t.Helper()
-	if _, err := pgctl.FindBinaries(); err != nil && os.Getenv("CI") != "true" {
-		t.Skip("companions need PostgreSQL on this machine:", err)
-	}
+	postgresPrograms(t)
 	secure, err := pgtest.TLSWanted()
 	pgtest.OK(t, err)
 	if secure && o.TLS == nil {
@@ -155,14 +152,10 @@ const insertRowSQL = "INSERT INTO ledger (id) VALUES ($1) RETURNING ('x' || left
 // strings in params are added to the handle's DSN.
 func startLedgerWriters(t testing.TB, c *companions.Cluster, writers int, params ...string) *ledgerWriters {
 	t.Helper()
-	cfg, err := helios.ParseDSN(strings.Join(append([]string{c.DSN()}, params...), "&"))
+	db, err := helios.Open(strings.Join(append([]string{c.DSN()}, params...), "&"), helios.WithDialFunc(c.Dial))
 	pgtest.OK(t, err)
-	connector, err := helios.NewConnector(cfg, helios.WithDialFunc(c.Dial))
-	pgtest.OK(t, err)
-	db := sql.OpenDB(connector)
 	k := &ledgerWriters{t: t, c: c, db: db, ledger: histcheck.NewLedger(), errs: map[string]int{}, unknowns: map[string]int{}}
-	_, err = db.ExecContext(pgtest.Context(t), "CREATE TABLE ledger (id bigint PRIMARY KEY)")
-	pgtest.OK(t, err)
+	exec(t, pgtest.Context(t), db, "CREATE TABLE ledger (id bigint PRIMARY KEY)")
 	k.awaitLedger()
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
@@ -192,9 +185,7 @@ func (k *ledgerWriters) awaitLedger() {
 		}
 		conn := connectTo(k.t, n)
 		await(k.t, n.Name+" to have the table ledger", func() bool {
-			var there bool
-			pgtest.OK(k.t, conn.QueryRow(pgtest.Context(k.t), "SELECT to_regclass('ledger') IS NOT NULL").Scan(&there))
-			return there
+			return pgxValue[bool](k.t, pgtest.Context(k.t), conn, "SELECT to_regclass('ledger') IS NOT NULL")
 		})
 		conn.Close(context.Background())
 	}
@@ -323,6 +314,14 @@ func (k *ledgerWriters) audit(lost int) histcheck.Verdict {
 	return verdict
 }
 
+// auditExactly is like audit, but no write may be missing or have an unknown outcome.
+func (k *ledgerWriters) auditExactly() {
+	k.t.Helper()
+	if verdict := k.audit(0); verdict.Unknown > 0 {
+		k.t.Errorf("the outcome of %d writes is unknown, want none", verdict.Unknown)
+	}
+}
+
 // idsOn returns the ids of the rows on a node.
 func (k *ledgerWriters) idsOn(n *companions.Node) []int64 {
 	k.t.Helper()
@@ -339,17 +338,10 @@ func (k *ledgerWriters) idsOn(n *companions.Node) []int64 {
 func (k *ledgerWriters) awaitSame(primary *companions.Node) {
 	k.t.Helper()
 	const sum = "SELECT count(*)::text || ' rows, ' || coalesce(sum(hashtextextended(id::text, 0)), 0)::text FROM ledger"
-	read := func(n *companions.Node) string {
-		conn := connectTo(k.t, n)
-		defer conn.Close(context.Background())
-		var text string
-		pgtest.OK(k.t, conn.QueryRow(pgtest.Context(k.t), sum).Scan(&text))
-		return text
-	}
-	want := read(primary)
+	want := queryOn[string](k.t, primary, sum)
 	for _, n := range k.c.Nodes {
 		if n != primary && n.Postgres != "" {
-			await(k.t, n.Name+" to have the rows of "+primary.Name, func() bool { return read(n) == want })
+			await(k.t, n.Name+" to have the rows of "+primary.Name, func() bool { return queryOn[string](k.t, n, sum) == want })
 		}
 	}
 }
@@ -376,7 +368,7 @@ func connectTo(t testing.TB, n *companions.Node) *pgx.Conn {
 	await(t, n.Name+" to take connections", func() bool {
 		var err error
 		conn, err = reach(pgtest.Context(t), n)
-		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "57P03" {
+		if code(err) == "57P03" {
 			return false // "the database system is starting up"
 		}
 		pgtest.OK(t, err)
@@ -407,6 +399,14 @@ func execOn(t testing.TB, n *companions.Node, statements ...string) {
 	}
 }
 
+// queryOn returns the single value of a query on a node that must succeed.
+func queryOn[T any](t testing.TB, n *companions.Node, sql string, args ...any) T {
+	t.Helper()
+	conn := connectTo(t, n)
+	defer conn.Close(context.Background())
+	return pgxValue[T](t, pgtest.Context(t), conn, sql, args...)
+}
+
 // valueOn returns the result of a query on a node, or the error as text.
 func valueOn(t testing.TB, n *companions.Node, sql string) (value string) {
 	t.Helper()
@@ -424,6 +424,22 @@ func valueOn(t testing.TB, n *companions.Node, sql string) (value string) {
 // othersThan returns the nodes except one.
 func othersThan(c *companions.Cluster, n *companions.Node) []*companions.Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(other *companions.Node) bool { return other == n })
+}
+
+// onEach applies a method to the nodes, one after the other.
+func onEach(t testing.TB, nodes []*companions.Node, do func(*companions.Node) error) {
+	t.Helper()
+	for _, n := range nodes {
+		pgtest.OK(t, do(n))
+	}
+}
+
+// companionAddrs returns the addresses of the nodes' companions.
+func companionAddrs(nodes []*companions.Node) (addrs []string) {
+	for _, n := range nodes {
+		addrs = append(addrs, n.Companion)
+	}
+	return addrs
 }
 
 // tempDirOfServers returns a directory that servers may use until the end of the test.

@@ -37,14 +37,11 @@ type hookFiles struct {
 func newHookFiles(t *testing.T) hookFiles {
 	t.Helper()
 	dir := tempDirOfServers(t)
-	page, err := os.ReadFile("../docs/hooks.md")
-	pgtest.OK(t, err)
-	_, example, _ := strings.Cut(string(page), "## Example: PgBouncer")
-	_, example, _ = strings.Cut(example, "```sh\n")
-	example, _, _ = strings.Cut(example, "```")
+	page := examplesOf(t, "hooks.md")
+	page.find("## Example: PgBouncer")
 	h := hookFiles{t, dir}
 	h.write("hook", recordingHook)
-	h.write("pooler", strings.NewReplacer("/var/lib/postgresql", dir, "/run/postgresql", dir).Replace(example))
+	h.write("pooler", strings.NewReplacer("/var/lib/postgresql", dir, "/run/postgresql", dir).Replace(page.example("sh")))
 	h.write("primary.ini", "")
 	return h
 }
@@ -122,17 +119,12 @@ func TestHooksFollowTheRolesAndDelayNoFailover(t *testing.T) {
 		}
 	}
 	await(t, "the primary without a lease to have the role none", func() bool { return h.lastCall(primary) == "none "+primary.Postgres })
-	for _, n := range others {
-		pgtest.OK(t, n.Start())
-	}
+	onEach(t, others, (*companions.Node).Start)
 	primary = h.awaitRoles(c)
 
 	awaitBulletin(t, c, "the cluster has healed", companions.Healthy(3))
 	h.write("hang", "")
 	pgtest.OK(t, primary.Kill())
 	next := c.Node(awaitBulletin(t, c, "there is a new primary", companions.NewPrimary(primary.Name)).Primary)
-	conn := connectTo(t, next)
-	defer conn.Close(context.Background())
-	_, err = conn.Exec(pgtest.Context(t), "CREATE TABLE written_while_hooks_hang ()")
-	pgtest.OK(t, err)
+	execOn(t, next, "CREATE TABLE written_while_hooks_hang ()")
 }

@@ -34,7 +34,7 @@ func restartWithFlags(t *testing.T, n *companions.Node, drop string, add ...stri
 }
 
 // awaitOverview returns when the cluster fulfils the condition.
-func awaitOverview(t *testing.T, c *companions.Cluster, what string, ok func(*api.Overview) bool) {
+func awaitOverview(t testing.TB, c *companions.Cluster, what string, ok func(*api.Overview) bool) {
 	t.Helper()
 	asked := operator(t, c.Nodes...)
 	await(t, what, func() bool {
@@ -74,13 +74,7 @@ func TestADelayedMemberKeepsReceivingAndIsPromotedByForce(t *testing.T) {
 	n1, n2, delayed := c.Node("n1"), c.Node("n2"), c.Node("n3")
 	awaitOverview(t, c, "commits to wait for n2 alone", func(o *api.Overview) bool { return slices.Equal(o.SyncSet.Members, []string{"n2"}) })
 	execOn(t, n1, "CREATE TABLE late AS SELECT 1 AS n")
-	switchTo := func(to *companions.Node) {
-		await(t, "a switchover to "+to.Name, func() bool {
-			_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), to.Name)
-			return err == nil || primaryOf(t, c) == to
-		})
-	}
-	switchTo(n2)
+	awaitSwitchover(t, c, n2)
 	execOn(t, n2, "INSERT INTO late VALUES (2)", "SELECT pg_switch_wal()", "INSERT INTO late VALUES (3)")
 	awaitReceived(t, c, n2, delayed)
 
@@ -88,7 +82,7 @@ func TestADelayedMemberKeepsReceivingAndIsPromotedByForce(t *testing.T) {
 	execOn(t, n2, "INSERT INTO late VALUES (4)")
 	pgtest.OK(t, delayed.Start())
 	awaitReceived(t, c, n2, delayed)
-	switchTo(n1)
+	awaitSwitchover(t, c, n1)
 	execOn(t, n1, "INSERT INTO late VALUES (5)")
 	awaitReceived(t, c, n1, delayed)
 

@@ -8,11 +8,13 @@ import (
 	"os"
 	osexec "os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // companionKill names the environment variable that makes a companion kill itself.
@@ -105,18 +107,14 @@ func TestAFailoverContinuesWhenItsLeaderDies(t *testing.T) {
 			old := primaryOf(t, c)
 			arm()
 			fault := time.Now()
-			if err := old.KillPostgres(); err != nil {
-				t.Fatal(err)
-			}
-			await(t, "the leader to die", func() bool { return !allRun(c) })
+			pgtest.OK(t, old.KillPostgres())
+			awaitCrash(t, "the leader", c.Nodes)
 			k.await(50)
 			gap := k.ledger.Gap(fault)
 			for _, n := range c.Nodes {
 				if !n.Running() {
 					t.Logf("FIGURES write gap %v; %s was the leader and died before step %q", gap, n.Name, at)
-					if err := n.Start(); err != nil {
-						t.Fatal(err)
-					}
+					pgtest.OK(t, n.Start())
 				}
 			}
 			k.await(20)
@@ -132,40 +130,25 @@ func startWithKillPoint(t *testing.T, at string, flags ...string) (c *companions
 	if companions.Program() != "" {
 		t.Skip("only a companion that runs in the test binary can kill itself")
 	}
-	shared, err := os.MkdirTemp("", "helios-kill-") //nolint:usetesting // companions do not run as root, which owns t.TempDir
-	if err == nil {
-		err = os.Chmod(shared, 0o777)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := os.RemoveAll(shared); err != nil {
-			t.Error(err)
-		}
-	})
-	point := killPoint{At: at, Note: filepath.Join(shared, "a companion may die")}
+	point := killPoint{At: at, Note: filepath.Join(tempDirOfServers(t), "a companion may die")}
 	text, err := json.Marshal(point)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, err)
 	c = startCompanions(t, companions.Options{Nodes: 3, Flags: flags, Place: func(n *companions.Node) error {
 		n.Wrap(func(cmd *osexec.Cmd) { cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%s", companionKill, text)) })
 		return nil
 	}})
 	return c, func() {
-		if err := os.WriteFile(point.Note, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		pgtest.OK(t, os.WriteFile(point.Note, nil, 0o600))
 	}
 }
 
-// allRun reports whether the companions of all nodes run.
-func allRun(c *companions.Cluster) bool {
-	for _, n := range c.Nodes {
-		if !n.Running() {
-			return false
-		}
-	}
-	return true
+// awaitCrash returns the first of the nodes whose companion has ended, as soon as there is one.
+func awaitCrash(t testing.TB, who string, nodes []*companions.Node) *companions.Node {
+	t.Helper()
+	var at int
+	await(t, who+" to crash", func() bool {
+		at = slices.IndexFunc(nodes, func(n *companions.Node) bool { return !n.Running() })
+		return at >= 0
+	})
+	return nodes[at]
 }

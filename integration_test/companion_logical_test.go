@@ -103,10 +103,7 @@ func (s *logicalSubscriber) insert() {
 func (s *logicalSubscriber) awaitCopies() {
 	s.t.Helper()
 	primary := primaryOf(s.t, s.c)
-	for _, n := range s.c.Nodes {
-		if n == primary {
-			continue
-		}
+	for _, n := range othersThan(s.c, primary) {
 		await(s.t, n.Name+" to have a copy of the slot", func() bool {
 			s.insert()
 			return valueOn(s.t, n, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'events' AND synced AND NOT temporary AND invalidation_reason IS NULL") == "1"
@@ -120,14 +117,8 @@ func (s *logicalSubscriber) continues(when string) {
 	for range 10 {
 		s.insert()
 	}
-	var got []int
 	await(s.t, fmt.Sprintf("the subscriber to have all %d rows %s", s.rows, when), func() bool {
-		n, err := pgtest.Value[int](pgtest.Context(s.t), s.node, "SELECT count(*)::int FROM events")
-		pgtest.OK(s.t, err)
-		if !slices.Contains(got, n) {
-			got = append(got, n)
-		}
-		return n == s.rows
+		return valueOf[int](s.t, pgtest.Context(s.t), s.node, "SELECT count(*)::int FROM events") == s.rows
 	})
 }
 
@@ -138,8 +129,6 @@ func TestLogicalSlotsThatStayBehindAreNamed(t *testing.T) {
 	primary := primaryOf(t, c)
 	execOn(t, primary, "SELECT pg_create_logical_replication_slot('audit', 'test_decoding')")
 	awaitBulletin(t, c, "the slot is named", func(b *topology.Bulletin) bool {
-		return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool {
-			return n.Name == primary.Name && slices.Equal(n.BoundSlots, []string{"audit"})
-		})
+		return slices.Equal(reportedIn(b, primary).BoundSlots, []string{"audit"})
 	})
 }

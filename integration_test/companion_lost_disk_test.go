@@ -27,10 +27,7 @@ func lose(t testing.TB, n *companions.Node, dirs ...string) {
 // markClusterData creates the table marker on the primary, and waits until all nodes have it.
 func markClusterData(t testing.TB, c *companions.Cluster) {
 	t.Helper()
-	conn := connectTo(t, primaryOf(t, c))
-	defer conn.Close(t.Context())
-	_, err := conn.Exec(pgtest.Context(t), "CREATE TABLE marker ()")
-	pgtest.OK(t, err)
+	execOn(t, primaryOf(t, c), "CREATE TABLE marker ()")
 	awaitMarked(t, c)
 }
 
@@ -40,16 +37,7 @@ func awaitMarked(t testing.TB, c *companions.Cluster) *topology.Bulletin {
 	t.Helper()
 	for _, n := range c.Nodes {
 		await(t, n.Name+" to have the data at "+n.Postgres, func() bool {
-			if n.Postgres == "" {
-				return true
-			}
-			conn, err := reach(pgtest.Context(t), n)
-			if err != nil {
-				return false
-			}
-			defer conn.Close(t.Context())
-			_, err = conn.Exec(pgtest.Context(t), "TABLE marker")
-			return err == nil
+			return n.Postgres == "" || valueOn(t, n, "SELECT count(*)::text FROM marker") == "0"
 		})
 	}
 	healthy := companions.Healthy(len(c.Nodes))
@@ -93,22 +81,16 @@ func TestTheFirstNodeYieldsToItsOldCluster(t *testing.T) {
 	n1, others := c.Nodes[0], c.Nodes[1:]
 	lose(t, n1, n1.Dir, n1.State)
 	awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(n1.Name))
-	startAlone := func(until func() bool, held func()) {
-		for _, n := range others {
-			pgtest.OK(t, n.StopCompanion())
-		}
+	// startAlone starts n1 while the others are stopped. They return when the condition holds.
+	startAlone := func(until func() bool) {
+		onEach(t, others, (*companions.Node).StopCompanion)
 		pgtest.OK(t, n1.Start())
 		await(t, "n1 to create a server", until)
-		held()
-	}
-	startOthers := func() {
-		for _, n := range others {
-			pgtest.OK(t, n.Start())
-		}
+		onEach(t, others, (*companions.Node).Start)
 	}
 
 	// The others return when n1 is the primary of a cluster of its own.
-	startAlone(func() bool { b, err := n1.Bulletin(t.Context()); return err == nil && b.Primary == n1.Name }, startOthers)
+	startAlone(func() bool { b, err := n1.Bulletin(t.Context()); return err == nil && b.Primary == n1.Name })
 	await(t, "the companion of n1 to end", func() bool { return !n1.Running() })
 	if _, err := reach(pgtest.Context(t), n1); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a connection to the server of the second cluster = %v, want it refused", err)
@@ -122,7 +104,7 @@ func TestTheFirstNodeYieldsToItsOldCluster(t *testing.T) {
 	// The others return while n1 runs initdb. With network = wan, it listens for 7.5 s.
 	lose(t, n1, n1.Dir, n1.State)
 	n1.Flags = append(n1.Flags, "--network=wan", "--lease=12s")
-	startAlone(func() bool { _, err := os.Stat(filepath.Join(n1.State, "pgpass")); return err == nil }, startOthers)
+	startAlone(func() bool { return fileExists(filepath.Join(n1.State, "pgpass")) })
 	awaitMarked(t, c)
 }
 
@@ -144,34 +126,20 @@ func TestPeersCreateOneCluster(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Command: withPeers(&peers)})
 	markClusterData(t, c)
 	n1, n2 := c.Nodes[0], c.Nodes[1]
-	await(t, "a switchover to n2", func() bool {
-		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), n2.Name)
-		return err == nil || primaryOf(t, c) == n2
-	})
+	awaitSwitchover(t, c, n2)
 	system := awaitMarked(t, c).SystemID
-	for _, n := range c.Nodes {
-		peers = append(peers, n.Companion)
-	}
-	startAll := func(nodes ...*companions.Node) {
-		for _, n := range nodes {
-			pgtest.OK(t, n.Start())
-		}
-	}
+	peers = companionAddrs(c.Nodes)
 
 	// n1 has a new disk, and starts long before the others.
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.StopCompanion())
-	}
+	onEach(t, c.Nodes, (*companions.Node).StopCompanion)
 	lose(t, n1, n1.Dir, n1.State)
-	startAll(n1)
+	pgtest.OK(t, n1.Start())
 	awaitAnswers(t, n1)
-	startAll(c.Nodes[1:]...)
+	onEach(t, c.Nodes[1:], (*companions.Node).Start)
 	awaitMarked(t, c)
 
 	// No node has a state, and only the primary has data.
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.KillCompanion())
-	}
+	onEach(t, c.Nodes, (*companions.Node).KillCompanion)
 	kept, emptied := n2, n1
 	if _, err := os.Stat(filepath.Join(n2.Dir, "standby.signal")); err == nil {
 		kept, emptied = n1, n2
@@ -179,7 +147,7 @@ func TestPeersCreateOneCluster(t *testing.T) {
 	lose(t, emptied, emptied.Dir, emptied.State)
 	lose(t, kept, filepath.Join(kept.State, "log"), filepath.Join(kept.State, "agent.json"))
 	lose(t, c.Nodes[2], c.Nodes[2].State)
-	startAll(c.Nodes...)
+	onEach(t, c.Nodes, (*companions.Node).Start)
 	if b := awaitMarked(t, c); b.SystemID != system {
 		t.Errorf("the cluster has system %d, want the existing %d", b.SystemID, system)
 	}
@@ -188,7 +156,7 @@ func TestPeersCreateOneCluster(t *testing.T) {
 	for _, n := range c.Nodes {
 		lose(t, n, n.Dir, n.State)
 	}
-	startAll(c.Nodes...)
+	onEach(t, c.Nodes, (*companions.Node).Start)
 	if b := awaitBulletin(t, c, "there is a new cluster", companions.Healthy(3)); b.SystemID == system {
 		t.Errorf("the new cluster has the old system %d", system)
 	}

@@ -3,7 +3,6 @@ package integration_test
 import (
 	"cmp"
 	"os"
-	osexec "os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -17,9 +16,7 @@ import (
 // those of the system.
 func twoVersions(t *testing.T) (older, newer pgctl.Binaries) {
 	t.Helper()
-	tested, err := pgctl.FindBinaries()
-	pgtest.OK(t, err)
-	all := []pgctl.Binaries{tested}
+	all := []pgctl.Binaries{postgresPrograms(t)}
 	dirs, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
 	for _, dir := range dirs {
 		if b, err := pgctl.BinariesIn(dir); err == nil {
@@ -43,9 +40,7 @@ func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
 	c.add(100)
 	epoch := c.epoch()
 	c.pause(true)
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.StopCompanion())
-	}
+	onEach(t, c.Nodes, (*companions.Node).StopCompanion)
 	for _, n := range c.Nodes {
 		pgtest.OK(t, n.StopPostgres(pgtest.Context(t), pgctl.Fast))
 	}
@@ -54,18 +49,14 @@ func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
 	initdb := []string{newer.Program("initdb"), "-D", upgraded, "-U", pgctl.Superuser, "--locale=C", "-E", "UTF8", "--no-sync", "--data-checksums"}
 	upgrade := []string{newer.Program("pg_upgrade"), "-b", older.Dir, "-B", newer.Dir, "-d", primary.Dir, "-D", upgraded, "-U", pgctl.Superuser}
 	for _, args := range [][]string{initdb, upgrade} {
-		cmd := osexec.CommandContext(pgtest.Context(t), args[0], args[1:]...)
-		asOwnerOf(t, cmd, primary.Dir+".run")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", args, err, out)
-		}
+		cmd, err := pgctl.Command(pgtest.Context(t), primary.Dir+".run", args[0], args[1:]...)
+		pgtest.OK(t, err)
+		outputOf(t, cmd)
 	}
 	pgtest.OK(t, os.Rename(primary.Dir, kept))
 	pgtest.OK(t, os.Rename(upgraded, primary.Dir))
 	primary.Flags = []string{"--pg_bin=" + newer.Dir}
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.Start())
-	}
+	onEach(t, c.Nodes, (*companions.Node).Start)
 	c.awaitWarning(primary.Name, "paused")
 	c.pause(false)
 	if b := c.awaitWarning(primary.Name, "has no failover", "was upgraded", "to keep the upgrade"); b.Epoch != epoch+1 {

@@ -23,12 +23,8 @@ func TestCompanionsAreRestartedWithoutAFailover(t *testing.T) {
 		k.await(20)
 		t.Logf("FIGURES write gap %v while %s was restarted", k.ledger.Gap(began), n.Name)
 	}
-	if now := epochOf(t, c); now != before {
-		t.Errorf("the primary is %s, want still %s", now, before)
-	}
-	if verdict := k.audit(0); verdict.Unknown > 0 {
-		t.Errorf("the outcome of %d writes is unknown, want none", verdict.Unknown)
-	}
+	wantEpoch(t, c, before)
+	k.auditExactly()
 }
 
 // All machines lose power at once, and come back in any order.
@@ -45,18 +41,11 @@ func TestAllMachinesLosePower(t *testing.T) {
 			k.risk()
 			primary := primaryOf(t, c) // killed first: otherwise it acknowledges writes while the others are killed
 			pgtest.OK(t, primary.Kill())
-			for _, n := range c.Nodes {
-				if n != primary {
-					pgtest.OK(t, n.Kill())
-				}
-			}
+			onEach(t, othersThan(c, primary), (*companions.Node).Kill)
 			began := time.Now()
 			for _, i := range order {
 				pgtest.OK(t, c.Nodes[i].Start())
-				await(t, c.Nodes[i].Name+" to answer", func() bool {
-					_, err := c.Nodes[i].Bulletin(pgtest.Context(t))
-					return err == nil
-				})
+				awaitAnswers(t, c.Nodes[i])
 			}
 			awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
 			healthy := time.Since(began)
@@ -97,7 +86,7 @@ func TestANodeIsAddedAndAnotherRemovedUnderLoad(t *testing.T) {
 		_, err := operator(t, n4).Remove(pgtest.Context(t), old.Name)
 		return err == nil
 	})
-	c.Nodes = slices.DeleteFunc(c.Nodes, func(n *companions.Node) bool { return n == old })
+	c.Nodes = othersThan(c, old)
 	k.await(20)
 	failOverOnce(t, c, k, machineCrashes)
 	k.audit(inFlight(writerCount))
@@ -114,10 +103,7 @@ func TestTwoNodesFailOverWithAWitness(t *testing.T) {
 
 // Two of three nodes crash at once. With the votes of two witnesses the third one is promoted.
 func TestTwoNodesCrashAtOnce(t *testing.T) {
-	c := startCompanions(t, companions.Options{Nodes: 3, Witness: true})
-	_, err := c.Add(t.Context(), "x", true)
-	pgtest.OK(t, err)
-	awaitBulletin(t, c, "the second witness votes", companions.Healthy(5))
+	c := startWithTwoWitnesses(t)
 	k := startLedgerWriters(t, c, writerCount)
 	for _, tt := range []struct {
 		name  string

@@ -3,9 +3,6 @@ package integration_test
 import (
 	"net/http"
 	"net/http/httptest"
-	"os"
-	osexec "os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,27 +10,23 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/browser"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 func startBrowser(t *testing.T) *browser.Browser {
 	t.Helper()
-	out, err := osexec.CommandContext(t.Context(), "../scripts/get-browser").CombinedOutput()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skipf("%s", out)
-	}
-	if err != nil {
-		t.Fatalf("scripts/get-browser: %v\n%s", err, out)
-	}
+	getPrograms(t, "get-browser")
 	return browser.Start(t)
 }
 
-func pageOf(n *companions.Node) string {
+// urlOf returns the URL of a path at a node's companion.
+func urlOf(n *companions.Node, path string) string {
 	if n.TLS() != nil {
-		return "https://" + n.Companion + "/ui/"
+		return "https://" + n.Companion + path
 	}
-	return "http://" + n.Companion + "/ui/"
+	return "http://" + n.Companion + path
 }
+
+func pageOf(n *companions.Node) string { return urlOf(n, "/ui/") }
 
 func wantQuietConsole(t *testing.T, b *browser.Browser) {
 	t.Helper()
@@ -95,11 +88,8 @@ func TestThePageFollowsACrash(t *testing.T) {
 
 func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
 	b := startBrowser(t)
-	dir := tempDirOfServers(t)
 	const token, readToken = "order-0123456789abcdef", "read-0123456789abcdef"
-	pgtest.OK(t, pgctl.WriteFile(filepath.Join(dir, "token"), token))
-	pgtest.OK(t, pgctl.WriteFile(filepath.Join(dir, "read"), readToken))
-	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 3, Flags: []string{"--token_file=" + dir + "/token", "--read_token_file=" + dir + "/read"}}))
+	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 3, Flags: []string{"--token_file=" + tokenFile(t, token), "--read_token_file=" + tokenFile(t, readToken)}}))
 	old := primaryOf(t, c)
 	next, third := othersThan(c, old)[0], othersThan(c, old)[1]
 

@@ -125,12 +125,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	awaitDoctor(t, away, "hba_not_applied", "allow_hba is off")
 	pgtest.OK(t, setParameters(t, asked, "jit=off"))
 
-	conn := connectTo(t, away)
-	defer conn.Close(ctx)
-	for _, statement := range []string{"ALTER SYSTEM SET jit = on", "ALTER SYSTEM SET random_page_cost = 1.5", "SELECT pg_reload_conf()"} {
-		_, err := conn.Exec(ctx, statement)
-		pgtest.OK(t, err)
-	}
+	execOn(t, away, "ALTER SYSTEM SET jit = on", "ALTER SYSTEM SET random_page_cost = 1.5", "SELECT pg_reload_conf()")
 	awaitDoctor(t, away, "parameter_overridden", away.Name+": jit is on instead of the cluster's off: overridden by ALTER SYSTEM")
 	awaitDoctor(t, away, "parameter_differs", "'1.5' on "+away.Name)
 }
@@ -180,11 +175,7 @@ func TestRulesOfTheClusterDoNotLockOutCompanions(t *testing.T) {
 			return err != nil && strings.Contains(err.Error(), "pg_hba.conf rejects")
 		})
 	}
-	to := standbyOf(t, c)
-	await(t, "a switchover to "+to.Name, func() bool {
-		_, err := asked.Switchover(pgtest.Context(t), to.Name)
-		return err == nil || primaryOf(t, c) == to
-	})
+	awaitSwitchover(t, c, standbyOf(t, c))
 	_, err := c.Add(pgtest.Context(t), "late", false)
 	pgtest.OK(t, err)
 	awaitBulletin(t, c, "a new node has cloned the primary", companions.Healthy(3))

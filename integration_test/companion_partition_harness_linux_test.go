@@ -71,11 +71,7 @@ func startPartitionableWith(t *testing.T, change func(n *companions.Node), flags
 	}
 	network, err := netns.New("n1", "n2", "n3", clients)
 	pgtest.OK(t, err)
-	t.Cleanup(func() {
-		if err := network.Close(); err != nil {
-			t.Errorf("Close of the network: %v", err)
-		}
-	})
+	t.Cleanup(func() { pgtest.OK(t, network.Close()) })
 	d := &partitionable{t: t, net: network, semisync: slices.Contains(flags, semisyncFlag)}
 	secret := filepath.Join(t.TempDir(), "token")
 	pgtest.OK(t, os.WriteFile(secret, []byte(token), 0o600))
@@ -83,7 +79,7 @@ func startPartitionableWith(t *testing.T, change func(n *companions.Node), flags
 		Nodes: 3, Flags: append([]string{"--insecure", "--token_file=" + secret}, flags...), Trust: netns.Subnet, Dial: network.Dial(clients),
 		Place: func(n *companions.Node) error {
 			change(n)
-			return moveToHost(network, n)
+			return moveToHost(network, n.Name, n)
 		},
 	})
 	d.orders = d.operator()
@@ -97,17 +93,17 @@ const (
 	noSync       = "--nosync"
 )
 
-// moveToHost moves a node to the host with the same name. The node keeps its own ports: Unix
+// moveToHost moves a node to a host. The node keeps its own ports: Unix
 // sockets are named after ports, and the hosts share one file system.
-func moveToHost(network *netns.Network, n *companions.Node) error {
+func moveToHost(network *netns.Network, host string, n *companions.Node) error {
 	for _, addr := range []*string{&n.Companion, &n.Postgres} {
 		_, port, err := net.SplitHostPort(*addr)
 		if err != nil {
 			return err
 		}
-		*addr = net.JoinHostPort(network.Addr(n.Name), port)
+		*addr = net.JoinHostPort(network.Addr(host), port)
 	}
-	n.Wrap(func(cmd *osexec.Cmd) { network.Wrap(n.Name, cmd) })
+	n.Wrap(func(cmd *osexec.Cmd) { network.Wrap(host, cmd) })
 	return nil
 }
 
@@ -120,11 +116,7 @@ func (d *partitionable) roles() {
 		b := awaitBulletin(d.t, d.c, "all standbys stream", healthy)
 		d.primary, d.leader = d.c.Node(b.Primary), d.c.Node(b.Companion)
 		d.epoch, d.timeline = b.Epoch, uint64(b.Timeline)
-		for _, n := range d.c.Nodes {
-			if n != d.primary && n != d.leader {
-				d.standby = n
-			}
-		}
+		d.standby = thirdOf(d.c, d.primary, d.leader)
 		return b.Primary != b.Companion && (!d.semisync || d.count(d.leader, d.standby))
 	})
 	d.k.await(20)
@@ -133,11 +125,7 @@ func (d *partitionable) roles() {
 // operator returns a client on the clients' host that may administer the cluster.
 func (d *partitionable) operator() *client.Client {
 	d.t.Helper()
-	var addrs []string
-	for _, n := range d.c.Nodes {
-		addrs = append(addrs, n.Companion)
-	}
-	orders, err := client.New(addrs, client.Options{Dial: d.c.Dial, Token: token, TLS: d.c.Nodes[0].TLS()})
+	orders, err := client.New(companionAddrs(d.c.Nodes), client.Options{Dial: d.c.Dial, Token: token, TLS: d.c.Nodes[0].TLS()})
 	pgtest.OK(d.t, err)
 	d.t.Cleanup(orders.Close)
 	return orders

@@ -1,7 +1,6 @@
 package integration_test
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/replication"
 )
 
 // In a new cluster, users of the machine need a password to connect to PostgreSQL over TCP and to
@@ -19,15 +17,12 @@ import (
 func TestUsersOfTheMachineNeedAPassword(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2})
 	primary, standby := primaryOf(t, c), standbyOf(t, c)
-	admin := connectTo(t, primary)
-	defer admin.Close(t.Context())
-	_, err := admin.Exec(pgtest.Context(t), "CREATE ROLE stranger LOGIN SUPERUSER")
-	pgtest.OK(t, err)
+	execOn(t, primary, "CREATE ROLE stranger LOGIN SUPERUSER")
 
 	host, port, err := net.SplitHostPort(primary.Postgres)
 	pgtest.OK(t, err)
 	conn, err := pgconn.Connect(pgtest.Context(t), fmt.Sprintf("host=%s port=%s user=stranger dbname=postgres password=guess", host, port))
-	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != "28P01" {
+	if code(err) != "28P01" {
 		t.Errorf("a login without the password = %v, %v; want 28P01", conn, err)
 	}
 
@@ -39,10 +34,6 @@ func TestUsersOfTheMachineNeedAPassword(t *testing.T) {
 		pgtest.OK(t, err)
 		relay := fmt.Sprintf("host=%s port=%s user=postgres sslmode=disable", host, port)
 		wantRefusal(pgtest.Context(t), t, relay+" password=guess", "28P01", `password authentication failed for user "postgres"`)
-		cfg, err := pgconn.ParseConfig(relay + " passfile=" + filepath.Join(n.State, "pgpass"))
-		pgtest.OK(t, err)
-		client, err := replication.Connect(pgtest.Context(t), cfg)
-		pgtest.OK(t, err)
-		client.Close()
+		replicationClient(pgtest.Context(t), t, relay+" passfile="+filepath.Join(n.State, "pgpass")).Close()
 	}
 }

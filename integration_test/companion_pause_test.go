@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -20,7 +21,7 @@ import (
 
 var pauseRounds = flag.Int("pause-rounds", 2, "number of crashes, and of switchovers, in TestAFailoverIsOnlyAPause")
 
-// A busyProgram writes and reads in all usual ways, without pauses. Each write adds a row with a new id.
+// A busyProgram writes and reads in all usual ways. Each write adds a row with a new id.
 type busyProgram struct {
 	pool *heliospgx.Pool
 	last atomic.Int64 // the highest id so far
@@ -72,29 +73,50 @@ func (p *busyProgram) steps() map[string]func(context.Context) error {
 	}
 }
 
-// In semisync, with companion= and resolve=all, a program sees no error in a crash or a switchover, and
-// each of its rows exists once.
-func TestAFailoverIsOnlyAPause(t *testing.T) {
-	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
+// startBusyProgram runs the program with resolve=all. Each step runs at most once in the interval, or
+// without pauses if that is 0. The function finish ends the program, and checks that it has seen no error
+// and that each of its rows exists once.
+func startBusyProgram(t *testing.T, c *companions.Cluster, interval time.Duration) (p *busyProgram, finish func()) {
+	t.Helper()
 	pool, err := heliospgx.Open(c.DSN()+"&resolve=all&failover_wait=2m", helios.WithDialFunc(c.Dial))
 	pgtest.OK(t, err)
-	defer pool.Close()
 	exec(t, t.Context(), pool.DB(), "CREATE TABLE rows (id bigint); CREATE INDEX ON rows (id)")
-	p, r := &busyProgram{pool: pool}, operator(t, c.Nodes...)
+	p = &busyProgram{pool: pool}
 	var running sync.WaitGroup
 	var done atomic.Bool
-	defer running.Wait()
-	defer done.Store(true)
+	stop := func() { done.Store(true); running.Wait() }
+	t.Cleanup(func() { stop(); pool.Close() })
 	for name, step := range p.steps() {
 		running.Go(func() {
-			for !done.Load() {
+			for pace := time.Tick(interval); !done.Load(); {
 				if err := step(t.Context()); err != nil {
 					t.Errorf("%s: %v", name, err)
 					return
 				}
+				if pace != nil {
+					<-pace
+				}
 			}
 		})
 	}
+	return p, func() {
+		t.Helper()
+		stop()
+		got := value[string](t, t.Context(), pool.DB(), "SELECT count(*) || ' ' || count(DISTINCT id) FROM rows")
+		if want := fmt.Sprint(p.last.Load(), p.last.Load()); got != want {
+			t.Errorf("numbers of rows and of distinct rows: %s, want %s", got, want)
+		}
+		t.Logf("FIGURES %d rows, %d commits resolved", p.last.Load(), clusterOf(t, pool.DB()).Stats().Resolved)
+	}
+}
+
+// In semisync, with companion= and resolve=all, a program sees no error in a crash or a switchover, and
+// each of its rows exists once.
+func TestAFailoverIsOnlyAPause(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
+	p, finish := startBusyProgram(t, c, 0)
+	r := operator(t, c.Nodes...)
+
 	for round := range 2 * *pauseRounds {
 		await(t, "both standbys confirm commits", func() bool {
 			o, err := r.Cluster(t.Context())
@@ -111,11 +133,5 @@ func TestAFailoverIsOnlyAPause(t *testing.T) {
 		}
 		awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
 	}
-	done.Store(true)
-	running.Wait()
-	got := value[string](t, t.Context(), pool.DB(), "SELECT count(*) || ' ' || count(DISTINCT id) FROM rows")
-	if want := fmt.Sprint(p.last.Load(), p.last.Load()); got != want {
-		t.Errorf("numbers of rows and of distinct rows: %s, want %s", got, want)
-	}
-	t.Logf("FIGURES %d rows, %d commits resolved", p.last.Load(), clusterOf(t, pool.DB()).Stats().Resolved)
+	finish()
 }

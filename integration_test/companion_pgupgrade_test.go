@@ -20,20 +20,11 @@ import (
 // newerPostgres returns the programs of the tests, and those of a newer major version.
 func newerPostgres(t *testing.T) (older, newer pgctl.Binaries) {
 	t.Helper()
-	older, err := pgctl.FindBinaries()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip("companions need PostgreSQL on this machine:", err)
-	}
-	pgtest.OK(t, err)
+	older = postgresPrograms(t)
 	if older.Major() >= 19 {
 		t.Skip("there is no newer version of PostgreSQL")
 	}
-	out, err := osexec.CommandContext(t.Context(), "../scripts/get-postgres", fmt.Sprint(max(17, older.Major()+1))).Output()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip("scripts/get-postgres:", err)
-	}
-	pgtest.OK(t, err)
-	newer, err = pgctl.BinariesIn(strings.TrimSpace(string(out)))
+	newer, err := pgctl.BinariesIn(getPrograms(t, "get-postgres", fmt.Sprint(max(17, older.Major()+1))))
 	pgtest.OK(t, err)
 	return older, newer
 }
@@ -47,13 +38,9 @@ type upgradeOperator struct {
 
 // start starts helios with the arguments in line and more. The result waits for its end, and returns its output.
 func (o upgradeOperator) start(line string, more ...string) (wait func() (string, error)) {
-	var addrs []string
-	for _, n := range o.Nodes {
-		addrs = append(addrs, n.Companion)
-	}
 	cmd := osexec.CommandContext(o.t.Context(), o.program, strings.Fields(line)...)
 	cmd.Args = append(cmd.Args, more...)
-	cmd.Env = append(os.Environ(), "HELIOS_COMPANION="+strings.Join(addrs, ","))
+	cmd.Env = append(os.Environ(), "HELIOS_COMPANION="+strings.Join(companionAddrs(o.Nodes), ","))
 	for _, flag := range o.Nodes[0].Flags {
 		if dir, ok := strings.CutPrefix(flag, "--tls="); ok {
 			cmd.Env = append(cmd.Env, "HELIOS_TLS="+dir)
@@ -88,9 +75,7 @@ func (o upgradeOperator) expectOnAll(query string, want func(n *companions.Node)
 	for _, n := range o.Nodes {
 		conn := connectTo(o.t, n)
 		await(o.t, fmt.Sprintf("%s on %s to return %s", query, n.Name, want(n)), func() bool {
-			var got string
-			pgtest.OK(o.t, conn.QueryRow(pgtest.Context(o.t), query).Scan(&got))
-			return got == want(n)
+			return pgxValue[string](o.t, pgtest.Context(o.t), conn, query) == want(n)
 		})
 		pgtest.OK(o.t, conn.Close(o.t.Context()))
 	}
@@ -146,8 +131,7 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	o.expect("parameters set work_mem=7MB", true)
 	_, err := o.start("hba add", "host all app 10.1.0.0/16 scram-sha-256")()
 	pgtest.OK(t, err)
-	var password string
-	pgtest.OK(t, k.db.QueryRowContext(t.Context(), "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'").Scan(&password))
+	password := value[string](t, t.Context(), k.db, "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'")
 	expectState := func(b pgctl.Binaries, marks int) {
 		t.Helper()
 		o.expectOnAll(`SELECT concat_ws(' ', current_setting('server_version_num'), current_setting('cluster_name'), current_setting('fsync'),

@@ -3,7 +3,6 @@ package integration_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -14,19 +13,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/topology"
 )
 
 // postmasterOf returns the process ID of a node's postmaster.
 func postmasterOf(t *testing.T, n *companions.Node) (pid int) {
 	t.Helper()
-	lock, err := os.ReadFile(filepath.Join(n.Dir, "postmaster.pid"))
-	pgtest.OK(t, err)
-	_, err = fmt.Sscan(string(lock), &pid)
+	lock := must.ReadFile(t, filepath.Join(n.Dir, "postmaster.pid"))
+	_, err := fmt.Sscan(string(lock), &pid)
 	pgtest.OK(t, err)
 	return pid
 }
@@ -116,8 +113,7 @@ func TestALonePrimaryIsNotStoppedForRefusingSessions(t *testing.T) {
 		for {
 			conn, err := reach(pgtest.Context(t), n)
 			if err != nil {
-				refused, ok := errors.AsType[*pgconn.PgError](err)
-				return ok && refused.Code == "53300" && hasFinding(t, c, "no_session", n, "too many clients")
+				return code(err) == "53300" && hasFinding(t, c, "no_session", n, "too many clients")
 			}
 			t.Cleanup(func() { conn.Close(context.Background()) })
 		}

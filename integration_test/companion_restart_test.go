@@ -5,21 +5,17 @@ import (
 	"crypto/rand"
 	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"
@@ -40,49 +36,19 @@ func newRestartCluster(t *testing.T) *restartCluster {
 	return &restartCluster{Cluster: c, t: t, op: operator(t, c.Nodes...)}
 }
 
-// load runs a busyProgram with resolve=all. The returned function ends it, and checks that it has seen no
-// error and that each of its rows exists once.
+// load runs a busyProgram at a low rate: see startBusyProgram.
 func (c *restartCluster) load() (finish func()) {
-	t := c.t
-	pool, err := heliospgx.Open(c.DSN()+"&resolve=all&failover_wait=2m", helios.WithDialFunc(c.Dial))
-	pgtest.OK(t, err)
-	exec(t, t.Context(), pool.DB(), "CREATE TABLE rows (id bigint); CREATE INDEX ON rows (id)")
-	p := &busyProgram{pool: pool}
-	var running sync.WaitGroup
-	var done atomic.Bool
-	stop := func() { done.Store(true); running.Wait() }
-	t.Cleanup(func() { stop(); pool.Close() })
-	for name, step := range p.steps() {
-		running.Go(func() {
-			for pace := time.Tick(5 * time.Millisecond); !done.Load(); <-pace {
-				if err := step(t.Context()); err != nil {
-					t.Errorf("%s: %v", name, err)
-					return
-				}
-			}
-		})
-	}
-	return func() {
-		t.Helper()
-		stop()
-		got := value[string](t, t.Context(), pool.DB(), "SELECT count(*) || ' ' || count(DISTINCT id) FROM rows")
-		if want := fmt.Sprint(p.last.Load(), p.last.Load()); got != want {
-			t.Errorf("numbers of rows and of distinct rows: %s, want %s", got, want)
-		}
-		t.Logf("FIGURES %d rows", p.last.Load())
-	}
+	_, finish = startBusyProgram(c.t, c.Cluster, 5*time.Millisecond)
+	return finish
 }
 
 // alter runs ALTER SYSTEM SET on the nodes, without a reload.
 func (c *restartCluster) alter(nodes []*companions.Node, settings ...string) {
 	c.t.Helper()
 	for _, n := range nodes {
-		conn := connectTo(c.t, n)
 		for _, setting := range settings {
-			_, err := conn.Exec(pgtest.Context(c.t), "ALTER SYSTEM SET "+setting)
-			pgtest.OK(c.t, err)
+			execOn(c.t, n, "ALTER SYSTEM SET "+setting)
 		}
-		conn.Close(context.Background())
 	}
 }
 
@@ -198,18 +164,12 @@ func TestARestartSurvivesTheLossOfTheLeader(t *testing.T) {
 	id := c.begin(api.Restart{All: true})
 	c.until(id, func(o *failover.Restart) bool { return o.Steps[0].Status == failover.RestartDone })
 	var leader string
-	await(t, "a leader", func() bool {
-		o, err := c.op.Cluster(t.Context())
-		if err == nil {
-			leader = o.Leader.Name
-		}
+	awaitOverview(t, c.Cluster, "a leader", func(o *api.Overview) bool {
+		leader = o.Leader.Name
 		return leader != ""
 	})
 	pgtest.OK(t, c.Node(leader).KillCompanion())
-	await(t, "another leader", func() bool {
-		o, err := c.op.Cluster(t.Context())
-		return err == nil && o.Leader.Name != "" && o.Leader.Name != leader
-	})
+	awaitOverview(t, c.Cluster, "another leader", func(o *api.Overview) bool { return o.Leader.Name != "" && o.Leader.Name != leader })
 	pgtest.OK(t, c.Node(leader).Start())
 	c.await(id)
 	for _, n := range c.Nodes {
@@ -242,8 +202,7 @@ func TestRestartsWithWrongConfigurations(t *testing.T) {
 
 	// pg_file_settings shows a wrong value like one that waits for a restart.
 	auto := filepath.Join(replicas[0].Dir, "postgresql.auto.conf")
-	good, err := os.ReadFile(auto)
-	pgtest.OK(t, err)
+	good := must.ReadFile(t, auto)
 	for line, want := range map[string]string{"max_connections = 'many'": "invalid value", "max_connections = 2": "superuser_reserved_connections"} {
 		pgtest.OK(t, pgctl.WriteFile(auto, string(good)+line+"\n"))
 		refused(api.Restart{All: true}, want)
@@ -277,8 +236,7 @@ func TestRestartsWithWrongConfigurations(t *testing.T) {
 // lastLogTime returns the time of the last line with text in the log of a node's PostgreSQL.
 func lastLogTime(t *testing.T, n *companions.Node, text string) time.Time {
 	t.Helper()
-	log, err := os.ReadFile(n.Dir + ".log")
-	pgtest.OK(t, err)
+	log := must.ReadFile(t, n.Dir+".log")
 	const layout = "2006-01-02 15:04:05.000"
 	for _, line := range slices.Backward(strings.Split(string(log), "\n")) {
 		if strings.Contains(line, text) {

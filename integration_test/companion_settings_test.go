@@ -22,16 +22,14 @@ func TestSettingsForApplicationsDoNotStopAFailover(t *testing.T) {
 	}
 	first := primaryOf(t, c)
 	for _, setting := range []string{"default_transaction_isolation = serializable", "statement_timeout = 1", "lock_timeout = 1"} {
-		_, err := sessions[first].Exec(ctx, "ALTER ROLE "+pgctl.Superuser+" SET "+setting)
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, sessions[first], "ALTER ROLE "+pgctl.Superuser+" SET "+setting)
 	}
 	for n, conn := range sessions {
 		await(t, "the settings to arrive at "+n.Name, func() (arrived bool) {
 			pgtest.OK(t, conn.QueryRow(ctx, "SELECT count(*) > 0 FROM pg_db_role_setting WHERE array_length(setconfig, 1) = 3").Scan(&arrived))
 			return arrived
 		})
-		_, err := conn.Exec(ctx, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()")
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, conn, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()")
 	}
 	to := standbyOf(t, c)
 	_, err := operator(t, c.Nodes...).Switchover(ctx, to.Name)

@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -34,14 +33,11 @@ func TestASwitchoverUnderLoadCausesNoError(t *testing.T) {
 	for range 3 {
 		switchOnce(t, c, k, standbyOf(t, c))
 	}
-	if verdict := k.audit(0); verdict.Unknown > 0 {
-		t.Errorf("the outcome of %d writes is unknown, want none", verdict.Unknown)
-	}
+	k.auditExactly()
 }
 
-// switchOnce makes a node the primary, and waits until all nodes are healthy. It returns the same
-// durations as failOverOnce.
-func switchOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, to *companions.Node) (gap, back time.Duration) {
+// switchOnce makes a node the primary, and waits until all nodes are healthy.
+func switchOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, to *companions.Node) {
 	t.Helper()
 	began := time.Now()
 	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), to.Name)
@@ -52,11 +48,10 @@ func switchOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, to *compa
 	}
 	ended := time.Now()
 	awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(len(c.Nodes)))
-	back = time.Since(ended)
+	back := time.Since(ended)
 	k.await(50)
-	gap = k.ledger.Gap(began)
+	gap := k.ledger.Gap(began)
 	t.Logf("FIGURES write gap %v, switchover to %s done after %v, old primary back after %v", gap, to.Name, took, back)
-	return gap, back
 }
 
 // A switchover to a node that cannot be promoted soon is refused, and the primary stays.
@@ -71,8 +66,8 @@ func TestASwitchoverToANodeThatCannotIsRefused(t *testing.T) {
 	}{
 		{"machine has crashed", (*companions.Node).Kill, restart},
 		{"machine is frozen", (*companions.Node).Freeze, (*companions.Node).Thaw},
-		{"replay is paused", pauseReplay(t, c), resumeReplay(t)},
-		{"much WAL to replay", delayReplay(t, c), replayAtOnce(t)},
+		{"replay is paused", pauseReplay(t, c), executing(t, "SELECT pg_wal_replay_resume()")},
+		{"much WAL to replay", delayReplay(t, c), executing(t, "ALTER SYSTEM SET recovery_min_apply_delay = '0'", "SELECT pg_reload_conf()")},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			pgtest.OK(t, tt.inject(to))
@@ -82,42 +77,22 @@ func TestASwitchoverToANodeThatCannotIsRefused(t *testing.T) {
 				t.Errorf("a switchover to %s succeeded", to.Name)
 			}
 			refused := time.Since(began)
-			if now := epochOf(t, c); now != before {
-				t.Errorf("the primary is %s, want still %s", now, before)
-			}
+			wantEpoch(t, c, before)
 			k.await(20)
 			t.Logf("FIGURES write gap %v; refused after %v: %v", k.ledger.Gap(began), refused, err)
 			pgtest.OK(t, tt.repair(to))
 			awaitBulletin(t, c, "all nodes are healthy again", companions.Healthy(3))
 		})
 	}
-	if verdict := k.audit(0); verdict.Unknown > 0 {
-		t.Errorf("the outcome of %d writes is unknown, want none", verdict.Unknown)
-	}
+	k.auditExactly()
 }
 
 // pauseReplay returns a function that pauses a standby's replay, and waits until the companions
 // report the pause.
 func pauseReplay(t *testing.T, c *companions.Cluster) func(*companions.Node) error {
 	return func(n *companions.Node) error {
-		conn := connectTo(t, n)
-		defer conn.Close(pgtest.Context(t))
-		if _, err := conn.Exec(pgtest.Context(t), "SELECT pg_wal_replay_pause()"); err != nil {
-			return err
-		}
-		_, err := c.Await(pgtest.Context(t), "the companion reports the pause", func(b *topology.Bulletin) bool {
-			return slices.ContainsFunc(b.Nodes, func(r topology.Reported) bool { return r.Name == n.Name && r.Reason == "replay is paused" })
-		})
-		return err
-	}
-}
-
-// resumeReplay returns a function that resumes a standby's replay.
-func resumeReplay(t *testing.T) func(*companions.Node) error {
-	return func(n *companions.Node) error {
-		conn := connectTo(t, n)
-		defer conn.Close(pgtest.Context(t))
-		_, err := conn.Exec(pgtest.Context(t), "SELECT pg_wal_replay_resume()")
+		execOn(t, n, "SELECT pg_wal_replay_pause()")
+		_, err := c.Await(pgtest.Context(t), "the companion reports the pause", func(b *topology.Bulletin) bool { return reportedIn(b, n).Reason == "replay is paused" })
 		return err
 	}
 }
@@ -127,37 +102,22 @@ func resumeReplay(t *testing.T) func(*companions.Node) error {
 // backlog.
 func delayReplay(t *testing.T, c *companions.Cluster) func(*companions.Node) error {
 	return func(n *companions.Node) error {
-		setDelay(t, n, "1h")
-		conn := connectTo(t, primaryOf(t, c))
-		defer conn.Close(pgtest.Context(t))
+		execOn(t, n, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
 		const backlog = 20 << 20
-		_, err := conn.Exec(pgtest.Context(t), "SELECT pg_logical_emit_message(true, 'helios', repeat('x', 1 << 20)) FROM generate_series(1, 20)")
-		if err != nil {
-			return err
-		}
-		_, err = c.Await(pgtest.Context(t), "the companion reports the backlog", func(b *topology.Bulletin) bool {
-			i := slices.IndexFunc(b.Nodes, func(r topology.Reported) bool { return r.Name == n.Name })
-			return i >= 0 && b.Nodes[i].ReplayLSN.Behind(b.Nodes[i].ReceiveLSN) >= backlog
+		execOn(t, primaryOf(t, c), "SELECT pg_logical_emit_message(true, 'helios', repeat('x', 1 << 20)) FROM generate_series(1, 20)")
+		_, err := c.Await(pgtest.Context(t), "the companion reports the backlog", func(b *topology.Bulletin) bool {
+			r := reportedIn(b, n)
+			return r.ReplayLSN.Behind(r.ReceiveLSN) >= backlog
 		})
 		return err
 	}
 }
 
-// replayAtOnce returns a function that ends the delay of a standby's replay.
-func replayAtOnce(t *testing.T) func(*companions.Node) error {
+// executing returns a function that executes statements on a node.
+func executing(t *testing.T, statements ...string) func(*companions.Node) error {
 	return func(n *companions.Node) error {
-		setDelay(t, n, "0")
+		execOn(t, n, statements...)
 		return nil
-	}
-}
-
-func setDelay(t *testing.T, n *companions.Node, delay string) {
-	t.Helper()
-	conn := connectTo(t, n)
-	defer conn.Close(pgtest.Context(t))
-	for _, sql := range []string{"ALTER SYSTEM SET recovery_min_apply_delay = '" + delay + "'", "SELECT pg_reload_conf()"} {
-		_, err := conn.Exec(pgtest.Context(t), sql)
-		pgtest.OK(t, err)
 	}
 }
 
@@ -167,20 +127,13 @@ func TestASwitchoverDoesNotWaitForAStuckReceiver(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	from := primaryOf(t, c)
-	conn := connectTo(t, from)
-	var at string
-	pgtest.OK(t, conn.QueryRow(pgtest.Context(t), "SELECT pg_current_wal_lsn()").Scan(&at))
-	receiver := receiveWAL(t, from, at)
+	receiver := receiveWAL(t, from, queryOn[string](t, from, "SELECT pg_current_wal_lsn()"))
 	defer receiver.Close(context.Background())
 	// This is more WAL than the buffers of the connection can hold.
-	_, err := conn.Exec(pgtest.Context(t), "SELECT pg_logical_emit_message(true, 'helios', repeat('x', 1 << 20)) FROM generate_series(1, 30)")
-	pgtest.OK(t, err)
-	conn.Close(context.Background())
+	execOn(t, from, "SELECT pg_logical_emit_message(true, 'helios', repeat('x', 1 << 20)) FROM generate_series(1, 30)")
 	awaitBulletin(t, c, "the standbys have received it", companions.Healthy(3))
 	switchOnce(t, c, k, standbyOf(t, c))
-	if verdict := k.audit(0); verdict.Unknown > 0 {
-		t.Errorf("the outcome of %d writes is unknown, want none", verdict.Unknown)
-	}
+	k.auditExactly()
 }
 
 // receiveWAL requests WAL from a node, but does not read it.

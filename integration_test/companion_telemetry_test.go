@@ -27,7 +27,9 @@ import (
 	"github.com/heliosdb/helios/heliosotel"
 	"github.com/heliosdb/helios/heliosprom"
 	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A Prometheus watches a cluster under load during a failover. Every query of the dashboard must
@@ -60,8 +62,7 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 	if named := p.query(`count(count by (name) (` + panels["Nodes in use"] + `) and on (name) label_replace(helios_epoch, "name", "$1", "node", "(.*)"))`); !slices.Equal(named, []string{"3"}) {
 		t.Errorf("%v nodes have the same name in the panels of the driver and of the companions, want 3", named)
 	}
-	runbook, err := os.ReadFile("../docs/runbook.md")
-	pgtest.OK(t, err)
+	runbook := must.ReadFile(t, "../docs/runbook.md")
 	for _, alert := range p.alerts() {
 		for _, name := range regexp.MustCompile(`\b(helios_\w+|up)\b`).FindAllString(alert.Query, -1) {
 			if name != "helios_member_apply_delay_seconds" { // the cluster has no delayed member
@@ -80,12 +81,7 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 // rules and runs their tests.
 func prometheusPrograms(t *testing.T) string {
 	t.Helper()
-	out, err := osexec.CommandContext(t.Context(), "../scripts/get-prometheus").Output()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip("scripts/get-prometheus:", err)
-	}
-	pgtest.OK(t, err)
-	programs := strings.TrimSpace(string(out))
+	programs := getPrograms(t, "get-prometheus")
 	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
 		cmd := osexec.CommandContext(t.Context(), filepath.Join(programs, "promtool"), args...)
 		cmd.Dir = "../deploy"
@@ -141,20 +137,14 @@ type prometheusServer struct {
 // startPrometheus starts a Prometheus that scrapes the companions and the application.
 func startPrometheus(t *testing.T, programs string, c *companions.Cluster, application string) *prometheusServer {
 	t.Helper()
-	var targets []string
-	for _, n := range c.Nodes {
-		targets = append(targets, n.Companion)
-	}
 	rules, err := filepath.Abs("../deploy/alerts.yml")
 	pgtest.OK(t, err)
 	dir := t.TempDir()
 	config := fmt.Sprintf(`{"global": {"scrape_interval": "500ms", "scrape_timeout": "500ms", "evaluation_interval": "1s"}, "rule_files": [%q], "scrape_configs": [
 		{"job_name": "helios", "static_configs": [{"targets": ["%s"]}]},
-		{"job_name": "shop", "static_configs": [{"targets": [%q]}]}]}`, rules, strings.Join(targets, `", "`), application) // JSON is YAML
+		{"job_name": "shop", "static_configs": [{"targets": [%q]}]}]}`, rules, strings.Join(companionAddrs(c.Nodes), `", "`), application) // JSON is YAML
 	pgtest.OK(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o644))
-	port, err := pgtest.TakePort(t.Context())
-	pgtest.OK(t, err)
-	address := fmt.Sprintf("127.0.0.1:%d", port)
+	address := fronts.Addr(t)
 	cmd := osexec.Command(filepath.Join(programs, "prometheus"), "--config.file="+filepath.Join(dir, "prometheus.yml"),
 		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address, "--log.level=warn")
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
@@ -162,7 +152,6 @@ func startPrometheus(t *testing.T, programs string, c *companions.Cluster, appli
 	t.Cleanup(func() {
 		cmd.Process.Kill()
 		cmd.Wait()
-		pgtest.GivePort(port)
 	})
 	p := &prometheusServer{t, "http://" + address}
 	await(t, "Prometheus to start", func() bool {
@@ -208,12 +197,7 @@ func (p *prometheusServer) query(query string) (values []string) {
 func (p *prometheusServer) awaitValue(query string) {
 	p.t.Helper()
 	await(p.t, "a value of "+query, func() bool {
-		for _, value := range p.query(query) {
-			if value != "NaN" {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(p.query(query), func(value string) bool { return value != "NaN" })
 	})
 }
 
@@ -242,8 +226,7 @@ func (p *prometheusServer) alerts() (all []alertRule) {
 // panel by its title.
 func dashboardQueries(t *testing.T) (queries []string, panels map[string]string) {
 	t.Helper()
-	text, err := os.ReadFile("../deploy/dashboard.json")
-	pgtest.OK(t, err)
+	text := must.ReadFile(t, "../deploy/dashboard.json")
 	var dashboard struct {
 		Panels []struct {
 			Title, Type string

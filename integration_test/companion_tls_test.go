@@ -44,16 +44,21 @@ func certify(dir string, n *companions.Node) error {
 	if err := pgctl.MakeDir(own); err != nil {
 		return err
 	}
+	n.Flags = append(n.Flags, "--tls="+own)
+	return copyCertificate(made, own)
+}
+
+// copyCertificate copies the files of a node's certificate, and gives the copies to PostgreSQL's user.
+func copyCertificate(from, to string) error {
 	for _, file := range []string{"ca.crt", "node.crt", "node.key"} {
-		text, err := os.ReadFile(filepath.Join(made, file))
+		text, err := os.ReadFile(filepath.Join(from, file))
 		if err != nil {
 			return err
 		}
-		if err := pgctl.WriteFile(filepath.Join(own, file), string(text)); err != nil {
+		if err := pgctl.WriteFile(filepath.Join(to, file), string(text)); err != nil {
 			return err
 		}
 	}
-	n.Flags = append(n.Flags, "--tls="+own)
 	return nil
 }
 

@@ -17,8 +17,7 @@ import (
 // tokenFile returns a file with a token that PostgreSQL's user can read.
 func tokenFile(t testing.TB, secret string) string {
 	t.Helper()
-	dir := tempDirOfServers(t)
-	file := filepath.Join(dir, "token")
+	file := filepath.Join(tempDirOfServers(t), "token")
 	pgtest.OK(t, pgctl.WriteFile(file, secret))
 	return file
 }
@@ -80,9 +79,7 @@ func TestBulletinsReachEveryCompanionIfQueriesNeedAToken(t *testing.T) {
 		pgtest.OK(t, n.StopCompanion())
 		n.Flags = append(n.Flags, "--read_token_file="+file)
 	}
-	for _, n := range c.Nodes {
-		pgtest.OK(t, n.Start())
-	}
+	onEach(t, c.Nodes, (*companions.Node).Start)
 	for _, n := range c.Nodes {
 		asked, err := client.New([]string{n.Companion}, client.Options{TLS: n.TLS(), Token: "reader"})
 		pgtest.OK(t, err)

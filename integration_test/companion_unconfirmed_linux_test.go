@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"sync"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/server/api"
 )
 
 // secretReaders are clients that look for a row and a notification that they must not get.
@@ -37,11 +37,8 @@ func startSecretReaders(t *testing.T, c *companions.Cluster, primary *companions
 		"with companions": c.DSN(),
 		"alone":           "helios://postgres@" + primary.Postgres + "/postgres?sslmode=disable",
 	} {
-		cfg, err := helios.ParseDSN(dsn + "&consistency=strong")
+		db, err := helios.Open(dsn+"&consistency=strong", helios.WithDialFunc(c.Dial))
 		pgtest.OK(t, err)
-		connector, err := helios.NewConnector(cfg, helios.WithDialFunc(c.Dial))
-		pgtest.OK(t, err)
-		db := sql.OpenDB(connector)
 		t.Cleanup(func() { db.Close() })
 		for kind, ctx := range map[string]context.Context{"strong": ctx, "eventual": helios.Primary(helios.WithConsistency(ctx, helios.Eventual))} {
 			r.poll(ctx, "a read with consistency "+kind+", "+name, func() (n int, err error) {
@@ -93,8 +90,7 @@ type secretWriter struct {
 func (r *secretReaders) begin() *secretWriter {
 	r.t.Helper()
 	w := &secretWriter{connectTo(r.t, r.primary), make(chan error, 1)}
-	_, err := w.conn.Exec(pgtest.Context(r.t), "BEGIN; INSERT INTO secret VALUES (1); NOTIFY secret")
-	pgtest.OK(r.t, err)
+	pgxExec(r.t, pgtest.Context(r.t), w.conn, "BEGIN; INSERT INTO secret VALUES (1); NOTIFY secret")
 	return w
 }
 
@@ -188,10 +184,7 @@ func TestNoClientSeesAWaitingCommitAfterARestart(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{semisyncFlag}})
 	primary := primaryOf(t, c)
 	standby := c.Nodes[1]
-	await(t, "commits to wait for the standby", func() bool {
-		o, err := operator(t, c.Nodes...).Cluster(pgtest.Context(t))
-		return err == nil && o.SyncSet.K == 1
-	})
+	awaitOverview(t, c, "commits to wait for the standby", func(o *api.Overview) bool { return o.SyncSet.K == 1 })
 	r := startSecretReaders(t, c, primary)
 	w := r.begin()
 	pgtest.OK(t, standby.Kill())

@@ -2,12 +2,12 @@ package integration_test
 
 import (
 	osexec "os/exec"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/server/api"
 )
 
 // The commits that the releases were built from.
@@ -20,14 +20,9 @@ const (
 func releasedHelios(t testing.TB, revision string) string {
 	t.Helper()
 	needHistory(t, revision)
-	cmd := osexec.CommandContext(t.Context(), "../scripts/get-release", revision)
-	var said strings.Builder
-	cmd.Stderr = &said
-	path, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("helios of commit %s cannot be built: %v\n%s", revision, err, said.String())
-	}
-	return strings.TrimSpace(string(path))
+	path, err := runScript(t.Context(), "get-release", revision)
+	pgtest.OK(t, err)
+	return path
 }
 
 // Companions of the first release are replaced one by one while an application writes. The
@@ -104,12 +99,11 @@ func startReleased(t *testing.T, revision string, flags ...string) (_ *companion
 	}
 }
 
-// switchWhenPossible makes a node the primary, and waits until all nodes are healthy. It repeats an
-// order that the cluster refuses, which happens on a busy machine.
-func switchWhenPossible(t testing.TB, c *companions.Cluster, k *ledgerWriters, to *companions.Node) {
+// awaitSwitchover makes a node the primary. It repeats an order that the cluster refuses, which happens on
+// a busy machine.
+func awaitSwitchover(t testing.TB, c *companions.Cluster, to *companions.Node) {
 	t.Helper()
 	asked := operator(t, c.Nodes...)
-	began := time.Now()
 	await(t, "a switchover to "+to.Name, func() bool {
 		_, err := asked.Switchover(pgtest.Context(t), to.Name)
 		if err != nil {
@@ -117,6 +111,13 @@ func switchWhenPossible(t testing.TB, c *companions.Cluster, k *ledgerWriters, t
 		}
 		return err == nil || primaryOf(t, c) == to
 	})
+}
+
+// switchWhenPossible is like awaitSwitchover, and then waits until all nodes are healthy.
+func switchWhenPossible(t testing.TB, c *companions.Cluster, k *ledgerWriters, to *companions.Node) {
+	t.Helper()
+	began := time.Now()
+	awaitSwitchover(t, c, to)
 	awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(len(c.Nodes)))
 	k.await(50)
 	t.Logf("FIGURES write gap %v, all nodes healthy %v after the switchover to %s was ordered", k.ledger.Gap(began), time.Since(began), to.Name)
@@ -126,9 +127,5 @@ func switchWhenPossible(t testing.TB, c *companions.Cluster, k *ledgerWriters, t
 // can then be stopped without blocking commits.
 func awaitBothReplicasCount(t testing.TB, c *companions.Cluster) {
 	t.Helper()
-	asked := operator(t, c.Nodes...)
-	await(t, "commits to wait for either replica", func() bool {
-		o, err := asked.Cluster(pgtest.Context(t))
-		return err == nil && len(o.SyncSet.Members) == 2
-	})
+	awaitOverview(t, c, "commits to wait for either replica", func(o *api.Overview) bool { return len(o.SyncSet.Members) == 2 })
 }

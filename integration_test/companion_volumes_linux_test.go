@@ -62,7 +62,7 @@ func awaitNoLeftovers(t testing.TB, dirs ...string) {
 
 // Each data directory is a volume, in a directory of root. On n2, pg_wal is another volume.
 func TestDataDirectoriesMayBeMountPoints(t *testing.T) {
-	scratch := scratchDir(t)
+	scratch := tempDirOfServers(t)
 	top := filepath.Join(scratch, "mnt")
 	mountVolume(t, top+"/n1", true)
 	mountVolume(t, top+"/n2", false)
@@ -84,7 +84,7 @@ func TestDataDirectoriesMayBeMountPoints(t *testing.T) {
 
 // Each node has its own volume at the same path, for a tablespace. The WAL of n2 is on a third one.
 func TestACloneLeavesTablespacesAndWALOnTheirVolumes(t *testing.T) {
-	top := scratchDir(t)
+	top := tempDirOfServers(t)
 	ts, log := top+"/ts", top+"/wal"
 	pgtest.OK(t, pgctl.MakeDir(ts))
 	for _, dir := range []string{top + "/n1-ts", top + "/n2-ts", log} {
@@ -124,7 +124,7 @@ func TestACloneLeavesTablespacesAndWALOnTheirVolumes(t *testing.T) {
 }
 
 func TestAReinitWithoutSpaceIsRefused(t *testing.T) {
-	volume := scratchDir(t) + "/volume"
+	volume := tempDirOfServers(t) + "/volume"
 	mountVolume(t, volume, false)
 	c := startCompanions(t, companions.Options{Nodes: 2, Place: func(n *companions.Node) error {
 		if n.Name == "n2" {

@@ -3,7 +3,6 @@ package integration_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	osexec "os/exec"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -90,16 +88,8 @@ func (z *twoZones) place(n *companions.Node) error {
 	if strings.HasPrefix(n.Name, "far") {
 		zone = "far"
 	}
-	for _, addr := range []*string{&n.Companion, &n.Postgres} {
-		_, port, err := net.SplitHostPort(*addr)
-		if err != nil {
-			return err
-		}
-		*addr = net.JoinHostPort(z.net.Addr(zone), port)
-	}
 	n.Flags = append(n.Flags, "--zone="+zone)
-	n.Wrap(func(cmd *osexec.Cmd) { z.net.Wrap(zone, cmd) })
-	return nil
+	return moveToHost(z.net, zone, n)
 }
 
 // await returns when all replicas stream, and the condition holds.
@@ -114,13 +104,9 @@ func (z *twoZones) await(what string, ok companions.Condition) {
 
 func (z *twoZones) pgbench(args ...string) {
 	z.t.Helper()
-	bin, err := pgctl.FindBinaries()
-	pgtest.OK(z.t, err)
-	cmd := osexec.CommandContext(z.t.Context(), bin.Program("pgbench"), append(args, "postgres://postgres@"+z.primary.Postgres+"/postgres")...)
+	cmd := osexec.CommandContext(z.t.Context(), postgresPrograms(z.t).Program("pgbench"), append(args, "postgres://postgres@"+z.primary.Postgres+"/postgres")...)
 	z.net.Wrap("near", cmd)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		z.t.Fatalf("pgbench %v: %v: %s", args, err, out)
-	}
+	outputOf(z.t, cmd)
 }
 
 // counters waits until all replicas have the primary's WAL. It returns the end of that WAL, the bytes that

@@ -38,8 +38,7 @@ func TestCopyAsTextKeepsItsConnection(t *testing.T) {
 		}
 		pgtest.OK(t, s.Close())
 		for _, query := range queries {
-			tx, err := db.BeginTx(ctx, nil)
-			pgtest.OK(t, err)
+			tx := beginTx(t, ctx, db, nil)
 			exec(t, ctx, tx, "INSERT INTO t VALUES (0)")
 			if _, err := tx.ExecContext(ctx, query); !errors.Is(err, pool.ErrCopy) {
 				t.Errorf("%s: %s in a transaction = %v, want %v", params, query, err, pool.ErrCopy)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
 // A nodeFault is a fault of the primary's node.
@@ -42,29 +43,23 @@ func failOverBy(t *testing.T, f nodeFault, lost int, flags ...string) {
 	k.audit(lost)
 }
 
-// failOverOnce causes one failover in a running cluster. It returns the longest time without an
-// acknowledged write, and the time until all nodes were healthy again.
-func failOverOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, f nodeFault) (gap, back time.Duration) {
+// failOverOnce causes one failover in a running cluster, and returns when all nodes are healthy again.
+func failOverOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, f nodeFault) {
 	t.Helper()
 	old := primaryOf(t, c)
 	k.risk()
 	fault := time.Now()
-	if err := f.inject(old); err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, f.inject(old))
 	b := awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name))
 	promoted := time.Since(fault)
 	k.await(50)
-	gap = k.ledger.Gap(fault)
+	gap := k.ledger.Gap(fault)
 	mended := time.Now()
-	if err := f.repair(old); err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, f.repair(old))
 	awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(len(c.Nodes)))
-	back = time.Since(mended)
+	back := time.Since(mended)
 	t.Logf("FIGURES write gap %v, bulletin after %v, old primary back after %v; %s follows %s", gap, promoted, back, b.Primary, old.Name)
 	k.await(20)
-	return gap, back
 }
 
 func TestCompanionsFailOverWhenAMachineCrashes(t *testing.T) {
@@ -120,16 +115,10 @@ func TestCommitsWaitForTheCompanion(t *testing.T) {
 	before := epochOf(t, c)
 	fault := time.Now()
 	primary := primaryOf(t, c)
-	if err := primary.KillCompanion(); err != nil {
-		t.Fatal(err)
-	}
-	if err := primary.Start(); err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, primary.KillCompanion())
+	pgtest.OK(t, primary.Start())
 	k.await(50)
 	t.Logf("FIGURES write gap %v", k.ledger.Gap(fault))
-	if now := epochOf(t, c); now != before {
-		t.Errorf("the primary is %s, want still %s", now, before)
-	}
+	wantEpoch(t, c, before)
 	k.audit(0)
 }

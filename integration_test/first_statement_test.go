@@ -23,8 +23,7 @@ func TestTheFirstStatementOfATransactionIsExecuted(t *testing.T) {
 			for length, tail := range tails {
 				name := fmt.Sprintf("%s/%v/%s", mode, level, length)
 				t.Run(name, func(t *testing.T) {
-					tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
-					pgtest.OK(t, err)
+					tx := beginTx(t, ctx, db, &sql.TxOptions{Isolation: level})
 					defer tx.Rollback()
 					exec(t, ctx, tx, "INSERT INTO t VALUES ('"+name+"')"+tail)
 					pgtest.OK(t, tx.Commit())
@@ -33,8 +32,7 @@ func TestTheFirstStatementOfATransactionIsExecuted(t *testing.T) {
 					}
 				})
 				t.Run(name+"/read-only", func(t *testing.T) {
-					tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: true})
-					pgtest.OK(t, err)
+					tx := beginTx(t, ctx, db, &sql.TxOptions{Isolation: level, ReadOnly: true})
 					defer tx.Rollback()
 					if got := value[string](t, ctx, tx, "SELECT 'first'"+tail); got != "first" {
 						t.Errorf("the first SELECT returned %q, want first", got)

@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"slices"
 	"sync"
@@ -80,7 +79,7 @@ func (w *watched) stop() (n int, times []time.Duration) {
 func (w *watched) succeeded(t testing.TB, what string) {
 	t.Helper()
 	n, times := w.stop()
-	t.Logf("FIGURES flapping: %d %s took %v (median, 99%%, longest), %d failed", n, what, times, len(w.failed))
+	t.Logf("FIGURES %d %s took %v (median, 99%%, longest), %d failed", n, what, times, len(w.failed))
 	if len(w.failed) > 0 {
 		t.Errorf("%d of %d %s failed, the last one with %v", len(w.failed), n, what, w.failed[len(w.failed)-1])
 	}
@@ -101,13 +100,6 @@ func (w *watched) forgive(t testing.TB, n int) {
 	}
 }
 
-// reading returns a function that executes one read.
-func reading(db *sql.DB) func(context.Context) error {
-	return func(ctx context.Context) error {
-		return db.QueryRowContext(ctx, "SELECT count(*) FROM pg_class WHERE oid < $1", 1000).Scan(new(int))
-	}
-}
-
 // The connections of one replica fail repeatedly in different ways. No program sees an error, and
 // the other replica keeps answering.
 func TestAFlappingReplicaCausesNoErrors(t *testing.T) {
@@ -118,7 +110,7 @@ func TestAFlappingReplicaCausesNoErrors(t *testing.T) {
 	flapping, steady := c.Nodes[1], c.Nodes[2]
 	pgtest.OK(t, db.Ping())
 	awaitRoles(t, known, c.Primary(), 2)
-	readers := observe(t, 8, reading(db))
+	readers := startReaders(t, db, 8)
 	writers := observe(t, 2, func(ctx context.Context) error {
 		ctx = helios.WithSession(ctx, helios.NewSession())
 		_, err := db.ExecContext(ctx, "INSERT INTO t VALUES (1)")
@@ -153,7 +145,7 @@ func TestReplicasThatAllFlapAreStillRead(t *testing.T) {
 	known := clusterOf(t, db)
 	pgtest.OK(t, db.Ping())
 	awaitRoles(t, known, c.Primary(), 3)
-	readers := observe(t, 8, reading(db))
+	readers := startReaders(t, db, 8)
 	before := known.Stats().Reads
 	flaps := time.NewTicker(150 * time.Millisecond) // a read is rarely interrupted twice
 	defer flaps.Stop()

@@ -46,8 +46,7 @@ func TestServersJoinAndDrainWithTheirRecords(t *testing.T) {
 	admin := early.Conn(t)
 	pgtest.OK(t, poll(within(t, quietLimit), 50*time.Millisecond, func() error {
 		reads := readsByServer(t, db)[early.Addr()] // no read may fail while the server drains
-		var conns int
-		pgtest.OK(t, admin.QueryRow(t.Context(), "SELECT count(*) FROM pg_stat_activity WHERE usename = $1", fronts.User).Scan(&conns))
+		conns := pgxValue[int](t, t.Context(), admin, "SELECT count(*) FROM pg_stat_activity WHERE usename = $1", fronts.User)
 		if reads != 0 || conns != 0 {
 			return fmt.Errorf("%s has no record, but answered %d reads and has %d connections", early.Name, reads, conns)
 		}

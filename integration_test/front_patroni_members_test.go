@@ -18,6 +18,5 @@ func TestPatroniNamesTheMembers(t *testing.T) {
 		}
 		return nil
 	}))
-	_, err := db.ExecContext(ctx, "UPDATE quiet SET port = 1")
-	pgtest.OK(t, err)
+	exec(t, ctx, db, "UPDATE quiet SET port = 1")
 }

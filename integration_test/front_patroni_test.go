@@ -2,7 +2,6 @@ package integration_test
 
 import (
 	"io"
-	"os"
 	"testing"
 	"time"
 
@@ -43,11 +42,7 @@ func TestGuaranteesHoldWithPatroni(t *testing.T) {
 // startPatroniForFronts returns a healthy cluster with frontSchema. The asynchronous standby is slow.
 func startPatroniForFronts(t *testing.T) *patroniCampaign {
 	t.Helper()
-	programs, err := patroniPrograms()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip("scripts/get-patroni:", err)
-	}
-	pgtest.OK(t, err)
+	programs := getPrograms(t, "get-patroni")
 	ctx := pgtest.Context(t)
 	cluster, err := patroni.Start(ctx, patroni.Options{
 		Programs: programs, LoopWait: 2 * time.Second, Lag: frontLag,

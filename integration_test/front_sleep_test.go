@@ -23,11 +23,9 @@ func TestAnIdleProgramLeavesTheServers(t *testing.T) {
 	db, err := helios.Open("helios://postgres@" + all.Addr + "/postgres?sslmode=disable&sleep_after=1s&probe_timeout=10s&failover_wait=1m")
 	pgtest.OK(t, err)
 	defer db.Close()
-	_, err = db.ExecContext(ctx, "CREATE TABLE naps (n int)")
-	pgtest.OK(t, err)
+	exec(t, ctx, db, "CREATE TABLE naps (n int)")
 	for want := 1; want <= 2; want++ {
-		_, err = db.ExecContext(ctx, "INSERT INTO naps VALUES (1)")
-		pgtest.OK(t, err)
+		exec(t, ctx, db, "INSERT INTO naps VALUES (1)")
 		var n int
 		pgtest.OK(t, poll(ctx, 50*time.Millisecond, func() error {
 			err := observer.QueryRow(ctx, "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres' AND backend_type = 'client backend' AND application_name IN ('', 'helios probe', 'helios catalog')").Scan(&n)

@@ -112,7 +112,7 @@ func fullNodes(t *testing.T, c *pgtest.Cluster, hog string) {
 	t.Logf("FIGURES full primary: the writes that waited were done %v after connections were free; a read and a write then took %v",
 		time.Since(freed).Round(time.Millisecond), latencies(t, db))
 	stillUp(t, known, c)
-	readers.stop(t)
+	readers.succeeded(t, "reads")
 	if n := value[int](t, ctx, db, "SELECT count(*) FROM t WHERE id = 2"); n != cap(wrote) {
 		t.Errorf("the table has %d rows of %d writes that waited", n, cap(wrote))
 	}

@@ -67,6 +67,49 @@ func value[T any](t testing.TB, ctx context.Context, db executor, query string, 
 	return v
 }
 
+// valueOf is like value, but asks a node without the driver.
+func valueOf[T any](t testing.TB, ctx context.Context, n *pgtest.Node, query string, args ...any) T {
+	t.Helper()
+	v, err := pgtest.Value[T](ctx, n, query, args...)
+	pgtest.OK(t, err)
+	return v
+}
+
+// pgxValue is like value, for the interface of pgx.
+func pgxValue[T any](t testing.TB, ctx context.Context, on pgxRunner, query string, args ...any) (v T) {
+	t.Helper()
+	if err := on.QueryRow(ctx, query, args...).Scan(&v); err != nil {
+		t.Fatalf("%s: %v", query, err)
+	}
+	return v
+}
+
+// beginTx begins a transaction, which the caller ends.
+func beginTx(t testing.TB, ctx context.Context, db *sql.DB, opts *sql.TxOptions) *sql.Tx {
+	t.Helper()
+	tx, err := db.BeginTx(ctx, opts)
+	pgtest.OK(t, err)
+	return tx
+}
+
+// freePort returns a port that no other test gets until the end of this one.
+func freePort(t testing.TB) int {
+	t.Helper()
+	port, err := pgtest.TakePort(t.Context())
+	pgtest.OK(t, err)
+	t.Cleanup(func() { pgtest.GivePort(port) })
+	return port
+}
+
+// startProxy starts a proxy before host:port, and closes it at the end of the test.
+func startProxy(t testing.TB, addr string) *pgtest.Proxy {
+	t.Helper()
+	link, err := pgtest.StartProxy(addr)
+	pgtest.OK(t, err)
+	t.Cleanup(func() { pgtest.OK(t, link.Close()) })
+	return link
+}
+
 // awaitLimit is longer than any successful wait, also on a busy machine.
 const awaitLimit = 5 * time.Minute
 

@@ -66,8 +66,7 @@ func TestCallsThatATextDoesNotNameRunOnThePrimary(t *testing.T) {
 		awaitRoute(t, ctx, db, query, "primary", " uses ")
 	}
 
-	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
 	exec(t, ctx, tx, "SET LOCAL search_path = t100, public")
 	if value[bool](t, ctx, tx, "SELECT pg_is_in_recovery() FROM (SELECT bool_and(j) FROM own) o") {
 		t.Error("a replica has executed the cast of a tenant's column")

@@ -41,8 +41,7 @@ func TestReadsOnThePrimaryAreNotOlderThanReadsOnAReplica(t *testing.T) {
 					return value[int](t, helios.WithConsistency(ctx, helios.Strong), db, "SELECT n FROM counter")
 				},
 				"in a transaction": func(ctx context.Context) int {
-					tx, err := db.BeginTx(ctx, nil)
-					pgtest.OK(t, err)
+					tx := beginTx(t, ctx, db, nil)
 					defer tx.Rollback()
 					return value[int](t, ctx, tx, "SELECT n FROM counter")
 				},
@@ -91,7 +90,6 @@ func holdTransactions(t *testing.T, c *pgtest.Cluster, n int) {
 	ctx := pgtest.Context(t)
 	for range n {
 		conn := c.Primary().Conn(t)
-		_, err := conn.Exec(ctx, "BEGIN; CREATE TEMP TABLE mine (n int)")
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, conn, "BEGIN; CREATE TEMP TABLE mine (n int)")
 	}
 }

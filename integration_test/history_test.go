@@ -1,12 +1,11 @@
 package integration_test
 
 import (
-	"os"
 	osexec "os/exec"
 	"regexp"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // needHistory skips the test if the checkout lacks the commit, as a shallow clone may.
@@ -20,8 +19,7 @@ func needHistory(t testing.TB, commit string) {
 // pinnedCommit returns the commit at which the helios modules require each other.
 func pinnedCommit(t testing.TB) string {
 	t.Helper()
-	text, err := os.ReadFile("go.mod")
-	pgtest.OK(t, err)
+	text := must.ReadFile(t, "go.mod")
 	pinned := regexp.MustCompile(modulePath + ` v\S+-([0-9a-f]{12})\b`).FindSubmatch(text)
 	if pinned == nil {
 		t.Fatalf("go.mod does not require %s at a commit:\n%s", modulePath, text)

@@ -38,12 +38,11 @@ func TestTheServersWordOnTheEndOfASessionIsReturned(t *testing.T) {
 	})
 	t.Run("idle_in_transaction_session_timeout", func(t *testing.T) {
 		db := open(t, c, "idle_in_transaction_session_timeout=50ms")
-		tx, err := db.BeginTx(ctx, nil)
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, nil)
 		defer tx.Rollback()
 		exec(t, ctx, tx, "INSERT INTO t VALUES (1)")
 		pgtest.OK(t, c.Primary().Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE state = 'idle in transaction')"))
-		_, err = tx.ExecContext(ctx, "INSERT INTO t VALUES (2)")
+		_, err := tx.ExecContext(ctx, "INSERT INTO t VALUES (2)")
 		if code(err) != "25P03" || !errors.Is(err, helios.ErrNotCommitted) {
 			t.Errorf("Exec = %v, want the server's 25P03 in %v", err, helios.ErrNotCommitted)
 		}

@@ -420,9 +420,7 @@ func TestReadsSeeWhatPgxHasWritten(t *testing.T) {
 				pgxExec(t, base, other, "INSERT INTO t VALUES (1)")
 				pgxWant(t, base, pg, 1, "SELECT count(*) FROM t")
 				pgtest.OK(t, pg.Ping(base))
-				var n int
-				pgtest.OK(t, p.QueryRow(base, "SELECT count(*) FROM t").Scan(&n))
-				return n == 0
+				return pgxValue[int](t, base, p, "SELECT count(*) FROM t") == 0
 			})
 		})
 		t.Run(source+"/listening", func(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
@@ -16,11 +15,8 @@ func TestATransactionOnAHeldConnectionIncludesWhatPgxExecutesFirst(t *testing.T)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	other := c.Primary().Conn(t)
-	_, err := other.Exec(ctx, "CREATE TABLE t (a int)")
-	pgtest.OK(t, err)
-	pool, err := heliospgx.Open(c.DSN())
-	pgtest.OK(t, err)
-	defer pool.Close()
+	pgxExec(t, ctx, other, "CREATE TABLE t (a int)")
+	pool := openPgx(t, c)
 
 	writes := map[string]func(pgx.Tx) error{
 		"CopyFrom": func(tx pgx.Tx) error {
@@ -37,16 +33,12 @@ func TestATransactionOnAHeldConnectionIncludesWhatPgxExecutesFirst(t *testing.T)
 		do   func(pgx.Tx, context.Context) error
 		adds int
 	}{{"Rollback", pgx.Tx.Rollback, 0}, {"Commit", pgx.Tx.Commit, 1}, {"Rollback after Commit", pgx.Tx.Rollback, 0}}
-	count := func() (n int) {
-		pgtest.OK(t, other.QueryRow(ctx, "SELECT count(*) FROM t").Scan(&n))
-		return n
-	}
+	count := func() int { return pgxValue[int](t, ctx, other, "SELECT count(*) FROM t") }
 	for _, state := range []string{"SELECT pg_advisory_lock(5)", "SET work_mem = '5MB'"} {
 		for name, write := range writes {
 			conn, err := pool.Acquire(ctx)
 			pgtest.OK(t, err)
-			_, err = conn.Exec(ctx, state)
-			pgtest.OK(t, err)
+			pgxExec(t, ctx, conn, state)
 			for _, end := range ends {
 				before := count()
 				tx, err := conn.Begin(ctx)

@@ -1,12 +1,12 @@
 package integration_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,18 +28,17 @@ type load struct {
 	running sync.WaitGroup
 	reads   atomic.Int64 // number of reads that have ended
 
-	mu      sync.Mutex
-	acked   []ack            // guarded by mu
-	unknown map[int64]bool   // guarded by mu; ids of writes that ended in ErrOutcomeUnknown
-	errs    map[string]int   // guarded by mu; number of errors by kind
-	sample  map[string]error // guarded by mu; the last error of each kind
-	stale   []string         // guarded by mu; reads that missed a row that their session had seen
+	mu     sync.Mutex
+	acked  []ack            // guarded by mu
+	errs   map[string]int   // guarded by mu; number of errors by kind
+	sample map[string]error // guarded by mu; the last error of each kind
+	stale  []string         // guarded by mu; reads that missed a row that their session had seen
 }
 
 // ack is an acknowledged write.
 type ack struct {
-	id        int64
-	begun, at time.Time
+	id int64
+	at time.Time
 }
 
 // startLoad creates the table and starts clients on db. Half of the writers have their own
@@ -50,7 +49,7 @@ func startLoad(t testing.TB, db *sql.DB, writers, transactors, readers int) *loa
 	ctx := context.Background() // it never ends, so that no statement is cancelled
 	exec(t, pgtest.Context(t), db, "CREATE TABLE ledger (id bigint, writer text)")
 	exec(t, pgtest.Context(t), db, "CREATE INDEX ON ledger (id)")
-	l := &load{db: db, unknown: map[int64]bool{}, errs: map[string]int{}, sample: map[string]error{}}
+	l := &load{db: db, errs: map[string]int{}, sample: map[string]error{}}
 	for w := range writers {
 		if w%2 == 0 {
 			l.running.Go(func() { l.write(ctx, true) })
@@ -77,9 +76,9 @@ func (l *load) stop() {
 // write inserts rows one by one and reads each twice.
 func (l *load) write(ctx context.Context, shared bool) {
 	for !l.quit.Load() {
-		id, begun := l.next.Add(1), time.Now()
+		id := l.next.Add(1)
 		_, err := l.db.ExecContext(ctx, "INSERT INTO ledger VALUES ($1, 'w')", id)
-		l.wrote(id, begun, err)
+		l.wrote(id, err)
 		if err != nil {
 			continue
 		}
@@ -94,24 +93,24 @@ func (l *load) write(ctx context.Context, shared bool) {
 // transact inserts two rows in one transaction and reads the second.
 func (l *load) transact(ctx context.Context) {
 	for !l.quit.Load() {
-		id, begun := l.next.Add(1), time.Now()
-		err := l.pair(ctx, id)
-		l.wrote(id, begun, err)
+		id := l.next.Add(1)
+		err := insertPair(ctx, l.db, id)
+		l.wrote(id, err)
 		if err == nil {
 			l.look(ctx, -id)
 		}
 	}
 }
 
-// pair inserts id and -id in one transaction.
-func (l *load) pair(ctx context.Context, id int64) error {
-	tx, err := l.db.BeginTx(ctx, nil)
+// insertPair inserts id and -id in one transaction.
+func insertPair(ctx context.Context, db *sql.DB, id int64) error {
+	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback()
 	for _, n := range []int64{id, -id} {
-		if _, err := tx.ExecContext(ctx, "INSERT INTO ledger VALUES ($1, 't')", n); err != nil {
+		if _, err := tx.ExecContext(ctx, insertRow, n, "t"); err != nil {
 			return err
 		}
 	}
@@ -121,25 +120,18 @@ func (l *load) pair(ctx context.Context, id int64) error {
 // read repeatedly reads the row whose id is in the field newest.
 func (l *load) read(ctx context.Context) {
 	for !l.quit.Load() {
-		if id := l.newest.Load(); id != 0 {
-			l.look(ctx, id)
-		} else {
-			l.look(ctx, 0)
-		}
+		l.look(ctx, l.newest.Load())
 	}
 }
 
 // wrote() records the result of the write with this id.
-func (l *load) wrote(id int64, begun time.Time, err error) {
+func (l *load) wrote(id int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.acked = append(l.acked, ack{id, begun, time.Now()})
+		l.acked = append(l.acked, ack{id, time.Now()})
 		l.count.Add(1)
 		return
-	}
-	if errors.Is(err, helios.ErrOutcomeUnknown) {
-		l.unknown[id] = true
 	}
 	l.failLocked("write: ", err)
 }
@@ -189,14 +181,7 @@ func (l *load) firstSince(from time.Time) time.Time {
 func (l *load) kinds() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	text := ""
-	for _, k := range slices.Sorted(maps.Keys(l.errs)) {
-		text += fmt.Sprintf("%d × %s; ", l.errs[k], k)
-	}
-	if text == "" {
-		return "none"
-	}
-	return text
+	return cmp.Or(listed(l.errs), "none")
 }
 
 // allow() fails the test for every kind of error that is not listed.
@@ -244,14 +229,11 @@ func (l *load) verify(t testing.TB, n *pgtest.Node) {
 // failover loses an acknowledged write.
 func replicated(t testing.TB, c *pgtest.Cluster) {
 	t.Helper()
-	names := ""
+	var names []string
 	for _, n := range c.Replicas() {
-		if names != "" {
-			names += ", "
-		}
-		names += n.Name
+		names = append(names, n.Name)
 	}
-	pgtest.OK(t, c.Configure(pgtest.Context(t), c.Primary(), map[string]string{"synchronous_standby_names": "ANY 1 (" + names + ")"}))
+	pgtest.OK(t, c.Configure(pgtest.Context(t), c.Primary(), map[string]string{"synchronous_standby_names": "ANY 1 (" + strings.Join(names, ", ") + ")"}))
 	pgtest.OK(t, c.Primary().Await(pgtest.Context(t), "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'quorum')"))
 	commitsWait(t, c.Primary())
 }

@@ -22,8 +22,7 @@ func TestWhatNeedsATransactionFailsWithoutOne(t *testing.T) {
 				t.Errorf("%s: %s outside a transaction = %v, want SQLSTATE 25P01", params, query, err)
 			}
 		}
-		tx, err := db.BeginTx(ctx, nil)
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, nil)
 		exec(t, ctx, tx, "LOCK TABLE t")
 		pgtest.OK(t, tx.Commit())
 	}

@@ -461,11 +461,9 @@ func TestPgxCallsBehaveAsWithPgxpool(t *testing.T) {
 	theirs, err := pgxpool.New(ctx, c.Primary().DSN())
 	pgtest.OK(t, err)
 	t.Cleanup(theirs.Close)
-	_, err = ours.Exec(ctx, "CREATE TYPE mood AS ENUM ('ok')")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, ours, "CREATE TYPE mood AS ENUM ('ok')")
 	reset := func() {
-		_, err := ours.Exec(ctx, "DROP TABLE IF EXISTS t, other; CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'a'), (2, NULL), (3, 'c')")
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, ours, "DROP TABLE IF EXISTS t, other; CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'a'), (2, NULL), (3, 'c')")
 	}
 	for name, call := range pgxCalls {
 		t.Run(name, func(t *testing.T) {
@@ -487,8 +485,7 @@ func TestPgxReadsSeeEarlierWrites(t *testing.T) {
 	primary, err := p.PrimaryPool(ctx, nil)
 	pgtest.OK(t, err)
 	t.Cleanup(primary.Close)
-	_, err = p.Exec(ctx, "CREATE TABLE t (i int)")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, p, "CREATE TABLE t (i int)")
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	pgtest.OK(t, c.Lag(ctx, c.Replicas()[0], pairDelay))
 
@@ -518,8 +515,7 @@ func TestPgxReadsSeeEarlierWrites(t *testing.T) {
 			for _, pool := range []pgxLike{p, primary} {
 				pgtest.OK(t, write(pool))
 				want++
-				var n int
-				pgtest.OK(t, p.QueryRow(ctx, "SELECT count(*) FROM t").Scan(&n))
+				n := pgxValue[int](t, ctx, p, "SELECT count(*) FROM t")
 				if n != want {
 					t.Fatalf("after write %d through %T, a read sees %d rows, want %d", i, pool, n, want)
 				}
@@ -543,10 +539,8 @@ func TestPgxPoolsFollowAFailover(t *testing.T) {
 	primary, err := p.PrimaryPool(ctx, nil)
 	pgtest.OK(t, err)
 	t.Cleanup(primary.Close)
-	_, err = p.Exec(ctx, "CREATE TABLE t (i int)")
-	pgtest.OK(t, err)
-	_, err = primary.Exec(ctx, "INSERT INTO t VALUES (1)")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, p, "CREATE TABLE t (i int)")
+	pgxExec(t, ctx, primary, "INSERT INTO t VALUES (1)")
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 
 	next, err := c.Failover(ctx)
@@ -555,8 +549,7 @@ func TestPgxPoolsFollowAFailover(t *testing.T) {
 	b.Queue("INSERT INTO t VALUES (2)")
 	b.Queue("INSERT INTO t VALUES (3)")
 	pgtest.OK(t, p.SendBatch(ctx, b).Close())
-	_, err = p.Exec(ctx, "INSERT INTO t VALUES (4)")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, p, "INSERT INTO t VALUES (4)")
 	await(t, "the pgxpool.Pool to use the new primary", func() bool {
 		var node string
 		err := primary.QueryRow(ctx, "INSERT INTO t VALUES (5) RETURNING inet_server_port()::text").Scan(&node)

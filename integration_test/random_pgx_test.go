@@ -105,11 +105,9 @@ func newPgxWorlds(t *testing.T) *pgxWorlds {
 // replay lets the replica replay during f, and pauses it again.
 func (w *pgxWorlds) replay(t *testing.T, f func(*testing.T)) {
 	t.Helper()
-	_, err := w.replica.Exec(pgtest.Context(t), "SELECT pg_wal_replay_resume()")
-	pgtest.OK(t, err)
+	pgxExec(t, pgtest.Context(t), w.replica, "SELECT pg_wal_replay_resume()")
 	f(t)
-	_, err = w.replica.Exec(pgtest.Context(t), "SELECT pg_wal_replay_pause()")
-	pgtest.OK(t, err)
+	pgxExec(t, pgtest.Context(t), w.replica, "SELECT pg_wal_replay_pause()")
 }
 
 // reset creates both schemas anew in both databases.
@@ -117,8 +115,7 @@ func (w *pgxWorlds) reset(t *testing.T) {
 	t.Helper()
 	w.begin(t)
 	for _, admin := range w.admins {
-		_, err := admin.Exec(pgtest.Context(t), tenantSchema)
-		pgtest.OK(t, err)
+		pgxExec(t, pgtest.Context(t), admin, tenantSchema)
 	}
 	w.caughtUp(t)
 }

@@ -174,8 +174,7 @@ func newWorlds(t *testing.T) *worlds {
 		w.admins = append(w.admins, c.Primary().Conn(t))
 		holder := c.Primary().Conn(t)
 		for _, query := range []string{"SET application_name = 'holder'", "BEGIN", "SELECT pg_current_xact_id(), pg_advisory_xact_lock(42)"} {
-			_, err := holder.Exec(ctx, query, pgx.QueryExecModeSimpleProtocol)
-			pgtest.OK(t, err)
+			pgxExec(t, ctx, holder, query, pgx.QueryExecModeSimpleProtocol)
 		}
 	}
 	pgtest.OK(t, w.cluster.Lag(ctx, w.cluster.Replicas()[0], 20*time.Millisecond))
@@ -193,8 +192,7 @@ func newWorlds(t *testing.T) *worlds {
 func (w *worlds) begin(t *testing.T) {
 	t.Helper()
 	for _, admin := range w.admins {
-		_, err := admin.Exec(pgtest.Context(t), worldSchema, pgx.QueryExecModeSimpleProtocol)
-		pgtest.OK(t, err)
+		pgxExec(t, pgtest.Context(t), admin, worldSchema, pgx.QueryExecModeSimpleProtocol)
 	}
 	w.caughtUp(t)
 }

@@ -161,16 +161,15 @@ func (p *player) connect(t testing.TB) {
 	ctx := pgtest.Context(t)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, err := p.primary.Exec(ctx, "CREATE DATABASE "+p.database+" OWNER app ENCODING 'UTF8' TEMPLATE template0")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, p.primary, "CREATE DATABASE "+p.database+" OWNER app ENCODING 'UTF8' TEMPLATE template0")
 	params := []string{"dbname=" + p.database, "search_path=" + firstPath}
 	// Without prepared statements, each statement resolves its names anew.
 	direct := p.cluster.Primary().DSN(append(params, "default_query_exec_mode=exec")...)
+	var err error
 	p.stranger, err = pgx.Connect(ctx, direct)
 	pgtest.OK(t, err)
 	t.Cleanup(func() { p.stranger.Close(context.WithoutCancel(ctx)) })
-	_, err = p.stranger.Exec(ctx, programSchema)
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, p.stranger, programSchema)
 	p.theirs, err = sql.Open("pgx", direct+"&role=app")
 	pgtest.OK(t, err)
 	t.Cleanup(func() { p.theirs.Close() })
@@ -315,8 +314,7 @@ func (tr *trial) rehearse(t *testing.T, ctx context.Context, narrow bool) {
 // a read of an unrelated table has reached the replica after the write.
 func (tr *trial) attempt(t *testing.T, ctx context.Context, always bool) (missing string, unaffected bool) {
 	t.Helper()
-	_, err := tr.stranger.Exec(ctx, refill(tr.scene))
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, tr.stranger, refill(tr.scene))
 	if tr.timing.writeWaits {
 		tr.tieLinks(t, ctx)
 		tr.awaitDDL(t)
@@ -408,8 +406,7 @@ func (p *player) compareRead(t *testing.T, ctx context.Context, first, read stri
 			answers[i] = ask(ctx, db, read)
 			continue
 		}
-		tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
 		exec(t, ctx, tx, first)
 		answers[i] = ask(ctx, tx, read)
 		pgtest.OK(t, tx.Rollback())

@@ -27,16 +27,22 @@ const (
 // clients together.
 func pairs(t *testing.T) int {
 	t.Helper()
-	total := pairsInAll
-	if testing.Short() {
-		total = pairsInShort
-	}
-	if text := os.Getenv("HELIOS_TEST_PAIRS"); text != "" {
-		var err error
-		total, err = strconv.Atoi(text)
+	return (workload(t, "HELIOS_TEST_PAIRS", pairsInAll, pairsInShort) + pairClients - 1) / pairClients
+}
+
+// workload returns the number in an environment variable. If that is not set, it returns full, or short
+// with -short.
+func workload(t *testing.T, variable string, full, short int) int {
+	t.Helper()
+	if text := os.Getenv(variable); text != "" {
+		n, err := strconv.Atoi(text)
 		pgtest.OK(t, err)
+		return n
 	}
-	return (total + pairClients - 1) / pairClients
+	if testing.Short() {
+		return short
+	}
+	return full
 }
 
 func TestNoReadMissesTheWriteBeforeIt(t *testing.T) {

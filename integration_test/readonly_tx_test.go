@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"context"
 	"database/sql"
 	"testing"
 
@@ -39,8 +40,7 @@ func TestReadOnlyTransactionsRunOnFreshReplicas(t *testing.T) {
 			early, late := 0, 0
 			look := func() bool {
 				session := helios.WithSession(ctx, own)
-				tx, err := db.BeginTx(session, &sql.TxOptions{Isolation: tt.level, ReadOnly: true})
-				pgtest.OK(t, err)
+				tx := beginTx(t, session, db, &sql.TxOptions{Isolation: tt.level, ReadOnly: true})
 				defer tx.Rollback()
 				for range 2 {
 					if got := value[int](t, session, tx, "SELECT n FROM t WHERE id = 1"); got != n {
@@ -85,8 +85,7 @@ func TestARepeatableReadTransactionOnAReplicaKeepsItsSnapshot(t *testing.T) {
 	exec(t, ctx, db, "CREATE TABLE t (n int)")
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	awaitRoles(t, clusterOf(t, db), c.Primary(), 1)
-	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, db, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
 	defer tx.Rollback()
 	before := value[int](t, ctx, tx, "SELECT count(*) FROM t")
 	exec(t, ctx, db, "INSERT INTO t VALUES (1)")
@@ -107,12 +106,11 @@ func TestAWriteInAReadOnlyTransactionIsRefused(t *testing.T) {
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelSerializable} {
 		for _, first := range []bool{true, false} {
-			tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: true})
-			pgtest.OK(t, err)
+			tx := beginTx(t, ctx, db, &sql.TxOptions{Isolation: level, ReadOnly: true})
 			if !first {
 				value[int](t, ctx, tx, "SELECT 1")
 			}
-			_, err = tx.ExecContext(ctx, "INSERT INTO t VALUES (1)")
+			_, err := tx.ExecContext(ctx, "INSERT INTO t VALUES (1)")
 			if refused, ok := err.(*pgconn.PgError); !ok || refused.Code != "25006" { //nolint:errorlint // the driver returns it unwrapped
 				t.Errorf("%v, first statement %t: INSERT = %v, want 25006", level, first, err)
 			}
@@ -136,10 +134,8 @@ func TestAReadOnlyTransactionDoesTheSameAsOnThePrimary(t *testing.T) {
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	awaitRoles(t, clusterOf(t, db), c.Primary(), 1)
 	exporter := c.Primary().Conn(t)
-	_, err := exporter.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ")
-	pgtest.OK(t, err)
-	var snapshot string
-	pgtest.OK(t, exporter.QueryRow(ctx, "SELECT pg_export_snapshot()").Scan(&snapshot))
+	pgxExec(t, ctx, exporter, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+	snapshot := pgxValue[string](t, ctx, exporter, "SELECT pg_export_snapshot()")
 
 	stdlib, err := sql.Open("pgx", c.Primary().DSN())
 	pgtest.OK(t, err)
@@ -165,14 +161,12 @@ func TestAReadOnlyTransactionDoesTheSameAsOnThePrimary(t *testing.T) {
 // or "" if there is none.
 func readOnly(t *testing.T, db *sql.DB, level sql.IsolationLevel, first, text string) string {
 	t.Helper()
-	tx, err := db.BeginTx(pgtest.Context(t), &sql.TxOptions{Isolation: level, ReadOnly: true})
-	pgtest.OK(t, err)
+	tx := beginTx(t, pgtest.Context(t), db, &sql.TxOptions{Isolation: level, ReadOnly: true})
 	defer tx.Rollback()
 	if first != "" {
-		_, err = tx.Exec(first)
-		pgtest.OK(t, err)
+		exec(t, context.Background(), tx, first)
 	}
-	_, err = tx.Exec(text)
+	_, err := tx.Exec(text)
 	if err == nil {
 		_, err = tx.Exec("SELECT count(*) FROM t")
 	}
@@ -194,8 +188,7 @@ func TestAReadWriteTransactionBeginsOnThePrimary(t *testing.T) {
 	exec(t, ctx, db, "CREATE TABLE t (n int)")
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelRepeatableRead, sql.LevelSerializable} {
-		tx, err := db.BeginTx(helios.WithSession(ctx, helios.NewSession()), &sql.TxOptions{Isolation: level})
-		pgtest.OK(t, err)
+		tx := beginTx(t, helios.WithSession(ctx, helios.NewSession()), db, &sql.TxOptions{Isolation: level})
 		if value[bool](t, ctx, tx, "SELECT pg_is_in_recovery()") {
 			t.Errorf("%v: the transaction runs on a replica", level)
 		}

@@ -26,7 +26,7 @@ import (
 // fails with PostgreSQL's error, and no password appears in a log.
 func TestAStandbyLogsInWithAPassword(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	const right, wrong = `it's a "secret"`, "not-the-secret"
 	var log logText
@@ -36,29 +36,21 @@ func TestAStandbyLogsInWithAPassword(t *testing.T) {
 		cfg.Users = map[string]replication.Verifier{"replicator": v}
 		cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	})
-	dir, err := pgctl.MakeTempDir("helios-")
-	pgtest.OK(t, err)
-	defer os.RemoveAll(dir)
-	passfile := filepath.Join(dir, "passfile")
+	passfile := filepath.Join(tempDirOfServers(t), "passfile")
 	logIn := func(password string) {
 		t.Helper()
 		pgtest.OK(t, pgctl.WriteFile(passfile, fmt.Sprintf("127.0.0.1:%d:replication:replicator:%s\n", r.port, password)))
 		streamFrom(ctx, t, n2, fmt.Sprintf("host=127.0.0.1 port=%d user=replicator sslmode=disable application_name=n2 passfile=%s", r.port, passfile))
 	}
 	logIn(wrong)
-	await(t, "the relay to refuse the standby", func() bool {
-		text, err := n2.Server().Log()
-		pgtest.OK(t, err)
-		return strings.Contains(text, `FATAL:  password authentication failed for user "replicator"`)
-	})
+	awaitLog(t, n2, `FATAL:  password authentication failed for user "replicator"`)
 	logIn(right)
 	pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE t AS SELECT generate_series(1, 1000) n"))
 	awaitSame(ctx, t, primary, n2)
 
 	for user, password := range map[string]string{"replicator": wrong, "nobody": right, "postgres": ""} {
-		code := "28P01"
 		wantRefusal(ctx, t, fmt.Sprintf("host=127.0.0.1 port=%d user=%s password='%s' sslmode=disable", r.port, user, strings.ReplaceAll(password, "'", `\'`)),
-			code, fmt.Sprintf("password authentication failed for user %q", user))
+			"28P01", fmt.Sprintf("password authentication failed for user %q", user))
 	}
 	for _, secret := range []string{right, wrong, "SCRAM-SHA-256$"} {
 		if text := log.String(); strings.Contains(text, secret) {
@@ -107,7 +99,7 @@ func wantRefusal(ctx context.Context, t testing.TB, conninfo, code, message stri
 // of another authority, is refused.
 func TestRelaysAuthenticateWithCertificates(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	ours, theirs := newAuthorityFiles(t), newAuthorityFiles(t)
 	near := startRelay(t, primary.Server().Conninfo(""), func(cfg *relay.Config) {
@@ -213,7 +205,7 @@ func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 
 // A relay does not execute queries, and returns PostgreSQL's errors for them.
 func TestARelayRefusesQueries(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	r := startRelay(t, c.Primary().Server().Conninfo(""))
 	for replication, want := range map[string]string{
 		"1":        "ERROR:  cannot execute SQL commands in WAL sender for physical replication",

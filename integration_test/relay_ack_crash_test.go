@@ -54,8 +54,7 @@ func startWriters(ctx context.Context, t testing.TB, primary *pgtest.Node, sessi
 	w := &rowWriters{}
 	for s := range sessions {
 		conn := primary.Conn(t)
-		_, err := conn.Exec(ctx, "SET synchronous_commit = on")
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, conn, "SET synchronous_commit = on")
 		w.running.Go(func() {
 			for n := 1000 + s; ; n += sessions {
 				if _, err := conn.Exec(ctx, "INSERT INTO t VALUES ($1)", n); err != nil {
@@ -85,8 +84,7 @@ func (w *rowWriters) wait() []int {
 // missingOn returns the rows that a node does not have.
 func missingOn(ctx context.Context, t testing.TB, n *pgtest.Node, rows []int) []int {
 	t.Helper()
-	missing, err := pgtest.Value[[]int](ctx, n, `SELECT coalesce(array_agg(want ORDER BY want), '{}')
+	missing := valueOf[[]int](t, ctx, n, `SELECT coalesce(array_agg(want ORDER BY want), '{}')
 		FROM unnest($1::int[]) want WHERE NOT EXISTS (SELECT FROM t WHERE n = want)`, rows)
-	pgtest.OK(t, err)
 	return missing
 }

@@ -38,8 +38,7 @@ func TestADivergedStandbyNeverReleasesACommit(t *testing.T) {
 	r.halt()
 	streamFrom(ctx, t, diverged, next.Server().Conninfo(syncName))
 	first.returns()
-	rows, err := pgtest.Value[int](ctx, diverged, "SELECT count(*) FROM t WHERE n = 1")
-	pgtest.OK(t, err)
+	rows := valueOf[int](t, ctx, diverged, "SELECT count(*) FROM t WHERE n = 1")
 	if rows != 0 {
 		t.Fatalf("the diverged standby has the row of the commit, so it has not diverged")
 	}

@@ -52,8 +52,7 @@ func beginCommit(t testing.TB, primary *pgtest.Node, level string, n int) *commi
 	ctx, cancel := context.WithCancel(pgtest.Context(t))
 	conn, err := primary.Connect(ctx)
 	pgtest.OK(t, err)
-	_, err = conn.Exec(ctx, "SET synchronous_commit = "+level)
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, conn, "SET synchronous_commit = "+level)
 	c := &commit{t: t, primary: primary, pid: conn.PgConn().PID(), done: make(chan error, 1)}
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -112,8 +111,7 @@ func (c *commit) returns() {
 // awaitStatusUpdate returns when the relay has sent its current positions to the primary.
 func awaitStatusUpdate(ctx context.Context, t testing.TB, r *relay.Relay, primary *pgtest.Node) {
 	t.Helper()
-	now, err := pgtest.Value[time.Time](ctx, primary, "SELECT clock_timestamp()")
-	pgtest.OK(t, err)
+	now := valueOf[time.Time](t, ctx, primary, "SELECT clock_timestamp()")
 	r.Release() // otherwise the relay sends its positions only once a second
 	pgtest.OK(t, primary.Await(ctx, "SELECT coalesce(bool_or(reply_time > $1), false) FROM pg_stat_replication WHERE application_name = $2", now, syncName))
 }

@@ -145,8 +145,7 @@ func TestLevelsOfSynchronousCommitPassThroughTheRelay(t *testing.T) {
 	waits(t, r, applied)
 	pgtest.OK(t, n2.Exec(ctx, "SELECT pg_wal_replay_resume()"))
 	applied.returns()
-	seen, err := pgtest.Value[int](ctx, n2, "SELECT count(*) FROM t WHERE n = 6")
-	pgtest.OK(t, err)
+	seen := valueOf[int](t, ctx, n2, "SELECT count(*) FROM t WHERE n = 6")
 	if seen != 1 {
 		t.Errorf("the standby shows %d rows of a commit that it has replayed, want 1", seen)
 	}

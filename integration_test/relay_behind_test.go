@@ -43,7 +43,7 @@ func TestAStandbyBehindTheBufferIsServed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, pgtest.Options{Replicas: 2}) // n3 streams from the primary and keeps its WAL
-			ctx := storyContext(t)
+			ctx := pgtest.Context(t)
 			primary, n2 := c.Primary(), c.Nodes[1]
 			near := startRelay(t, primary.Server().Conninfo(""), smallBuffer, func(cfg *relay.Config) { tt.edit(t, c, cfg) })
 			far := startRelay(t, near.conninfo(""), smallBuffer)
@@ -63,7 +63,7 @@ func TestAStandbyBehindTheBufferIsServed(t *testing.T) {
 // If no source has the WAL any more, the standby receives PostgreSQL's error.
 func TestAStandbyIsRefusedRemovedWAL(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	near := startRelay(t, c.Primary().Server().Conninfo(""), smallBuffer)
 	far := startRelay(t, near.conninfo(""), smallBuffer)
 	leaveBehind(ctx, t, c, near, far, func() error { return c.Stop(ctx, c.Nodes[1], pgctl.Fast) }, true)
@@ -76,12 +76,10 @@ func TestAStandbyIsRefusedRemovedWAL(t *testing.T) {
 // other standbys stream.
 func TestARelayStartsAgainAfterItsSourceRemovedWAL(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2, n3 := c.Primary(), c.Nodes[1], c.Nodes[2]
 	near := startRelay(t, primary.Server().Conninfo(""))
-	link, err := pgtest.StartProxy(near.addr())
-	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.OK(t, link.Close()) })
+	link := startProxy(t, near.addr())
 	far := startRelay(t, conninfoTo(t, link.Addr()), smallBuffer, func(cfg *relay.Config) { cfg.SpoolDir = t.TempDir() })
 	streamFrom(ctx, t, n2, far.conninfo("n2"))
 	fill(ctx, t, primary, 1<<20)
@@ -148,12 +146,15 @@ func removeWAL(ctx context.Context, t *testing.T, c *pgtest.Cluster, stood wal.L
 	}
 	await(t, "the primary to remove its WAL", func() bool {
 		pgtest.OK(t, primary.Exec(ctx, "CHECKPOINT"))
-		removed, err := pgtest.Value[bool](ctx, primary, `SELECT min(name) > pg_walfile_name($1::text::pg_lsn)
-			FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`, stood.String())
-		pgtest.OK(t, err)
-		return removed
+		return hasRemoved(ctx, t, primary, stood)
 	})
 	pgtest.OK(t, c.Configure(ctx, primary, map[string]string{"wal_keep_size": "256MB"}))
+}
+
+// hasRemoved reports whether a node has removed the segment that contains a position.
+func hasRemoved(ctx context.Context, t testing.TB, n *pgtest.Node, at wal.LSN) bool {
+	t.Helper()
+	return valueOf[bool](t, ctx, n, "SELECT min(name) > pg_walfile_name($1::text::pg_lsn) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'", at.String())
 }
 
 // awaitLog returns when the node's log has a line with all these texts.

@@ -2,12 +2,12 @@ package integration_test
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A thousand subscribers that have all WAL take little more memory than their sockets.
@@ -49,8 +49,7 @@ func TestAThousandIdleSubscribersTakeLittleMemory(t *testing.T) {
 // memoryOf returns the resident memory of a relay's process in bytes.
 func memoryOf(t testing.TB, r *relayProcess) (bytes int64) {
 	t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.cmd.Process.Pid))
-	pgtest.OK(t, err)
+	status := must.ReadFile(t, fmt.Sprintf("/proc/%d/status", r.cmd.Process.Pid))
 	for line := range strings.Lines(string(status)) {
 		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
 			_, err := fmt.Sscanf(rest, "%d", &bytes)

@@ -15,7 +15,7 @@ import (
 // A hundred subscribers of every kind receive all WAL, and the primary has only one walsender.
 func TestAHundredSubscribersShareOneWalsender(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary := c.Primary()
 	r := startRelay(t, primary.Server().Conninfo(""), func(cfg *relay.Config) { cfg.Name = "crowded" })
 	for _, s := range c.Replicas() {
@@ -37,8 +37,7 @@ func TestAHundredSubscribersShareOneWalsender(t *testing.T) {
 	for range 4 {
 		pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE IF NOT EXISTS load (n int, filler text)"))
 		pgtest.OK(t, primary.Exec(ctx, "INSERT INTO load SELECT n, md5(n::text) FROM generate_series(1, $1) n", rows/4))
-		senders, err := pgtest.Value[[]string](ctx, primary, "SELECT array_agg(application_name) FROM pg_stat_replication")
-		pgtest.OK(t, err)
+		senders := valueOf[[]string](t, ctx, primary, "SELECT array_agg(application_name) FROM pg_stat_replication")
 		if len(senders) != 1 || senders[0] != "crowded" {
 			t.Errorf("the primary has the walsenders %q, want only the relay's", senders)
 		}

@@ -12,12 +12,10 @@ import (
 // every byte is right.
 func TestNoWALIsLostWhenALinkBreaksWithinFrames(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	near := startRelay(t, primary.Server().Conninfo(""))
-	link, err := pgtest.StartProxy(near.addr())
-	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.OK(t, link.Close()) })
+	link := startProxy(t, near.addr())
 	far := startRelay(t, conninfoTo(t, link.Addr()))
 	streamFrom(ctx, t, n2, far.conninfo("n2"))
 	load := startPgbench(t, c)

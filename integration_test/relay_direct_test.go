@@ -15,7 +15,7 @@ import (
 // the same primary_conninfo does not end the connection.
 func TestAStandbyStreamsFromThePrimaryWhileItsRelayIsDown(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	r := startRelayProcess(t, "r", primary.Server().Conninfo("r"))
 	awaitListening(t, r.settings.Listen)
@@ -43,8 +43,7 @@ func TestAStandbyStreamsFromThePrimaryWhileItsRelayIsDown(t *testing.T) {
 		awaitListening(t, r.settings.Listen)
 		returned := time.Now()
 		if back == "connection ends" {
-			_, err := pgtest.Value[bool](ctx, primary, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name = 'n2'")
-			pgtest.OK(t, err)
+			valueOf[bool](t, ctx, primary, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name = 'n2'")
 		} else {
 			pgtest.OK(t, c.Configure(ctx, n2, nil))
 			direct(true) // a reload without a change does not end the connection

@@ -15,7 +15,7 @@ import (
 // cloned again. A standby that was down at the time receives only WAL of the new timeline.
 func TestWhatAPromotedStandbyLackedIsDropped(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 3})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	n1, n2, n3, n4 := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
 	spool := &receivedWAL{dir: t.TempDir()}
 	near := startRelay(t, n1.Server().Conninfo(""), func(cfg *relay.Config) { cfg.SpoolDir = spool.dir })

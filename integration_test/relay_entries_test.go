@@ -17,18 +17,15 @@ func TestAProgramSubscribesToTheRecordsOfARelay(t *testing.T) {
 	conn := primary.Conn(t)
 	r := startRelay(t, primary.Server().Conninfo("relay"))
 	await(t, "the relay to receive WAL", func() bool { return r.Status().Head != 0 })
-	_, err := conn.Exec(ctx, "CREATE TABLE told (id int)")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, conn, "CREATE TABLE told (id int)")
 	from := writtenOn(ctx, t, primary)
 	buffer := r.Replicator().Buffer()
 	following, err := buffer.Subscribe(ctx, "audit", from)
 	pgtest.OK(t, err)
 	defer following.Close()
 
-	_, err = conn.Exec(ctx, "INSERT INTO told SELECT generate_series(1, 500)")
-	pgtest.OK(t, err)
-	var xid uint32
-	pgtest.OK(t, conn.QueryRow(ctx, "SELECT xmin::text::bigint FROM told LIMIT 1").Scan(&xid))
+	pgxExec(t, ctx, conn, "INSERT INTO told SELECT generate_series(1, 500)")
+	xid := pgxValue[uint32](t, ctx, conn, "SELECT xmin::text::bigint FROM told LIMIT 1")
 	inserts := 0
 	for {
 		e, err := following.Next()

@@ -24,6 +24,14 @@ func receiverOf(ctx context.Context, t testing.TB, n *pgtest.Node) (r receiverPI
 	return r
 }
 
+// wantReceiver fails the test if a standby or its walreceiver was restarted.
+func wantReceiver(ctx context.Context, t testing.TB, n *pgtest.Node, before receiverPIDs) {
+	t.Helper()
+	if now := receiverOf(ctx, t, n); now != before {
+		t.Errorf("%s has the processes %+v, want %+v as before the failover", n.Name, now, before)
+	}
+}
+
 // awaitTimeline waits until the standby's walreceiver streams on this timeline.
 func awaitTimeline(ctx context.Context, t testing.TB, n *pgtest.Node, timeline int) {
 	t.Helper()
@@ -44,7 +52,7 @@ func TestAStandbyBehindARelayFollowsAFailover(t *testing.T) {
 	for name, both := range map[string]bool{"the sources name both": true, "the source is changed": false} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, pgtest.Options{Replicas: 2})
-			ctx := storyContext(t)
+			ctx := pgtest.Context(t)
 			n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 			r := startRelay(t, n1.Server().Conninfo(""))
 			if both {
@@ -71,9 +79,7 @@ func TestAStandbyBehindARelayFollowsAFailover(t *testing.T) {
 			load.stop()
 			awaitSame(ctx, t, n2, n3)
 			awaitSamePosition(ctx, t, n2, n3)
-			if after := receiverOf(ctx, t, n3); after != before {
-				t.Errorf("the standby has the processes %+v after the failover, want %+v as before", after, before)
-			}
+			wantReceiver(ctx, t, n3, before)
 		})
 	}
 }
@@ -82,7 +88,7 @@ func TestAStandbyBehindARelayFollowsAFailover(t *testing.T) {
 // standbys behind it and behind a second relay.
 func TestARelayStaysWithASourceThatIsPromoted(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 3})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	n1, n2, n3, n4 := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
 	near := startRelay(t, n2.Server().Conninfo(""))
 	far := startRelay(t, near.conninfo(""))
@@ -98,12 +104,8 @@ func TestARelayStaysWithASourceThatIsPromoted(t *testing.T) {
 	awaitTimeline(ctx, t, n3, 2)
 	awaitTimeline(ctx, t, n4, 2)
 	awaitSame(ctx, t, n2, n3, n4)
-	if after := receiverOf(ctx, t, n3); after != three {
-		t.Errorf("n3 has the processes %+v after the failover, want %+v as before", after, three)
-	}
-	if after := receiverOf(ctx, t, n4); after != four {
-		t.Errorf("n4 has the processes %+v after the failover, want %+v as before", after, four)
-	}
+	wantReceiver(ctx, t, n3, three)
+	wantReceiver(ctx, t, n4, four)
 	if again := near.Status().Since; again != since {
 		t.Errorf("the relay connected to its source again at %v, want the connection since %v to stay", again, since)
 	}
@@ -113,7 +115,7 @@ func TestARelayStaysWithASourceThatIsPromoted(t *testing.T) {
 // to 3.
 func TestTwoRelaysFollowTwoFailovers(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 4})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	n1, n2, n3, n4, n5 := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3], c.Nodes[4]
 	near := startRelay(t, n1.Server().Conninfo(""))
 	source(t, near, n1, n2, n3)
@@ -136,16 +138,14 @@ func TestTwoRelaysFollowTwoFailovers(t *testing.T) {
 	awaitTimeline(ctx, t, n4, 3)
 	awaitTimeline(ctx, t, n5, 3)
 	awaitSame(ctx, t, n3, n4, n5)
-	if after := receiverOf(ctx, t, n4); after != before {
-		t.Errorf("n4 has the processes %+v after two failovers, want %+v as before", after, before)
-	}
+	wantReceiver(ctx, t, n4, before)
 }
 
 // The old primary comes back after a failover and takes writes on its old timeline. The relay does
 // not follow it, even if no other source is available.
 func TestARelayDoesNotFollowAnOutdatedPrimary(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	r := startRelay(t, n1.Server().Conninfo(""))
 	source(t, r, n1, n2)

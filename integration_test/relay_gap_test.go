@@ -13,15 +13,13 @@ import (
 // missing part from another server.
 func TestARelayContinuesAfterRemovedWAL(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1}) // n2 streams from the primary
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	// The slot keeps the WAL that n2 has not received.
 	pgtest.OK(t, primary.Exec(ctx, "SELECT pg_create_physical_replication_slot('n2', true)"))
 	pgtest.OK(t, c.Configure(ctx, n2, map[string]string{"primary_slot_name": "n2"}))
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
-	link, err := pgtest.StartProxy(primary.DirectAddr())
-	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.OK(t, link.Close()) })
+	link := startProxy(t, primary.DirectAddr())
 	r := startRelay(t, through(t, primary, link))
 	await(t, "the relay to have all WAL", func() bool { return r.Status().Head >= writtenOn(ctx, t, primary) })
 	link.Refuse()
@@ -32,10 +30,7 @@ func TestARelayContinuesAfterRemovedWAL(t *testing.T) {
 		fill(ctx, t, primary, 8<<20)
 		pgtest.OK(t, c.WaitCaughtUp(ctx))
 		pgtest.OK(t, primary.Exec(ctx, "CHECKPOINT"))
-		removed, err := pgtest.Value[bool](ctx, primary, `SELECT min(name) > pg_walfile_name($1::text::pg_lsn)
-			FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`, stood.String())
-		pgtest.OK(t, err)
-		return removed
+		return hasRemoved(ctx, t, primary, stood)
 	})
 	pgtest.OK(t, link.Heal())
 	streamFrom(ctx, t, n2, r.conninfo("n2"))

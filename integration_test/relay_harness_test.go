@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -43,25 +42,14 @@ func startRelay(t testing.TB, source string, edit ...func(*relay.Config)) *relay
 	cfg.Source, err = relay.ParseSource(source)
 	pgtest.OK(t, err)
 	cfg.BufferSize = 64 << 20
-	cfg.Log = slog.New(slog.NewTextHandler(testOutput{t}, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	cfg.Log = slog.New(slog.NewTextHandler(lineOutput{t, "relay"}, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	for _, e := range edit {
 		e(&cfg)
 	}
-	port, err := pgtest.TakePort(t.Context())
-	pgtest.OK(t, err)
-	r := &relayUnderTest{t: t, cfg: cfg, port: port}
-	t.Cleanup(func() { pgtest.GivePort(port) })
+	r := &relayUnderTest{t: t, cfg: cfg, port: freePort(t)}
 	t.Cleanup(r.halt)
 	r.start()
 	return r
-}
-
-// testOutput writes a log to the output of the test.
-type testOutput struct{ t testing.TB }
-
-func (o testOutput) Write(p []byte) (int, error) {
-	o.t.Log(strings.TrimSuffix(string(p), "\n"))
-	return len(p), nil
 }
 
 // start starts the relay, also after halt.
@@ -139,15 +127,6 @@ func conninfoTo(t testing.TB, addr string) string {
 	return relayConninfo(port, "")
 }
 
-// storyContext ends with the test, and after 5 minutes at the latest, which is enough on a busy
-// machine.
-func storyContext(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // awaitListening returns when a server accepts connections at host:port.
 func awaitListening(t testing.TB, addr string) {
 	t.Helper()
@@ -167,8 +146,7 @@ func awaitSamePosition(ctx context.Context, t testing.TB, primary *pgtest.Node, 
 	for _, s := range standbys {
 		await(t, s.Name+" to have replayed all WAL of the primary", func() bool {
 			want := writtenOn(ctx, t, primary).EndOfRecord(segmentSize)
-			received, err := pgtest.Value[string](ctx, s, "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text")
-			pgtest.OK(t, err)
+			received := valueOf[string](t, ctx, s, "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text")
 			at, err := wal.ParseLSN(received)
 			pgtest.OK(t, err)
 			replayed, err := s.ReplayLSN(ctx)
@@ -187,8 +165,7 @@ func streamFrom(ctx context.Context, t testing.TB, n *pgtest.Node, conninfo stri
 // awaitSame waits until the standbys have replayed the primary's WAL, and compares every table.
 func awaitSame(ctx context.Context, t testing.TB, primary *pgtest.Node, standbys ...*pgtest.Node) {
 	t.Helper()
-	written, err := primary.LSN(ctx)
-	pgtest.OK(t, err)
+	written := writtenOn(ctx, t, primary)
 	want := hashOfTables(ctx, t, primary)
 	for _, s := range standbys {
 		pgtest.OK(t, s.WaitReplayed(ctx, written))

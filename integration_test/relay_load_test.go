@@ -8,25 +8,18 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // tool returns a command of the PostgreSQL installation that the servers run from.
 func tool(ctx context.Context, t testing.TB, name string, args ...string) *osexec.Cmd {
 	t.Helper()
-	bin, err := pgctl.FindBinaries()
-	pgtest.OK(t, err)
-	return program(ctx, bin, name, args...)
+	return program(ctx, postgresPrograms(t), name, args...)
 }
 
 // run runs a PostgreSQL command, which must succeed, and returns its output.
 func run(ctx context.Context, t testing.TB, name string, args ...string) string {
 	t.Helper()
-	out, err := tool(ctx, t, name, args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s %v: %v\n%s", name, args, err, out)
-	}
-	return string(out)
+	return outputOf(t, tool(ctx, t, name, args...))
 }
 
 // pgbench runs pgbench on the node.

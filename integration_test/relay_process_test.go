@@ -80,15 +80,13 @@ type relayProcess struct {
 // startRelayProcess is like startRelay, but the relay runs in its own process.
 func startRelayProcess(t testing.TB, name, source string, edit ...func(*processSettings)) *relayProcess {
 	t.Helper()
-	port, err := pgtest.TakePort(t.Context())
-	pgtest.OK(t, err)
+	port := freePort(t)
 	r := &relayProcess{t: t, port: port, settings: processSettings{
 		Name: name, Source: source, Listen: fmt.Sprintf("127.0.0.1:%d", port), Buffer: 64 << 20,
 	}}
 	for _, e := range edit {
 		e(&r.settings)
 	}
-	t.Cleanup(func() { pgtest.GivePort(port) })
 	t.Cleanup(r.kill)
 	r.start()
 	return r

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // pg_receivewal works with a relay as with a walsender. It writes the primary's WAL byte for byte,
@@ -22,7 +23,7 @@ func TestReceivewalWritesThePrimarysSegments(t *testing.T) {
 	for name, slot := range map[string]string{"without a slot": "", "with a slot": "archive"} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, pgtest.Options{Replicas: 1})
-			ctx := storyContext(t)
+			ctx := pgtest.Context(t)
 			n1, n2 := c.Nodes[0], c.Nodes[1]
 			near := startRelay(t, n1.Server().Conninfo(""))
 			r := startRelay(t, near.conninfo(""))
@@ -112,8 +113,7 @@ func (a *receivedWAL) awaitSegment(t testing.TB, name string) string {
 			t.Fatalf("pg_receivewal ended: %v\n%s", err, a.said.String())
 		default:
 		}
-		_, err := os.Stat(filepath.Join(a.dir, name))
-		return err == nil
+		return fileExists(filepath.Join(a.dir, name))
 	})
 	return name
 }
@@ -127,10 +127,8 @@ func (a *receivedWAL) compare(t testing.TB, dir string, names *regexp.Regexp, la
 		if !names.MatchString(name) {
 			continue
 		}
-		got, err := os.ReadFile(filepath.Join(a.dir, name))
-		pgtest.OK(t, err)
-		want, err := os.ReadFile(filepath.Join(dir, name))
-		pgtest.OK(t, err)
+		got := must.ReadFile(t, filepath.Join(a.dir, name))
+		want := must.ReadFile(t, filepath.Join(dir, name))
 		if !bytes.Equal(got, want) {
 			t.Errorf("%s differs from the server's file: they have %d and %d bytes, and differ at byte %d", name, len(got), len(want), firstDifference(got, want))
 		}
@@ -158,16 +156,14 @@ func segmentBefore(ctx context.Context, t testing.TB, n *pgtest.Node) string {
 	// For a position on a segment border, the result of pg_walfile_name depends on the version of
 	// PostgreSQL. Subtract one more byte, so that the position is never on a border.
 	before := writtenOn(ctx, t, n) - segmentSize - 1
-	name, err := pgtest.Value[string](ctx, n, "SELECT pg_walfile_name($1::text::pg_lsn)", before.String())
-	pgtest.OK(t, err)
-	return name
+	return valueOf[string](t, ctx, n, "SELECT pg_walfile_name($1::text::pg_lsn)", before.String())
 }
 
 // A relay refuses a base backup with a hint that names the server behind it. A copy of that server
 // can stream from the relay at once.
 func TestABaseBackupIsMadeAtTheServerBehindTheRelay(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	r := startRelay(t, primary.Server().Conninfo(""))
 	pgbench(ctx, t, primary, "-i", "-q")

@@ -12,7 +12,7 @@ import (
 // have been acknowledged. It continues when a source has the following WAL.
 func TestARestartedRelayKeepsItsSpoolWithAnOutdatedPrimary(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	old, next := c.Nodes[0], c.Nodes[1]
 	r := startRelay(t, old.Server().Conninfo(""), func(cfg *relay.Config) {
 		cfg.SpoolDir, cfg.Acknowledge = t.TempDir(), relay.Policy{Mode: relay.ConfirmReceipt}

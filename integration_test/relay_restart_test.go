@@ -24,8 +24,8 @@ func startTwoRelays(t testing.TB) *twoRelays {
 	s := &twoRelays{c: c, primary: c.Primary(), first: c.Nodes[1], last: c.Nodes[2]}
 	s.near = startRelayProcess(t, "near", s.primary.Server().Conninfo(""))
 	s.far = startRelayProcess(t, "far", s.near.conninfo(""))
-	streamFrom(storyContext(t), t, s.first, s.near.conninfo("n2"))
-	streamFrom(storyContext(t), t, s.last, s.far.conninfo("n3"))
+	streamFrom(pgtest.Context(t), t, s.first, s.near.conninfo("n2"))
+	streamFrom(pgtest.Context(t), t, s.last, s.far.conninfo("n3"))
 	s.load = startPgbench(t, c)
 	s.flow(t)
 	return s
@@ -51,7 +51,7 @@ func (s *twoRelays) disturb(t testing.TB, what string, how func()) {
 func (s *twoRelays) same(t testing.TB) {
 	t.Helper()
 	s.load.stop()
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	awaitSame(ctx, t, s.primary, s.first, s.last)
 	awaitSamePosition(ctx, t, s.primary, s.first, s.last)
 }
@@ -69,10 +69,10 @@ func TestStandbysFollowAfterRestartsAndCrashesOfRelays(t *testing.T) {
 func TestStandbysBehindRelaysFollowAfterTheirOwnRestartAndCrash(t *testing.T) {
 	s := startTwoRelays(t)
 	for _, n := range []*pgtest.Node{s.first, s.last} {
-		s.disturb(t, "restart of "+n.Name, func() { pgtest.OK(t, s.c.Restart(storyContext(t), n)) })
+		s.disturb(t, "restart of "+n.Name, func() { pgtest.OK(t, s.c.Restart(pgtest.Context(t), n)) })
 		s.disturb(t, "crash of "+n.Name, func() {
 			pgtest.OK(t, s.c.Kill(n))
-			pgtest.OK(t, s.c.Start(storyContext(t), n))
+			pgtest.OK(t, s.c.Start(pgtest.Context(t), n))
 		})
 	}
 	s.same(t)
@@ -81,10 +81,10 @@ func TestStandbysBehindRelaysFollowAfterTheirOwnRestartAndCrash(t *testing.T) {
 func TestStandbysBehindRelaysFollowAfterRestartAndCrashOfThePrimary(t *testing.T) {
 	s := startTwoRelays(t)
 	for range 2 {
-		s.disturb(t, "restart of the primary", func() { pgtest.OK(t, s.c.Restart(storyContext(t), s.primary)) })
+		s.disturb(t, "restart of the primary", func() { pgtest.OK(t, s.c.Restart(pgtest.Context(t), s.primary)) })
 		s.disturb(t, "crash of the primary", func() {
 			pgtest.OK(t, s.c.Kill(s.primary))
-			pgtest.OK(t, s.c.Start(storyContext(t), s.primary))
+			pgtest.OK(t, s.c.Start(pgtest.Context(t), s.primary))
 		})
 	}
 	s.same(t)

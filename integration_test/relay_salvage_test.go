@@ -14,7 +14,7 @@ import (
 // continue to follow it.
 func TestARelaySalvagesUnsentWALOfACrashedServer(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, standby := c.Primary(), c.Nodes[1]
 	r := startRelay(t, primary.Server().Conninfo(""), func(cfg *relay.Config) {
 		cfg.WALDir = filepath.Join(ownServer(t, primary).Dir(), "pg_wal")
@@ -25,8 +25,7 @@ func TestARelaySalvagesUnsentWALOfACrashedServer(t *testing.T) {
 	awaitSamePosition(ctx, t, primary, standby)
 
 	for round := range 3 {
-		sender, err := pgtest.Value[int](ctx, primary, "SELECT pid FROM pg_stat_replication")
-		pgtest.OK(t, err)
+		sender := valueOf[int](t, ctx, primary, "SELECT pid FROM pg_stat_replication")
 		pgtest.OK(t, syscall.Kill(sender, syscall.SIGSTOP)) // from here on no WAL is sent
 		fill(ctx, t, primary, 3<<20)
 		pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE IF NOT EXISTS last (n int)"))
@@ -43,8 +42,7 @@ func TestARelaySalvagesUnsentWALOfACrashedServer(t *testing.T) {
 			t.Fatalf("round %d: the relay salvaged WAL up to %s and is at %s, want at least %s", round, end, r.Replicator().Position(), written)
 		}
 		pgtest.OK(t, standby.WaitReplayed(ctx, written))
-		rows, err := pgtest.Value[int](ctx, standby, "SELECT count(*) FROM last")
-		pgtest.OK(t, err)
+		rows := valueOf[int](t, ctx, standby, "SELECT count(*) FROM last")
 		if rows != round+1 {
 			t.Errorf("round %d: the standby has %d of the rows that were written last, want %d", round, rows, round+1)
 		}

@@ -17,7 +17,7 @@ func TestThePrimaryKeepsRowsForTheOldestQueryOfAnyStandby(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Settings: map[string]string{
 		"hot_standby_feedback": "on", "wal_receiver_status_interval": "1s", "autovacuum": "off",
 	}})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2, n3 := c.Primary(), c.Nodes[1], c.Nodes[2]
 	near := startRelay(t, primary.Server().Conninfo(""))
 	far := startRelay(t, near.conninfo(""))
@@ -59,11 +59,9 @@ func TestThePrimaryKeepsRowsForTheOldestQueryOfAnyStandby(t *testing.T) {
 func snapshot(ctx context.Context, t testing.TB, n *pgtest.Node) (*pgx.Conn, int64) {
 	t.Helper()
 	conn := n.Conn(t)
-	_, err := conn.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, conn, "BEGIN ISOLATION LEVEL REPEATABLE READ")
 	countOf(ctx, t, conn)
-	var xmin int64
-	pgtest.OK(t, conn.QueryRow(ctx, "SELECT txid_snapshot_xmin(txid_current_snapshot())").Scan(&xmin))
+	xmin := pgxValue[int64](t, ctx, conn, "SELECT txid_snapshot_xmin(txid_current_snapshot())")
 	return conn, xmin
 }
 

@@ -3,8 +3,10 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,7 +22,7 @@ import (
 // psql and pg_receivewal create, read and drop a relay's slots in the same way as a server's.
 func TestSlotsOfARelayWorkLikeThoseOfAServer(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	r := startRelay(t, c.Primary().Server().Conninfo(""))
 	ask := func(command string) string {
 		t.Helper()
@@ -64,16 +66,10 @@ func TestSlotsOfARelayWorkLikeThoseOfAServer(t *testing.T) {
 	await(t, "the temporary slot to be dropped", func() bool { return len(r.Status().Slots) == 1 })
 }
 
-// wantSlots compares the names of the relay's slots.
+// wantSlots compares the sorted names of the relay's slots.
 func wantSlots(t testing.TB, r *relayUnderTest, want ...string) {
 	t.Helper()
-	slots := r.Status().Slots
-	ok := len(slots) == len(want)
-	for _, name := range want {
-		_, there := slots[name]
-		ok = ok && there
-	}
-	if !ok {
+	if slots := r.Status().Slots; !slices.Equal(slices.Sorted(maps.Keys(slots)), want) {
 		t.Errorf("the relay has the slots %v, want %q", slots, want)
 	}
 }
@@ -94,7 +90,7 @@ func replicationClient(ctx context.Context, t testing.TB, conninfo string) *repl
 // a restart.
 func TestAStandbysSlotOutlivesTheRelay(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	r := startRelay(t, primary.Server().Conninfo(""), func(cfg *relay.Config) { cfg.SpoolDir = t.TempDir() })
 	streamThrough(ctx, t, n2, r, "n2_slot")
@@ -104,7 +100,7 @@ func TestAStandbysSlotOutlivesTheRelay(t *testing.T) {
 
 	client := replicationClient(ctx, t, r.conninfo("thief"))
 	_, _, err := client.Start(ctx, "n2_slot", at&^wal.LSN(16<<20-1), 1, "")
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); !ok || pgErr.Code != "55006" {
+	if code(err) != "55006" {
 		t.Errorf("streaming with a slot that is in use = %v, want error 55006 (the slot is active)", err)
 	}
 
@@ -129,7 +125,7 @@ func TestAStandbysSlotOutlivesTheRelay(t *testing.T) {
 // least the WAL that the standby needs.
 func TestAStandbysSlotOutlivesACrashOfTheRelay(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
 	r := startRelayProcess(t, "crashing", primary.Server().Conninfo(""), func(s *processSettings) { s.Spool = t.TempDir() })
 	pgtest.OK(t, c.Configure(ctx, n2, map[string]string{"primary_conninfo": r.conninfo("n2"), "primary_slot_name": "n2"}))
@@ -166,7 +162,7 @@ func streamThrough(ctx context.Context, t testing.TB, n *pgtest.Node, r *relayUn
 // WAL that the slowest standby has not flushed, up to a limit.
 func TestTheRelaysSlotKeepsWhatItsStandbysNeed(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Settings: map[string]string{"wal_keep_size": "0", "max_wal_size": "32MB", "min_wal_size": "32MB"}})
-	ctx := storyContext(t)
+	ctx := pgtest.Context(t)
 	primary, n2, n3 := c.Primary(), c.Nodes[1], c.Nodes[2]
 	const limit = 64 << 20
 	r := startRelay(t, primary.Server().Conninfo(""), func(cfg *relay.Config) {
@@ -192,8 +188,7 @@ func TestTheRelaysSlotKeepsWhatItsStandbysNeed(t *testing.T) {
 	}
 	at := writtenOn(ctx, t, primary)
 	await(t, "the other standby's slot to reach the end of the WAL", func() bool { return r.Status().Slots["n3"] >= at })
-	kept, err := pgtest.Value[string](ctx, primary, "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = 'helios'")
-	pgtest.OK(t, err)
+	kept := valueOf[string](t, ctx, primary, "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = 'helios'")
 	if restart, err := wal.ParseLSN(kept); err != nil || restart > left {
 		t.Errorf("the slot on the primary is at %s (error %v), want at most %s, where a standby stopped", kept, err, left)
 	}
@@ -209,8 +204,7 @@ func TestTheRelaysSlotKeepsWhatItsStandbysNeed(t *testing.T) {
 	at = writtenOn(ctx, t, primary)
 	moved(at - limit)
 	pgtest.OK(t, primary.Exec(ctx, "CHECKPOINT"))
-	behind, err := pgtest.Value[int64](ctx, primary, "SELECT (pg_current_wal_lsn() - restart_lsn)::bigint FROM pg_replication_slots WHERE slot_name = 'helios'")
-	pgtest.OK(t, err)
+	behind := valueOf[int64](t, ctx, primary, "SELECT (pg_current_wal_lsn() - restart_lsn)::bigint FROM pg_replication_slots WHERE slot_name = 'helios'")
 	if behind > limit+(16<<20) || behind < limit-(16<<20) {
 		t.Errorf("the slot keeps %d bytes for a standby that is down, want about %d", behind, limit)
 	}

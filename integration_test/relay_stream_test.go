@@ -39,8 +39,7 @@ func TestStandbysBehindRelaysHaveEveryRow(t *testing.T) {
 // withChecksums enables data checksums on all nodes.
 func withChecksums(ctx context.Context, t testing.TB, c *pgtest.Cluster) {
 	t.Helper()
-	on, err := pgtest.Value[bool](ctx, c.Primary(), "SELECT current_setting('data_checksums')::bool")
-	pgtest.OK(t, err)
+	on := valueOf[bool](t, ctx, c.Primary(), "SELECT current_setting('data_checksums')::bool")
 	if on { // the default from PostgreSQL 18 on
 		return
 	}

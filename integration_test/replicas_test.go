@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,39 +12,12 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-// crowd reads through one handle from several goroutines until it is stopped.
-type crowd struct {
-	quit    atomic.Bool
-	done    atomic.Int64
-	failed  atomic.Pointer[error]
-	running sync.WaitGroup
-}
-
-func startReaders(t testing.TB, db *sql.DB, readers int) *crowd {
+// startReaders reads through one handle from several goroutines until they are stopped.
+func startReaders(t testing.TB, db *sql.DB, readers int) *watched {
 	t.Helper()
-	c := &crowd{}
-	for range readers {
-		c.running.Go(func() {
-			for !c.quit.Load() {
-				var n int
-				if err := db.QueryRowContext(context.Background(), "SELECT count(*) FROM pg_class WHERE oid < $1", 1000).Scan(&n); err != nil {
-					c.failed.Store(&err)
-				}
-				c.done.Add(1)
-			}
-		})
-	}
-	t.Cleanup(func() { c.stop(t) })
-	return c
-}
-
-func (c *crowd) stop(t testing.TB) {
-	t.Helper()
-	c.quit.Store(true)
-	c.running.Wait()
-	if err := c.failed.Load(); err != nil {
-		t.Errorf("a read failed: %v", *err)
-	}
+	return observe(t, readers, func(ctx context.Context) error {
+		return db.QueryRowContext(ctx, "SELECT count(*) FROM pg_class WHERE oid < $1", 1000).Scan(new(int))
+	})
 }
 
 // awaitReads returns when a node has answered n more reads.
@@ -76,7 +47,7 @@ func TestReplicasAreAddedAndRemovedUnderLoad(t *testing.T) {
 		if n := len(known.Status().Nodes); n != 2 {
 			t.Errorf("the driver has %d nodes after one of three was removed, want 2", n)
 		}
-		pgtest.OK(t, second.Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'client backend' AND application_name <> 'pgtest')"))
+		pgtest.OK(t, second.Await(ctx, noDriverConnections))
 	}
 	if err := known.RemoveReplica(ctx, c.Primary().Addr()); err == nil {
 		t.Error("RemoveReplica removed the primary")
@@ -84,7 +55,7 @@ func TestReplicasAreAddedAndRemovedUnderLoad(t *testing.T) {
 	if err := known.RemoveReplica(ctx, second.Addr()); err == nil {
 		t.Error("RemoveReplica of an unknown node succeeded")
 	}
-	readers.stop(t)
+	readers.succeeded(t, "reads")
 }
 
 // RemoveReplica returns when no statement runs on the node, or when the context of the call ends.
@@ -147,7 +118,7 @@ func TestReadsGoToThePrimaryWhileAllReplicasAreDown(t *testing.T) {
 	awaitReads(t, known, c.Nodes[1], 100)
 	awaitReads(t, known, c.Nodes[2], 100)
 	t.Logf("FIGURES replicas: both answered reads %v after they were back", time.Since(back).Round(time.Millisecond))
-	readers.stop(t)
+	readers.succeeded(t, "reads")
 }
 
 // With every balance method, both replicas answer reads and the primary does not.
@@ -161,7 +132,7 @@ func TestEveryBalanceSpreadsReads(t *testing.T) {
 			awaitRoles(t, known, c.Primary(), 2)
 			readers := startReaders(t, db, 8)
 			await(t, "2000 reads", func() bool { return readers.done.Load() >= 2000 })
-			readers.stop(t)
+			readers.succeeded(t, "reads")
 			reads := known.Stats().Reads
 			a, b, primary := reads[c.Nodes[1].Addr()], reads[c.Nodes[2].Addr()], reads[c.Nodes[0].Addr()]
 			t.Logf("FIGURES balance %s: %d and %d on the replicas, %d on the primary", balance, a, b, primary)
@@ -186,8 +157,7 @@ func TestTheDriversStatusIsRight(t *testing.T) {
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	awaitRoles(t, known, c.Primary(), 2)
 
-	system, err := pgtest.Value[int64](ctx, c.Primary(), "SELECT system_identifier FROM pg_control_system()")
-	pgtest.OK(t, err)
+	system := valueOf[int64](t, ctx, c.Primary(), "SELECT system_identifier FROM pg_control_system()")
 	st := known.Status()
 	if st.Primary != c.Primary().Addr() || st.Timeline != 1 || st.SystemID != uint64(system) || st.Split {
 		t.Errorf("Status = %+v, want timeline 1 of system %d", st, system)

@@ -115,8 +115,7 @@ func TestATransactionWhoseCommitNeverArrivedIsTerminated(t *testing.T) {
 		}
 	})
 	exec(t, ctx, db, "CREATE TABLE once (id int, how text)")
-	tx, err := db.BeginTx(ctx, nil)
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, db, nil)
 	defer tx.Rollback()
 	exec(t, ctx, tx, "INSERT INTO once VALUES (1, 'tx')")
 	holder := value[int](t, ctx, tx, "SELECT pg_backend_pid()")
@@ -168,8 +167,7 @@ func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 			}()
 			const running = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 			pgtest.OK(t, c.Primary().Await(ctx, "SELECT EXISTS ("+running+")"))
-			var pid int
-			pgtest.OK(t, monitor.QueryRow(ctx, running).Scan(&pid))
+			pid := pgxValue[int](t, ctx, monitor, running)
 			end(pid)
 			pgtest.OK(t, <-result)
 			if n := value[int](t, ctx, db, "SELECT count(*) FROM once WHERE how = $1", name); n != 1 {
@@ -187,8 +185,7 @@ func TestAStatementWhoseRowsAreLostRunsAgain(t *testing.T) {
 	db := open(t, c, "resolve=all")
 	exec(t, ctx, db, "CREATE TABLE once (id int)")
 	lock := c.Primary().Conn(t)
-	_, err := lock.Exec(ctx, "SELECT pg_advisory_lock(1)")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, lock, "SELECT pg_advisory_lock(1)")
 	result := make(chan error, 1)
 	go func() {
 		result <- db.QueryRowContext(ctx, "INSERT INTO once SELECT 1 FROM pg_advisory_xact_lock(1) RETURNING id").Scan(new(int))

@@ -48,9 +48,8 @@ func crashBackend(t testing.TB, n *pgtest.Node) {
 	t.Helper()
 	ctx := pgtest.Context(t)
 	witness := n.Conn(t)
-	pid, err := pgtest.Value[int](ctx, n, `SELECT max(pid) FROM pg_stat_activity
+	pid := valueOf[int](t, ctx, n, `SELECT max(pid) FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND application_name <> 'pgtest'`)
-	pgtest.OK(t, err)
 	// The error is ignored, since this session is ended too.
 	_ = n.Exec(ctx, fmt.Sprintf("COPY (SELECT 1) TO PROGRAM 'kill -9 %d'", pid))
 	await(t, "the server to end all sessions", func() bool { return witness.Ping(ctx) != nil })

@@ -18,8 +18,7 @@ func TestAnOrdinaryUserWritesWithoutThePrivilegeForLogicalMessages(t *testing.T)
 		db := openAs(t, c, "app", param)
 		for range 3 {
 			exec(t, ctx, db, "INSERT INTO t VALUES (1)")
-			tx, err := db.BeginTx(ctx, nil)
-			pgtest.OK(t, err)
+			tx := beginTx(t, ctx, db, nil)
 			exec(t, ctx, tx, "INSERT INTO t VALUES (2)")
 			pgtest.OK(t, tx.Commit())
 		}

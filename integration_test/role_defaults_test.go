@@ -3,11 +3,8 @@ package integration_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
@@ -109,7 +106,7 @@ func TestAReadOnlyRoleIsNotTakenForAFencedServer(t *testing.T) {
 		exec(t, ctx, db, "SET work_mem = '1MB'")
 		for range 3 {
 			_, err := db.ExecContext(ctx, "INSERT INTO t VALUES (1)")
-			if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "25006" {
+			if code(err) != "25006" {
 				t.Errorf("%s: INSERT = %v, want SQLSTATE 25006", name, err)
 			}
 		}

@@ -20,8 +20,7 @@ func TestANamedIsolationLevelUsesAReplicaWhereSerializableIsTheDefault(t *testin
 	awaitRoles(t, known, c.Primary(), 1)
 
 	for range 2 { // the driver asks the replica whether a session has seen the second of these transactions
-		_, err := c.Primary().Conn(t).Exec(ctx, "BEGIN; SELECT pg_current_xact_id()")
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, c.Primary().Conn(t), "BEGIN; SELECT pg_current_xact_id()")
 	}
 	session, n := helios.WithSession(ctx, helios.NewSession()), 0
 	for level, name := range map[sql.IsolationLevel]string{sql.LevelRepeatableRead: "repeatable read", sql.LevelReadCommitted: "read committed"} {
@@ -30,8 +29,7 @@ func TestANamedIsolationLevelUsesAReplicaWhereSerializableIsTheDefault(t *testin
 			exec(t, session, db, "UPDATE t SET n = $1", n)
 			value[int](t, ctx, db, "SELECT n FROM t") // the replica refuses this
 			await(t, name+" on the replica", func() bool {
-				tx, err := db.BeginTx(session, &sql.TxOptions{ReadOnly: true, Isolation: level})
-				pgtest.OK(t, err)
+				tx := beginTx(t, session, db, &sql.TxOptions{ReadOnly: true, Isolation: level})
 				defer tx.Rollback()
 				if setting != "" {
 					exec(t, session, tx, setting)

@@ -47,31 +47,27 @@ func TestQuestionsAboutTheServerAreAnsweredByThePrimary(t *testing.T) {
 		"SELECT pg_create_physical_replication_slot('slot')",
 		"BEGIN", "INSERT INTO t DEFAULT VALUES", "PREPARE TRANSACTION 'in doubt'",
 	} {
-		_, err := primary.Exec(ctx, text)
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, primary, text)
 	}
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	pgtest.OK(t, c.Configure(ctx, c.Nodes[1], map[string]string{"work_mem": "7MB"}))
 	pgtest.OK(t, c.Nodes[1].Exec(ctx, "SELECT pg_reload_conf()"))
 	holder := c.Primary().Conn(t)
 	for _, text := range []string{"SET application_name = 'holder'", "BEGIN", "INSERT INTO t DEFAULT VALUES", "SELECT pg_advisory_xact_lock(42)"} {
-		_, err := holder.Exec(ctx, text)
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, holder, text)
 	}
 	pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO t DEFAULT VALUES")) // a snapshot lists a running transaction only after a later one has ended
 	db := open(t, c)
 	pgtest.OK(t, db.PingContext(ctx))
 	awaitRoles(t, clusterOf(t, db), c.Primary(), 1)
 	for _, question := range serverQuestions {
-		want, err := pgtest.Value[*string](ctx, c.Primary(), question)
-		pgtest.OK(t, err)
+		want := valueOf[*string](t, ctx, c.Primary(), question)
 		if got := value[*string](t, ctx, db, question); want == nil || got == nil || *got != *want {
 			t.Errorf("%s: got %s, want %s as on the primary", question, show(got), show(want))
 		}
 	}
 
-	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
 	defer tx.Rollback()
 	if value[bool](t, ctx, tx, "SELECT pg_try_advisory_xact_lock_shared(42)") {
 		t.Error("a read-only transaction got an advisory lock that another session holds")
@@ -156,15 +152,12 @@ func TestAFunctionNamedLikeAKeywordIsRecognized(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	primary := c.Primary().Conn(t)
-	words, err := pgtest.Value[[]string](ctx, c.Primary(), `SELECT array_agg(word ORDER BY word) FROM pg_get_keywords()
+	words := valueOf[[]string](t, ctx, c.Primary(), `SELECT array_agg(word ORDER BY word) FROM pg_get_keywords()
 		WHERE catcode IN ('U', 'T') AND word NOT IN (SELECT proname FROM pg_proc)`)
-	pgtest.OK(t, err)
-	_, err = primary.Exec(ctx, "CREATE TABLE t (a int, b int)")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, primary, "CREATE TABLE t (a int, b int)")
 	calls := 0
 	for _, word := range words {
-		_, err := primary.Exec(ctx, fmt.Sprintf("CREATE FUNCTION %s(int) RETURNS int LANGUAGE sql AS 'SELECT 1'", word))
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, primary, fmt.Sprintf("CREATE FUNCTION %s(int) RETURNS int LANGUAGE sql AS 'SELECT 1'", word))
 		for _, pattern := range []string{
 			"SELECT %s(1)", "SELECT a, %s(1) FROM t", "SELECT ALL %s(1)", "SELECT DISTINCT %s(1)", "SELECT DISTINCT ON (a) %s(1) FROM t",
 			"SELECT (%s(1))", "SELECT 1 + %s(1)", "SELECT -%s(1)", "SELECT a FROM t WHERE %s(1) = 1", "SELECT a FROM t WHERE a = 1 AND %s(1) = 1",

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliospgx"
@@ -51,7 +50,7 @@ func (r *groupReader) disturb(ctx context.Context, kind int) (err error) {
 	switch kind {
 	case 0:
 		_, err = r.read(ctx, 0, 0, 1)
-		if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "22012" {
+		if code(err) != "22012" {
 			return fmt.Errorf("division by zero: %w", err)
 		}
 		return nil

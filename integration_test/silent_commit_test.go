@@ -75,8 +75,7 @@ func TestACancelledWaitForAStandbyIsUnknownWithoutWarningsToo(t *testing.T) {
 func inTransaction(t *testing.T, ctx context.Context, texts ...string) func(*sql.DB) error {
 	t.Helper()
 	return func(db *sql.DB) error {
-		tx, err := db.BeginTx(ctx, nil)
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, nil)
 		defer tx.Rollback()
 		for _, text := range texts {
 			if _, err := tx.ExecContext(ctx, text); err != nil {

@@ -16,8 +16,7 @@ func TestWhatTakesNoSnapshotInPostgreSQLTakesNoneInTheDriver(t *testing.T) {
 	ctx := pgtest.Context(t)
 	exec(t, ctx, db, "CREATE TABLE t (n int)")
 	for _, level := range []sql.IsolationLevel{sql.LevelRepeatableRead, sql.LevelSerializable} {
-		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, &sql.TxOptions{Isolation: level})
 		defer tx.Rollback()
 		exec(t, ctx, tx, "SET LOCAL lock_timeout = '10s'")
 		exec(t, ctx, tx, "SHOW lock_timeout")
@@ -29,8 +28,7 @@ func TestWhatTakesNoSnapshotInPostgreSQLTakesNoneInTheDriver(t *testing.T) {
 		}
 		pgtest.OK(t, tx.Commit())
 	}
-	tx, err := db.BeginTx(ctx, nil)
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, db, nil)
 	defer tx.Rollback()
 	exec(t, ctx, tx, "SET LOCAL lock_timeout = '10s'")
 	exec(t, ctx, tx, "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE") // PostgreSQL refuses it after a query

@@ -93,26 +93,11 @@ func (s *soak) look(ctx context.Context, db executor, what string, id int64) {
 // transact writes two rows in one transaction and reads one of them.
 func (s *soak) transact(ctx context.Context) {
 	id := s.results.next.Add(1)
-	err := s.pair(ctx, id)
+	err := insertPair(ctx, s.db, id)
 	s.results.wrote(id, err)
 	if err == nil {
 		s.look(ctx, s.db, "read", id)
 	}
-}
-
-// pair inserts id and -id in one transaction.
-func (s *soak) pair(ctx context.Context, id int64) error {
-	tx, err := s.db.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer tx.Rollback()
-	for _, n := range []int64{id, -id} {
-		if _, err := tx.ExecContext(ctx, insertRow, n, "t"); err != nil {
-			return err
-		}
-	}
-	return tx.Commit()
 }
 
 // writeAndLookInATransaction writes a row and reads it in read-only transactions.

@@ -2,11 +2,8 @@ package integration_test
 
 import (
 	"context"
-	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 )
@@ -41,23 +38,7 @@ func takeGauge() gauge {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return gauge{goroutines: runtime.NumGoroutine(), heap: int(m.HeapAlloc), sockets: openSockets()}
-}
-
-// openSockets returns the number of this process's open sockets, or 0 where /proc is missing.
-func openSockets() int {
-	const dir = "/proc/self/fd"
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return 0
-	}
-	n := 0
-	for _, e := range entries {
-		if to, err := os.Readlink(filepath.Join(dir, e.Name())); err == nil && strings.HasPrefix(to, "socket:") {
-			n++
-		}
-	}
-	return n
+	return gauge{goroutines: runtime.NumGoroutine(), heap: int(m.HeapAlloc), sockets: sockets()}
 }
 
 // settled is the shortest test duration with which all pools are full after the first third of the

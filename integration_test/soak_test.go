@@ -112,15 +112,7 @@ func (s *soak) best(t testing.TB) *pgtest.Node {
 		if n == s.Primary() {
 			continue
 		}
-		if best == nil {
-			best = n
-			continue
-		}
-		a, err := best.LSN(ctx)
-		pgtest.OK(t, err)
-		b, err := n.LSN(ctx)
-		pgtest.OK(t, err)
-		if b > a {
+		if best == nil || writtenOn(ctx, t, best) < writtenOn(ctx, t, n) {
 			best = n
 		}
 	}
@@ -187,8 +179,7 @@ func (s *soak) strayed(t testing.TB, n *pgtest.Node) (strayed bool) {
 	pgtest.OK(t, s.Primary().Await(ctx, "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = $1)", n.Name))
 	fork, err := s.Primary().ReplayLSN(ctx)
 	pgtest.OK(t, err)
-	timeline, err := pgtest.Value[int](ctx, s.Primary(), "SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int")
-	pgtest.OK(t, err)
+	timeline := valueOf[int](t, ctx, s.Primary(), "SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int")
 	conn := n.Conn(t)
 	await(t, n.Name+" to follow the new primary, or to be past the fork", func() bool {
 		var follows bool

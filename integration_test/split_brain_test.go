@@ -46,9 +46,7 @@ func readsAvoid(t testing.TB, db *sql.DB, n *pgtest.Node) {
 // idsOn returns how many rows with this id a node has.
 func idsOn(t testing.TB, n *pgtest.Node, id int) int {
 	t.Helper()
-	found, err := pgtest.Value[int](pgtest.Context(t), n, "SELECT count(*) FROM t WHERE id = $1", id)
-	pgtest.OK(t, err)
-	return found
+	return valueOf[int](t, pgtest.Context(t), n, "SELECT count(*) FROM t WHERE id = $1", id)
 }
 
 // Two replicas are promoted when the primary crashes. Both are primaries on the same timeline, so
@@ -126,8 +124,7 @@ func refusesWrites(t testing.TB, db *sql.DB, known *helios.Cluster, n *pgtest.No
 		if !errors.Is(err, helios.ErrSplitBrain) || !helios.SafeToRetry(err) {
 			t.Errorf("a write = %v, want ErrSplitBrain and SafeToRetry", err)
 		}
-		tx, err := db.BeginTx(ctx, nil)
-		pgtest.OK(t, err)
+		tx := beginTx(t, ctx, db, nil)
 		if _, err := tx.ExecContext(ctx, "INSERT INTO t VALUES (2)"); !errors.Is(err, helios.ErrSplitBrain) {
 			t.Errorf("a write in a transaction = %v, want ErrSplitBrain", err)
 		}

@@ -132,8 +132,7 @@ func matrixCluster(t *testing.T) *pgtest.Cluster {
 		"CREATE VIEW writing_view AS SELECT writes()",
 		"CREATE PROCEDURE writing_procedure() LANGUAGE sql AS 'INSERT INTO t VALUES (8)'",
 	} {
-		_, err := conn.Exec(ctx, query)
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, conn, query)
 	}
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	return c
@@ -171,8 +170,7 @@ func TestWhatBelongsOnThePrimaryRunsThere(t *testing.T) {
 		"SELECT NOT EXISTS (SELECT FROM pg_file_settings WHERE name = 'work_mem')": "a setting of ALTER SYSTEM",
 		"SELECT NOT EXISTS (SELECT FROM pg_listening_channels())":                  "a LISTEN",
 	} {
-		clean, err := pgtest.Value[bool](pgtest.Context(t), replica, question)
-		pgtest.OK(t, err)
+		clean := valueOf[bool](t, pgtest.Context(t), replica, question)
 		if !clean {
 			t.Errorf("the replica has %s", what)
 		}
@@ -190,9 +188,7 @@ func statsReset(t *testing.T, n *pgtest.Node) string {
 	if major < 15 {
 		pgtest.OK(t, n.Await(ctx, "SELECT stats_reset IS NOT NULL FROM pg_stat_database WHERE datname = 'postgres'"))
 	}
-	at, err := pgtest.Value[string](ctx, n, "SELECT coalesce(stats_reset::text, '') FROM pg_stat_database WHERE datname = 'postgres'")
-	pgtest.OK(t, err)
-	return at
+	return valueOf[string](t, ctx, n, "SELECT coalesce(stats_reset::text, '') FROM pg_stat_database WHERE datname = 'postgres'")
 }
 
 // serverLacks reports whether an SQLSTATE means that the server is too old for a statement.

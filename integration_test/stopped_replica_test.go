@@ -78,8 +78,7 @@ func TestSessionWaitsForAHiddenCommitAfterItsReplicaHasStopped(t *testing.T) {
 		waits, err := pgtest.Value[bool](ctx, primary, "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 		return err == nil && waits
 	})
-	_, err := later.Exec(ctx, "SET synchronous_commit = local; CREATE TABLE later ()")
-	pgtest.OK(t, err)
+	pgxExec(t, ctx, later, "SET synchronous_commit = local; CREATE TABLE later ()")
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	id, saw := 0, 0
 	await(t, "a read on the replica", func() bool {

@@ -2,8 +2,6 @@ package integration_test
 
 import (
 	"database/sql"
-	"os"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,20 +18,6 @@ const (
 	strongReaders      = 32
 )
 
-func numberOfStrongReads(t *testing.T) int64 {
-	t.Helper()
-	total := int64(strongReads)
-	if testing.Short() {
-		total = strongReadsInShort
-	}
-	if text := os.Getenv("HELIOS_TEST_STRONG_READS"); text != "" {
-		var err error
-		total, err = strconv.ParseInt(text, 10, 64)
-		pgtest.OK(t, err)
-	}
-	return total
-}
-
 // A strong read sees every write that was acknowledged before it began, also those of other programs.
 // It also sees what earlier strong reads have seen. The only replica replays everything late. Most
 // readers wait for it, and one asks the primary.
@@ -47,7 +31,7 @@ func TestStrongReadsSeeTheWritesOfOtherPrograms(t *testing.T) {
 	await(t, "a strong read on the replica", func() bool { return value[bool](t, t.Context(), waiting, "SELECT pg_is_in_recovery() FROM counter") })
 
 	var acknowledged, reads, stale atomic.Int64
-	total := numberOfStrongReads(t)
+	total := int64(workload(t, "HELIOS_TEST_STRONG_READS", strongReads, strongReadsInShort))
 	var clients sync.WaitGroup
 	clients.Go(func() {
 		for n := int64(1); reads.Load() < total && !t.Failed(); n++ {

@@ -122,8 +122,7 @@ func TestACommitThatWaitedByItsOwnSettingIsUnknownWithoutAStandby(t *testing.T) 
 		db := open(t, c, params, "failover_wait=1s")
 		for name, write := range map[string]func(db *sql.DB) error{
 			"transaction": func(db *sql.DB) error {
-				tx, err := db.BeginTx(ctx, nil)
-				pgtest.OK(t, err)
+				tx := beginTx(t, ctx, db, nil)
 				defer tx.Rollback()
 				exec(t, ctx, tx, "SET LOCAL synchronous_commit = on")
 				exec(t, ctx, tx, "INSERT INTO t VALUES (1)")
@@ -141,8 +140,7 @@ func TestACommitThatWaitedByItsOwnSettingIsUnknownWithoutAStandby(t *testing.T) 
 			result := make(chan error, 1)
 			go func() { result <- write(db) }()
 			awaitWaiting(t, c.Primary(), 1)
-			_, err := killer.Exec(ctx, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
-			pgtest.OK(t, err)
+			pgxExec(t, ctx, killer, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 			if err := <-result; !errors.Is(err, helios.ErrOutcomeUnknown) {
 				t.Errorf("%s, %s: the write = %v, want %v", params, name, err, helios.ErrOutcomeUnknown)
 			}
@@ -207,8 +205,7 @@ func interruptWaiting(t testing.TB, killer *pgx.Conn) int {
 		if rand.IntN(2) == 0 {
 			signal = "SELECT pg_cancel_backend($1)"
 		}
-		_, err := killer.Exec(ctx, signal, w.PID)
-		pgtest.OK(t, err)
+		pgxExec(t, ctx, killer, signal, w.PID)
 	}
 	for _, w := range waits {
 		awaitGone(t, ctx, killer, w.PID, w.At)
@@ -259,9 +256,8 @@ func TestIdleBackendsAreTerminatedWithoutErrors(t *testing.T) {
 func terminateAll(t testing.TB, n *pgtest.Node) int {
 	t.Helper()
 	ctx := pgtest.Context(t)
-	killed, err := pgtest.Value[[]int32](ctx, n, `SELECT coalesce(array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)), '{}')
+	killed := valueOf[[]int32](t, ctx, n, `SELECT coalesce(array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)), '{}')
 		FROM pg_stat_activity WHERE backend_type = 'client backend' AND application_name NOT IN ('pgtest', 'helios probe')`)
-	pgtest.OK(t, err)
 	pgtest.OK(t, n.Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = ANY ($1))", killed))
 	return len(killed)
 }

@@ -42,19 +42,17 @@ func TestEveryConnectionOfTheDriverIsEncrypted(t *testing.T) {
 		for _, n := range nodes {
 			exec(t, ctx, db, "INSERT INTO t VALUES (1)")
 			value[int](t, helios.Node(ctx, n.Addr()), db, "SELECT 1")
-			names, err := pgtest.Value[[]string](ctx, n, driverNames)
-			pgtest.OK(t, err)
+			names := valueOf[[]string](t, ctx, n, driverNames)
 			names = slices.DeleteFunc(names, func(name string) bool { return name == catalog.ApplicationName }) // only on the primary
 			if want := []string{watch.ApplicationName, "shop"}; !slices.Equal(names, want) {
 				t.Errorf("%s has connections of %q, want %q", n.Name, names, want)
 			}
-			plain, err := pgtest.Value[string](ctx, n, withoutTLS)
-			pgtest.OK(t, err)
+			plain := valueOf[string](t, ctx, n, withoutTLS)
 			if plain != "" {
 				t.Errorf("%s has connections without TLS: %s", n.Name, plain)
 			}
 		}
-		readers.stop(t)
+		readers.succeeded(t, "reads")
 	}
 	awaitRoles(t, known, c.Primary(), 2)
 	encrypted(c.Nodes)
@@ -114,8 +112,8 @@ func TestCancelRequestsAreEncrypted(t *testing.T) {
 }
 
 // cancelOften executes statements whose deadline passes, and checks that they end on the server and
-// that the connection stays.
-func cancelOften(t *testing.T, c *pgtest.Cluster, db *sql.DB) {
+// that the connection stays. It returns the PID of the connection's backend.
+func cancelOften(t *testing.T, c *pgtest.Cluster, db *sql.DB) int {
 	t.Helper()
 	ctx := helios.Primary(pgtest.Context(t))
 	pid := value[int](t, ctx, db, "SELECT pg_backend_pid()")
@@ -131,6 +129,7 @@ func cancelOften(t *testing.T, c *pgtest.Cluster, db *sql.DB) {
 			t.Fatalf("the next statement ran on backend %d, want %d as before", got, pid)
 		}
 	}
+	return pid
 }
 
 // A dialRecorder dials connections and records the first bytes that each of them sends.

@@ -43,10 +43,7 @@ func TestAServerWithoutChannelBindingIsRefused(t *testing.T) {
 	if os.Getenv("HELIOS_TEST_POSTGRES") == "docker" {
 		t.Skip("servers in containers cannot read this test's pg_hba.conf")
 	}
-	dir, err := pgctl.MakeTempDir("helios-hba-")
-	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.OK(t, os.RemoveAll(dir)) })
-	hba := filepath.Join(dir, "hba.conf")
+	hba := filepath.Join(tempDirOfServers(t), "hba.conf")
 	pgtest.OK(t, pgctl.WriteFile(hba, `local   all,replication all               trust
 hostssl all             believed      all trust
 hostssl all             spelled       all password

@@ -96,8 +96,7 @@ func TestCallsAreAnsweredAsByStdlib(t *testing.T) {
 // askAfresh executes a call with one driver on a table that was just filled.
 func askAfresh(t *testing.T, ctx context.Context, db *sql.DB, c call, mode pgx.QueryExecMode) answer {
 	t.Helper()
-	tx, err := db.BeginTx(ctx, nil)
-	pgtest.OK(t, err)
+	tx := beginTx(t, ctx, db, nil)
 	defer tx.Rollback() // removes the table
 	exec(t, ctx, tx, "CREATE TABLE filled (n int, t varchar(10))")
 	exec(t, ctx, tx, "INSERT INTO filled VALUES (1, 'a'), (2, NULL), (3, '')")

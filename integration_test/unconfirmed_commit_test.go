@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
@@ -21,9 +20,7 @@ func TestACancelledContextLeavesAWaitingCommitHidden(t *testing.T) {
 	pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE t (n int)"))
 	pgtest.OK(t, c.Configure(ctx, primary, map[string]string{"synchronous_standby_names": "nobody"}))
 	db := open(t, c, "consistency=strong")
-	pool, err := heliospgx.Open(c.DSN())
-	pgtest.OK(t, err)
-	defer pool.Close()
+	pool := openPgx(t, c)
 	primaryPool, err := pool.PrimaryPool(ctx, nil)
 	pgtest.OK(t, err)
 	defer primaryPool.Close()

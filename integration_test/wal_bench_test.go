@@ -3,7 +3,6 @@
 package integration_test
 
 import (
-	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -61,26 +61,21 @@ func tpcbLog(b *testing.B, pages string) (wal.LSN, []byte) {
 	server := ownServer(b, c.Primary())
 	ctx := pgtest.Context(b)
 	load := func(args ...string) {
-		if out, err := program(ctx, server.Binaries(), "pgbench", append(args, server.ConnString())...).CombinedOutput(); err != nil {
-			b.Fatalf("pgbench %q: %v: %s", args, err, out)
-		}
+		outputOf(b, program(ctx, server.Binaries(), "pgbench", append(args, server.ConnString())...))
 	}
 	load("-i", "-q")
 	conn := c.Primary().Conn(b)
 	simply(b, ctx, conn, "CHECKPOINT", "SELECT pg_switch_wal()")
-	first, err := pgtest.Value[string](ctx, c.Primary(), "SELECT pg_walfile_name(pg_current_wal_insert_lsn() + 100)")
-	pgtest.OK(b, err)
+	first := valueOf[string](b, ctx, c.Primary(), "SELECT pg_walfile_name(pg_current_wal_insert_lsn() + 100)")
 	load("-n", "-c", "2", "-t", "4000")
-	last, err := pgtest.Value[string](ctx, c.Primary(), "SELECT pg_walfile_name(pg_switch_wal())")
-	pgtest.OK(b, err)
+	last := valueOf[string](b, ctx, c.Primary(), "SELECT pg_walfile_name(pg_switch_wal())")
 	pgtest.OK(b, c.Stop(ctx, c.Primary(), pgctl.Fast))
 	size := wal.SegmentSize(wal.DefaultSegmentSize)
 	timeline, start, err := size.Parse(first)
 	pgtest.OK(b, err)
 	var log []byte
 	for at := start; size.Name(timeline, at) <= last; at = size.End(at) {
-		segment, err := os.ReadFile(filepath.Join(server.Dir(), "pg_wal", size.Name(timeline, at)))
-		pgtest.OK(b, err)
+		segment := must.ReadFile(b, filepath.Join(server.Dir(), "pg_wal", size.Name(timeline, at)))
 		log = append(log, segment...)
 	}
 	return start, log

@@ -15,6 +15,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/walfake"
 	"github.com/heliosdb/helios/wal"
 )
@@ -83,9 +84,7 @@ func writeLoad(t testing.TB, n *pgtest.Node, server *pgtest.LocalServer) {
 	_, err := n.Conn(t).CopyFrom(ctx, pgx.Identifier{"heap"}, []string{"id", "n"}, rows)
 	pgtest.OK(t, err)
 	for _, args := range [][]string{{"-i", "-q"}, {"-n", "-c", "2", "-t", "200"}} {
-		if out, err := program(ctx, server.Binaries(), "pgbench", append(args, server.ConnString())...).CombinedOutput(); err != nil {
-			t.Fatalf("pgbench %q: %v: %s", args, err, out)
-		}
+		outputOf(t, program(ctx, server.Binaries(), "pgbench", append(args, server.ConnString())...))
 	}
 }
 
@@ -143,8 +142,7 @@ func compareWithDump(t testing.TB, server *pgtest.LocalServer) {
 	theirs.Buffer(nil, 10<<20)
 	records, kinds, decoder := 0, map[string]int{}, wal.NewDecoder(start)
 	for _, file := range files {
-		segment, err := os.ReadFile(file)
-		pgtest.OK(t, err)
+		segment := must.ReadFile(t, file)
 		decoder.Feed(segment)
 		for r := decoder.Next(); r != nil; r = decoder.Next() {
 			if !theirs.Scan() {
