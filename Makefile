@@ -106,7 +106,7 @@ bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, 
 	@scripts/bench
 
 .PHONY: bench-zones
-bench-zones: ## run twenty replicas in two zones, and print the bytes between the zones; needs root on Linux
+bench-zones: ## run twenty replicas in two zones, and print the bytes between the zones; needs root on Linux; the log is zones.out
 	@scripts/setup
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_ZONES=yes \
 		go test -short -count=1 -v -timeout=30m -run='^TestTwoZones$$' ./integration_test 2>&1 | \
