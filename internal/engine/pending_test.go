@@ -109,7 +109,7 @@ func TestManyWritersAskLessOftenAndTheirTailIsSettledAsSoon(t *testing.T) {
 			s.Errorf("%d questions in about 20 ms, want at most one in 2 ms", n)
 		}
 		s.pass(settleAfter + askInterval)
-		if _, some := s.ledger().Shared().UnlocatedWrites(); some {
+		if s.ledger().Shared().HasUnlocated() {
 			s.Error("3 ms after the last write, its position is not known")
 		}
 	})
@@ -302,11 +302,11 @@ func TestAnAnswerOfAFormerPrimaryCoversNoWrites(t *testing.T) {
 		s.pass(time.Second)
 		session := s.ledger().Shared()
 		session.WroteAtUnknownLSN(false, router.Tables{}) // on the new primary
-		n, _ := session.UnlocatedWrites()
+		n := session.Cover()
 		if err := s.ledger().Located(former, session, call, n, s.ledger().Ask()); err != nil {
 			s.Errorf("Located = %v, want nil", err)
 		}
-		if _, some := session.UnlocatedWrites(); !some {
+		if !session.HasUnlocated() {
 			s.Error("the position of the former primary covers a write on the new one")
 		}
 	})

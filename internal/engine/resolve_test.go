@@ -109,7 +109,7 @@ func TestOutcomeOfATransactionIsResolved(t *testing.T) {
 						s.Errorf("Commit = %v, want %v", err, want)
 					}
 					s.wantTried(insert, 1)
-					if _, blind := stateOf(own).UnlocatedWrites(); blind != errors.Is(want, helios.ErrOutcomeUnknown) {
+					if blind := stateOf(own).HasUnlocated(); blind != errors.Is(want, helios.ErrOutcomeUnknown) {
 						s.Errorf("after %v the session's position is unknown: %t, want %t", err, blind, !blind)
 					}
 				})

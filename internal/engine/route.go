@@ -35,7 +35,7 @@ type place struct {
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any
 	shownBy      uint64  // while the node has this tenure, it need not have replayed the last byte of minLSN; 0 for none
-	unlocated    uint64  // number of writes of the session whose positions this read must also find out; 0 for none
+	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
 	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
 	reason       string  // explains the choice, for Explain

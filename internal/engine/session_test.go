@@ -69,7 +69,7 @@ func TestSettingsWriteNothingThatReadsMustSee(t *testing.T) {
 			if token := session.Token(); !token.IsZero() {
 				s.Errorf("after %s the session's reads must see %v, want nothing", text, token)
 			}
-			if _, unlocated := stateOf(session).UnlocatedWrites(); unlocated {
+			if stateOf(session).HasUnlocated() {
 				s.Errorf("after %s the session has a write with an unknown position", text)
 			}
 			s.finish(conn)

@@ -28,7 +28,7 @@ const askInterval = time.Millisecond
 // pending until the new primary has returned a position: if they exist there, later reads must see them.
 type pending struct {
 	askedAt  atomic.Int64                    // when the last question was sent, as nodes.Set.Elapsed; 0 before the first
-	last     atomic.Uint64                   // serial number of the newest pending write; the unlocated writes are numbered from 1
+	last     atomic.Uint64                   // number of the newest pending write among the unlocated writes; 0 before the first
 	timeline atomic.Pointer[pendingTimeline] // nil before the first write
 	left     atomic.Uint32                   // timeline that the cluster has left while writes were pending; 0 if there is none; reset by lostPending
 	settling atomic.Bool                     // whether untilSettled is running
@@ -81,16 +81,14 @@ func (l *Ledger) primaryLoad() int {
 // A Question asks the primary for its WAL position.
 type Question struct {
 	askedAt time.Time // a time before it was sent
-	covers  uint64    // the answer covers this number of unlocated writes of the shared session
+	covers  uint64    // the answer covers the unlocated writes of the shared session up to this number
 
 	unconfirmed uint64 // likewise, of verdict.unconfirmed
 }
 
 // Ask returns a question that is about to be sent.
 func (l *Ledger) Ask() Question {
-	covers, _ := l.shared.UnlocatedWrites()
-	unconfirmed, _ := l.verdict.unconfirmed.UnlocatedWrites()
-	return Question{time.Now(), covers, unconfirmed}
+	return Question{time.Now(), l.shared.Cover(), l.verdict.unconfirmed.Cover()}
 }
 
 // coverPending records that the position of the shared session includes the writes that q covers. It does
@@ -127,6 +125,7 @@ func (l *Ledger) notePendingTimeline(view *topology.View) {
 		return
 	}
 	next := &pendingTimeline{view.Timeline, view.Version, l.pending.last.Load()}
+	l.shared.Cover() // the writes on the next timeline need a higher number than next.before
 	if !l.pending.timeline.CompareAndSwap(old, next) || old == nil {
 		return
 	}

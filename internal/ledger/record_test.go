@@ -35,7 +35,7 @@ func TestPositionOfAReadIsStoredWithItsTimeline(t *testing.T) {
 		if at := (wal.Position{Timeline: got.Timeline, LSN: got.LSN}); at != tt.want {
 			t.Errorf("%s: the token has the position %v, want %v", name, at, tt.want)
 		}
-		if _, blind := s.UnlocatedWrites(); blind != (tt.want == wal.Position{}) {
+		if blind := s.HasUnlocated(); blind != (tt.want == wal.Position{}) {
 			t.Errorf("%s: the next read asks the primary: %t, want %t", name, blind, !blind)
 		}
 	}

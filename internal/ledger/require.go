@@ -82,8 +82,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 func (l *Ledger) affecting(view *topology.View, read Reader) (enough wal.LSN, unlocated bool) {
 	f := &read.Stmt.Footprint
 	if read.OwnSession || !read.Alone || !l.catalog.Trusts(f.Reads) {
-		_, unlocated = read.Session.UnlocatedWrites()
-		return math.MaxUint64, unlocated
+		return math.MaxUint64, read.Session.HasUnlocated()
 	}
 	enough, unlocated = read.Session.Affecting(f.Reads)
 	switch {
@@ -125,8 +124,8 @@ func (l *Ledger) report(loss *session.Loss) error {
 // LocateOnPrimary is for a read on the primary. It returns the number of the session's newest write with
 // an unknown position if the read is to ask for that position, and otherwise 0.
 func (l *Ledger) LocateOnPrimary(s *session.State) uint64 {
-	if n, some := s.UnlocatedWrites(); some && l.asksPosition(s, askInterval) {
-		return n
+	if s.HasUnlocated() && l.asksPosition(s, askInterval) {
+		return s.Cover()
 	}
 	return 0
 }
@@ -142,7 +141,7 @@ func (l *Ledger) Locate(ctx context.Context, s *session.State, turn time.Duratio
 // the same time, one of them asks. The others wait for the answer, but not longer than the duration
 // in turn.
 func (l *Ledger) learnPosition(ctx context.Context, s *session.State, turn time.Duration) error {
-	wanted, _ := s.UnlocatedWrites()
+	wanted := s.Cover()
 	if s == &l.shared {
 		defer l.awaitTurn(ctx, turn)()
 	}
@@ -184,7 +183,7 @@ func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
 	}
 	defer n.GiveBack(conn, nil) // after the last use of call, which belongs to the connection
 	asked := l.Ask()
-	count, _ := s.UnlocatedWrites()
+	count := s.Cover()
 	guard := n.Watch(conn)
 	call := n.NewCall(conn)
 	call.Committed, call.Relaxed = true, s.MayBeUnflushed()

@@ -23,7 +23,9 @@ type State struct {
 	// Some writes have an unknown position, for example with lsn=lazy, after a lost answer, or on a
 	// connection that the application uses directly. They are numbered from 1. As long as
 	// locatedUpTo is less than unlocated, reads run on the primary and ask for its position.
+	// The writes between two questions share a number, so that most of them change no field.
 	unlocated     atomic.Uint64 // number of the newest of these writes
+	covered       atomic.Uint64 // the highest result of Cover; later writes get the next number
 	locatedUpTo   atomic.Uint64 // number of the newest write that the position in the field seen includes
 	lastAcked     atomic.Uint64 // the last of them that was reported to the application as successful
 	lastUnflushed atomic.Uint64 // the last of them that may have been committed without waiting for its flush
@@ -130,7 +132,7 @@ func (s *State) MustSee(unflushed, wait bool, tables router.Tables) {
 // session has made the write itself.
 func (s *State) addUnlocated(unflushed, own bool, tables router.Tables) uint64 {
 	for {
-		n := s.unlocated.Load() + 1
+		n := s.covered.Load() + 1
 		if own {
 			Raise(&s.lastOwn, n) // before unlocated, like lastUnflushed
 		}
@@ -139,7 +141,7 @@ func (s *State) addUnlocated(unflushed, own bool, tables router.Tables) uint64 {
 			// also see that this write may be unflushed.
 			Raise(&s.lastUnflushed, n)
 		}
-		if s.unlocated.CompareAndSwap(n-1, n) {
+		if Raise(&s.unlocated, n); s.covered.Load() < n { // so the caller of Cover will see the fields above
 			s.byTable.wroteUnlocated(tables, n)
 			return n
 		}
@@ -165,11 +167,17 @@ func (s *State) AdvanceUnlocated(t Token) bool {
 // of the primary.
 func (s *State) MayBeUnflushed() bool { return s.lastUnflushed.Load() > s.locatedUpTo.Load() }
 
-// UnlocatedWrites returns the number of writes so far whose positions were not known, and whether
-// some of these positions are still unknown.
-func (s *State) UnlocatedWrites() (uint64, bool) {
+// HasUnlocated reports whether the position of some write is still unknown.
+func (s *State) HasUnlocated() bool {
+	return s.unlocated.Load() != s.locatedUpTo.Load() || s.openWrites.Load() > 0
+}
+
+// Cover returns the number of the newest write whose position was not known. Later writes get a higher
+// number. Call it before a question for the position is sent, and pass the result to Located with the answer.
+func (s *State) Cover() uint64 {
 	n := s.unlocated.Load()
-	return n, n != s.locatedUpTo.Load() || s.openWrites.Load() > 0
+	Raise(&s.covered, n)
+	return n
 }
 
 // MustLocate reports whether the application knows that a write with an unknown position has
@@ -185,9 +193,10 @@ func (s *State) Clone() *State {
 	if cur := s.seen.Load(); cur != nil {
 		c.seen.Store(cur.clone())
 	}
-	c.unlocated.Store(s.unlocated.Load())
-	c.lastAcked.Store(s.lastAcked.Load())
 	c.locatedUpTo.Store(s.locatedUpTo.Load())
+	c.lastAcked.Store(s.lastAcked.Load())
+	c.unlocated.Store(s.unlocated.Load())
+	c.Cover()
 	c.openWrites.Store(s.openWrites.Load())
 	c.byTable = s.byTable.clone()
 	s.lead.mu.Lock()
@@ -208,7 +217,7 @@ func (s *State) EndWrite() {
 	s.openWrites.Add(-1)
 }
 
-// Located records that the session's position covers the first n writes with an unknown position.
+// Located records that the session's position covers the writes up to the number n, a result of Cover.
 func (s *State) Located(n uint64) {
 	s.byTable.locate(n, uint64(s.Token().LSN))
 	Raise(&s.locatedUpTo, n)

@@ -51,25 +51,29 @@ func (b *ByTable) wrote(tables router.Tables, lsn uint64) {
 	b.each(tables, func(s *slot) { Raise(&s.lsn, lsn) })
 }
 
-// wroteUnlocated records the n-th write whose position is not known.
+// wroteUnlocated records a write with the number n, whose position is not known.
 func (b *ByTable) wroteUnlocated(tables router.Tables, n uint64) {
-	if b == nil {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	b.each(tables, func(s *slot) {
-		if n <= b.located { // the answer was faster than this call
-			Raise(&s.lsn, b.locatedAt)
-			return
-		}
-		if Raise(&s.unlocated, n); !s.open {
-			s.open, b.open = true, append(b.open, s)
+		if s.unlocated.Load() < n {
+			b.await(s, n)
 		}
 	})
 }
 
-// locate records that lsn covers the first n writes whose positions were not known.
+// await makes s get the position that covers the number n.
+func (b *ByTable) await(s *slot, n uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if n <= b.located { // the answer was faster than this call
+		Raise(&s.lsn, b.locatedAt)
+		return
+	}
+	if Raise(&s.unlocated, n); !s.open {
+		s.open, b.open = true, append(b.open, s)
+	}
+}
+
+// locate records that lsn covers the writes up to the number n.
 func (b *ByTable) locate(n, lsn uint64) {
 	if b == nil {
 		return
