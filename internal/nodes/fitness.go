@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -30,8 +29,8 @@ import (
 //	It has not proven a WAL position         those that need the position,   it proves the position    connected,
 //	since the last connection was made       unless they ask for a proof                               probed, told,
 //	                                                                                                   showed
-//	It failed to prove a WAL position        those that ask for a proof of   1 ms later, after more    proved
-//	                                         this or a later position        failures up to 50 ms
+//	It failed to prove a WAL position        those that ask for a proof of   1 to 50 ms later, the     proved
+//	                                         this or a later position        longer it has failed
 //
 // A proof is the replica's answer, just before a read, that it has replayed the position that
 // the read needs. Rules with (*) are ignored while they concern more than half of the replicas,
@@ -57,7 +56,7 @@ type fitness struct {
 
 	pooled    atomic.Bool   // whether each answer may come from another server, so that no position is kept
 	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
-	missed    atomic.Int32  // failed proofs since the last successful one
+	missedAt  atomic.Int64  // Unix time in ns of the first failed proof since the last successful one; 0 if there is none
 	restUntil atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
 	restFrom  atomic.Uint64 // wal.LSN
 	provedAt  atomic.Int64  // Unix time in ns of the last successful proof
@@ -78,11 +77,12 @@ const (
 	// the server a process and delays the read.
 	holdOff = 250 * time.Millisecond
 
-	// A replica that failed to prove a position is not asked for it or a later one for
-	// shortestRest, then twice as long after each failure, up to longestRest. Each failure
-	// costs a read one round trip.
+	// A replica that failed to prove a position is not asked for it or a later one for a while, because
+	// each failure costs a read one round trip. The rest is the time since the first failure, divided by
+	// restShare. So reads avoid the replica only a little longer than it is behind.
 	shortestRest = time.Millisecond
 	longestRest  = 50 * time.Millisecond
+	restShare    = 8
 
 	// A replica keeps up if it has proved a position within the last provenFor, and lagged
 	// by no more than smallLag when it was last measured.
@@ -252,8 +252,8 @@ func (f *fitness) showed(tenure uint64, replayed wal.LSN) {
 func (f *fitness) proved(had, needed wal.LSN, now time.Time) bool {
 	if had >= needed {
 		f.provedAt.Store(now.UnixNano())
-		if f.missed.Load() != 0 {
-			f.missed.Store(0)
+		if f.missedAt.Load() != 0 {
+			f.missedAt.Store(0)
 			f.restUntil.Store(0)
 		}
 		return true
@@ -262,7 +262,12 @@ func (f *fitness) proved(had, needed wal.LSN, now time.Time) bool {
 		needed = 0 // the replica proves nothing yet
 	}
 	f.restFrom.Store(uint64(needed))
-	rest := wait.Backoff{First: shortestRest, Longest: longestRest}.After(int(f.missed.Add(1)) - 1)
+	rest := shortestRest
+	if first := f.missedAt.Load(); first == 0 {
+		f.missedAt.Store(now.UnixNano())
+	} else {
+		rest = min(max(time.Duration(now.UnixNano()-first)/restShare, shortestRest), longestRest)
+	}
 	f.restUntil.Store(now.Add(rest).UnixNano())
 	return false
 }
@@ -284,7 +289,7 @@ func (f *fitness) rests(lsn wal.LSN, now *int64) bool {
 // keepsUp reports whether the replica is likely to prove the position that a read needs.
 func (f *fitness) keepsUp(now time.Time) bool {
 	lag, known := f.load.Lag()
-	return f.missed.Load() == 0 && (!known || lag <= smallLag) && now.UnixNano()-f.provedAt.Load() < int64(provenFor)
+	return f.missedAt.Load() == 0 && (!known || lag <= smallLag) && now.UnixNano()-f.provedAt.Load() < int64(provenFor)
 }
 
 // A ruleClock gives the balancer the time while a rule that ends by itself is in force. At

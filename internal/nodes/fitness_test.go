@@ -82,3 +82,31 @@ func TestAReplicaWithTooMuchLagIsNotAwaited(t *testing.T) {
 		}
 	})
 }
+
+func TestReadsAvoidAReplicaLittleLongerThanItIsBehind(t *testing.T) {
+	const needed, step = 100, 100 * time.Microsecond
+	for _, behind := range []time.Duration{5 * time.Millisecond, 35 * time.Millisecond, 70 * time.Millisecond, 10 * time.Second} {
+		f, begun := newFitness(&router.Backend{Name: "n2"}, new(ruleClock)), time.Unix(100, 0)
+		var avoided time.Duration
+		failures := 0
+		for ; ; avoided += step {
+			now := begun.Add(avoided)
+			if ns := now.UnixNano(); f.rests(needed, &ns) {
+				continue
+			}
+			if avoided >= behind {
+				break
+			}
+			for range 3 { // concurrent reads
+				f.proved(needed-1, needed, now)
+			}
+			failures++
+		}
+		if most := behind + min(max(behind/8, shortestRest), longestRest) + step; avoided > most {
+			t.Errorf("a replica that is behind for %v was avoided for %v, want at most %v", behind, avoided, most)
+		}
+		if most := 40 + int(behind/longestRest); failures > most {
+			t.Errorf("a replica that is behind for %v was asked %d times in vain, want at most %d", behind, failures, most)
+		}
+	}
+}
