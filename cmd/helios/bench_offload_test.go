@@ -31,7 +31,7 @@ func TestBenchOffloadFindsNoStaleRead(t *testing.T) {
 func TestBenchOffloadAddsParametersToTheDSN(t *testing.T) {
 	needPostgres(t)
 	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "offload", "--workload", "calm", "--duration", "100ms", "target_session_attrs=primary")
-	if code != cli.ExitOK || !strings.Contains(out, "LAG ADDED  NO SESSIONS, 500/S\n") || strings.Count(out, "  0.0 % (") != 3 {
+	if code != cli.ExitOK || !strings.Contains(out, "LAG ADDED  NO SESSIONS, 500/S\n") || strings.Count(out, "  0.0 % of ") != 3 {
 		t.Errorf("bench offload = %d, %q, want three rows without reads on the replica:\n%s", code, stderr, out)
 	}
 }

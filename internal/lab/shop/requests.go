@@ -18,8 +18,9 @@ const (
 
 // user has the acknowledged writes of one user.
 type user struct {
-	id    int
-	stock *stockLimits // shared by all users if there are no sessions
+	id     int
+	stock  *stockLimits  // shared by all users if there are no sessions
+	recent *recentWrites // likewise
 
 	mu        sync.Mutex      // held during a page; guards the following fields
 	cart      map[int64]int64 // quantity by product
@@ -60,6 +61,7 @@ type visit struct {
 	client Client
 	item   int64 // the product of the action
 
+	table table
 	port  int  // of the server that has answered a read; 0 for a write
 	stale bool // whether the read was stale
 }
@@ -107,6 +109,7 @@ func (v *visit) menu(ctx context.Context) error {
 }
 
 func (v *visit) showCart(ctx context.Context) error {
+	v.table = cartsTable
 	var items, cents, wantItems, wantCents int64
 	for product, quantity := range v.cart {
 		wantItems += quantity
@@ -121,6 +124,7 @@ func (v *visit) showCart(ctx context.Context) error {
 func price(product int64) int64 { return 100 + product*37%9900 }
 
 func (v *visit) account(ctx context.Context) error {
+	v.table = usersTable
 	var email, address string
 	return v.read(ctx, `SELECT email, address, inet_server_port() FROM users WHERE id = $1`,
 		[]any{v.id}, []any{&email, &address}, func() { v.stale = address != v.address })
@@ -134,6 +138,7 @@ func (v *visit) orders(ctx context.Context) error {
 }
 
 func (v *visit) history(ctx context.Context) error {
+	v.table = eventsTable
 	var last, seen int64
 	return v.read(ctx, `SELECT coalesce(max(id), 0), count(DISTINCT product_id), inet_server_port()
 		FROM (SELECT id, product_id FROM events WHERE user_id = $1 ORDER BY id DESC LIMIT 10) latest`,
@@ -141,12 +146,14 @@ func (v *visit) history(ctx context.Context) error {
 }
 
 func (v *visit) track(ctx context.Context) (err error) {
+	v.table = eventsTable
 	v.lastEvent, err = returning(ctx, v.client,
 		`INSERT INTO events (user_id, product_id, kind) VALUES ($1, $2, $3) RETURNING id`, v.id, v.item, "view")
 	return err
 }
 
 func (v *visit) addToCart(ctx context.Context) error {
+	v.table = cartsTable
 	v.cart[v.item]++
 	_, err := v.client.ExecContext(ctx, `INSERT INTO carts (user_id, product_id, quantity) VALUES ($1, $2, 1)
 		ON CONFLICT (user_id, product_id) DO UPDATE SET quantity = carts.quantity + 1`, v.id, v.item)
@@ -154,6 +161,7 @@ func (v *visit) addToCart(ctx context.Context) error {
 }
 
 func (v *visit) move(ctx context.Context) error {
+	v.table = usersTable
 	v.address = strconv.FormatInt(v.item, 10) + " Main Street"
 	_, err := v.client.ExecContext(ctx, `UPDATE users SET address = $1, updated_at = now() WHERE id = $2`, v.address, v.id)
 	return err

@@ -43,6 +43,7 @@ func Prepare(ctx context.Context, c *pgtest.Cluster, lag time.Duration) error {
 type Load struct {
 	Rate     int           // requests per second; 0 is as many as the workers can do
 	Duration time.Duration // of the measurement; a fifth of it is added before, to warm up
+	Lag      time.Duration // that was given to Prepare; only for Result.Possible
 
 	// Session returns the context for the requests of a user. If it is nil, there are no
 	// sessions, and each read must see the writes of all users.
@@ -55,7 +56,8 @@ type Result struct {
 	PerSec    float64 `json:"requests_per_second"` // the rate that was reached
 	Reads     int     `json:"reads"`               // outside transactions
 	OnReplica int     `json:"reads_on_replicas"`
-	Stale     int     `json:"stale_reads"` // including those of the warm-up
+	Possible  int     `json:"reads_possible_on_replicas"` // began at least Load.Lag after the writes that they must see
+	Stale     int     `json:"stale_reads"`                // including those of the warm-up
 
 	// StaleAfterWrite is the part of Stale that directly followed the user's write. A program
 	// can avoid these by hand, with a read on the primary.
@@ -64,6 +66,9 @@ type Result struct {
 
 // Share returns the percentage of the reads that replicas have answered.
 func (r Result) Share() float64 { return 100 * float64(r.OnReplica) / float64(max(r.Reads, 1)) }
+
+// PossibleShare returns the percentage of the reads that replicas could answer without waiting.
+func (r Result) PossibleShare() float64 { return 100 * float64(r.Possible) / float64(max(r.Reads, 1)) }
 
 // Run sends the requests through client to the cluster c. The first error ends the run.
 func (l Load) Run(ctx context.Context, c *pgtest.Cluster, client Client) (Result, error) {
@@ -95,12 +100,12 @@ type run struct {
 
 func newRun(l Load, client Client, primary int) *run {
 	r := &run{Load: l, client: client, primary: primary, random: rand.New(rand.NewPCG(1, 2))}
-	stock := new(stockLimits)
+	stock, recent := new(stockLimits), new(recentWrites)
 	for id := 1; id <= users; id++ {
 		if l.Session != nil {
-			stock = new(stockLimits)
+			stock, recent = new(stockLimits), new(recentWrites)
 		}
-		r.users = append(r.users, &user{id: id, stock: stock, cart: map[int64]int64{}})
+		r.users = append(r.users, &user{id: id, stock: stock, recent: recent, cart: map[int64]int64{}})
 	}
 	return r
 }
@@ -158,16 +163,23 @@ func (r *run) serve(ctx context.Context, p page) error {
 	for _, a := range p.actions {
 		for i, step := range a.steps {
 			v := visit{user: u, client: r.client, item: a.item}
+			before, begun := u.recent.now(), time.Now()
 			if err := step(&v, ctx); err != nil {
 				return fmt.Errorf("shop: user %d: %w", u.id, err)
 			}
-			r.count(&v, i > 0)
+			if r.Session != nil {
+				v.table = anyTable // a session sees all its writes
+			}
+			if v.port == 0 {
+				u.recent.add(v.table)
+			}
+			r.count(&v, i > 0, before.replayed(v.table, begun, r.Lag))
 		}
 	}
 	return nil
 }
 
-func (r *run) count(v *visit, afterWrite bool) {
+func (r *run) count(v *visit, afterWrite, possible bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.result.Requests++
@@ -177,6 +189,9 @@ func (r *run) count(v *visit, afterWrite bool) {
 	r.result.Reads++
 	if v.port != r.primary {
 		r.result.OnReplica++
+	}
+	if possible {
+		r.result.Possible++
 	}
 	if v.stale {
 		r.result.Stale++

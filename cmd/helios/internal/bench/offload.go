@@ -30,6 +30,9 @@ each cell of the table. Arguments such as catch_up=10ms are added to the DSN.
 
 ` + shop.Mix + `
 
+The table also has the share that is possible without waiting: the other reads must see
+a write that is younger than the added lag.
+
 Each read is compared with the acknowledged writes of the process, or of its session.
 If one is stale, the command fails.`
 
@@ -170,7 +173,7 @@ func (o offloadColumn) run(ctx context.Context, c *pgtest.Cluster, lag, d time.D
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 	db.SetMaxIdleConns(shop.Workers)
-	load := shop.Load{Rate: o.rate, Duration: d}
+	load := shop.Load{Rate: o.rate, Duration: d, Lag: lag}
 	if o.sessions {
 		load.Session = func(ctx context.Context, user int) context.Context {
 			return helios.WithSessionID(ctx, strconv.Itoa(user))
@@ -194,7 +197,7 @@ func (r *OffloadReport) write(out io.Writer, asJSON bool) error {
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "%s, 1 replica; %s, %s, %d CPUs", r.Server, r.Go, r.System, r.CPUs)
-	fmt.Fprint(w, "\nShare of the reads that the replica answered (and requests/s that were reached)\n\nLAG ADDED")
+	fmt.Fprint(w, "\nShare of the reads that the replica answered, of the possible share (and requests/s that were reached)\n\nLAG ADDED")
 	for _, c := range r.columns {
 		sessions := "NO SESSIONS"
 		if c.sessions {
@@ -205,7 +208,7 @@ func (r *OffloadReport) write(out io.Writer, asJSON bool) error {
 	for row := range slices.Chunk(r.Results, len(r.columns)) {
 		fmt.Fprintf(w, "\n%d ms", row[0].Lag.Milliseconds())
 		for _, cell := range row {
-			fmt.Fprintf(w, "\t%5.1f %% (%.0f)", cell.Percent, cell.PerSec)
+			fmt.Fprintf(w, "\t%5.1f %% of %5.1f %% (%.0f)", cell.Percent, cell.PossibleShare(), cell.PerSec)
 		}
 	}
 	stale, reads := r.stale()
