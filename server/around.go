@@ -8,7 +8,6 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/agent"
-	"github.com/heliosdb/helios/server/api"
 )
 
 // knownPrimary is the primary according to a companion's copy of the log.
@@ -26,9 +25,16 @@ func knownPrimaryOf(s *failover.State) knownPrimary {
 
 // askAround asks all other voting companions at once which primary they know. Each call
 // uses a new connection, because an existing one may still hang after a network failure has
-// ended.
+// ended. The own log counts as an answer: the leader may reach this companion while this one
+// looks for the others at outdated addresses, whose ports are closed.
 func askAround(ctx context.Context, s *failover.State, self string, callers *peerClient) agent.Around {
 	var seen agent.Around
+	note := func(k knownPrimary) {
+		if k.Primary != "" && k.Epoch > seen.Epoch {
+			seen.Epoch, seen.Primary = k.Epoch, k.Primary
+		}
+	}
+	note(knownPrimaryOf(s))
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	for _, m := range s.Members {
@@ -41,25 +47,19 @@ func askAround(ctx context.Context, s *failover.State, self string, callers *pee
 		}
 		asking.Go(func() {
 			var k knownPrimary
-			err := callers.call(ctx, m.Companion, pathKnown, empty{}, &k)
+			err := callers.callMember(ctx, m, pathKnown, empty{}, &k)
 			mu.Lock()
 			defer mu.Unlock()
 			if isSilent(err) {
 				seen.Silent++
 			}
-			if k.Primary != "" && k.Epoch > seen.Epoch {
-				seen.Epoch, seen.Primary = k.Epoch, k.Primary
-			}
+			note(k)
 		})
 	}
 	asking.Wait()
 	return seen
 }
 
-// isSilent reports whether a companion may be running but has not answered a call. err is the
-// result of the call. An error in an answer shows that the companion is running, and a refused
-// connection shows that it is not.
-func isSilent(err error) bool {
-	_, answered := errors.AsType[*api.Error](err)
-	return err != nil && !answered && !errors.Is(err, syscall.ECONNREFUSED)
-}
+// isSilent reports whether a companion may be running but has not told its primary. err is the result
+// of the call. That includes an answer with an error, which may come from another program at the address.
+func isSilent(err error) bool { return err != nil && !errors.Is(err, syscall.ECONNREFUSED) }

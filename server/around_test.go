@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"net"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +47,34 @@ func TestAskAroundReturnsTheNewestKnownPrimary(t *testing.T) {
 		}
 		if got := ask(&failover.State{}); got != (agent.Around{}) {
 			t.Errorf("without members askAround = %+v", got)
+		}
+	})
+}
+
+// The names of n2 and n3 resolve to addresses that they have left, but only for n1.
+func TestAskAroundWithOutdatedAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "n1", "n2", "n3")
+		c.await("n1 is primary of three", c.ready("n1", "n1"))
+		time.Sleep(5 * time.Second)
+		stranger := &http.Server{Handler: http.NotFoundHandler()}
+		go stranger.Serve(c.net.Listen("stranger:7101"))
+		defer stranger.Close()
+		askAt := func(addr string) agent.Around {
+			dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+				return c.net.DialContext(ctx, network, addr)
+			}
+			return askAround(t.Context(), c.members["n1"].State(), "n1", newPeerClient(nil, dial, nil).withoutKeepAlives())
+		}
+		for addr, silent := range map[string]int{"n1:7101": 2, "n2:7101": 1, "stranger:7101": 2, "closed:7101": 0} {
+			if got := askAt(addr); got.Silent != silent {
+				t.Errorf("with both voters looked for at %s, askAround = %+v, want %d silent", addr, got, silent)
+			}
+		}
+		c.members["n1"].node.crash()
+		c.await("Raft has told n1 of its successor", func() bool { k := knownPrimaryOf(c.members["n1"].State()); return k.Epoch == 2 && k.Primary != "" })
+		if got := askAt("closed:7101"); got.Epoch != 2 || got.Primary != c.members["n1"].State().Primary {
+			t.Errorf("with closed ports, askAround = %+v, want the primary of epoch 2", got)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 // Around is what the other companions answered when this one asked them all.
 type Around struct {
 	Voters  int            // voting members, including this one if it votes
-	Silent  int            // voters that neither answered nor refused the connection
+	Silent  int            // voters that neither told their primary nor refused the connection
 	Epoch   failover.Epoch // the newest epoch with a primary that any of the companions knows
 	Primary string         // primary of Epoch
 }
