@@ -52,6 +52,7 @@ type confReader struct {
 	skip       []string      // base names of files that are not read
 	restoredIn string        // the data directory, if the files are those of a restored backup
 	lines      []confSetting // in the order in which PostgreSQL reads them
+	files      []string      // all that were read
 }
 
 // A confSetting is a line of a configuration file.
@@ -62,6 +63,7 @@ func (r *confReader) read(path string, depth int) {
 	if err != nil || depth < 0 || slices.Contains(r.skip, filepath.Base(path)) {
 		return // the server reports what it cannot read
 	}
+	r.files = append(r.files, path)
 	for line := range strings.Lines(string(content)) {
 		name, value := parseSetting(line)
 		target := value

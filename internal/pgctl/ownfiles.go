@@ -50,12 +50,16 @@ func configDirs(dir string) ([]string, error) {
 	}
 	var found []string
 	for _, e := range entries {
-		if e.IsDir() && !strings.HasPrefix(e.Name(), "pg") && !slices.Contains([]string{"base", "global", "log"}, e.Name()) &&
-			len(confFilesIn(filepath.Join(dir, e.Name()))) > 0 {
+		if e.IsDir() && !isServerDir(e.Name()) && len(confFilesIn(filepath.Join(dir, e.Name()))) > 0 {
 			found = append(found, e.Name())
 		}
 	}
 	return found, nil
+}
+
+// isServerDir reports whether PostgreSQL may have created the directory with this name in a data directory.
+func isServerDir(name string) bool {
+	return strings.HasPrefix(name, "pg") || slices.Contains([]string{"base", "global", "log"}, name)
 }
 
 // savedDir is the directory of saveConfigFiles. savedMark is a file in it that marks the copy

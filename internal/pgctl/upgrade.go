@@ -58,7 +58,7 @@ func (i *Instance) Upgrade(ctx context.Context, major int) error {
 			return err
 		}
 		made := c.Dirs[0]
-		if err := errors.Join(i.restoreOpts(c), os.Truncate(filepath.Join(made, autoConf), 0)); err != nil {
+		if err := errors.Join(i.restoreOpts(c), dropDefaults(made)); err != nil {
 			return err
 		}
 		if err := errors.Join(i.copyOwnConfiguration(made), syncDir(made)); err != nil {
@@ -66,6 +66,16 @@ func (i *Instance) Upgrade(ctx context.Context, major int) error {
 		}
 		return i.replaceKeepingFormer(r)
 	})
+}
+
+// dropDefaults removes the configuration that createLike has made. If the server's own files are outside its
+// data directory, clones and restored backups would take these for them, and trust every local user.
+func dropDefaults(dir string) error {
+	err := os.Truncate(filepath.Join(dir, autoConf), 0)
+	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
+		err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
+	}
+	return err
 }
 
 // beginConversion chooses the directories for the new files of r, and writes conversionFile.
