@@ -22,8 +22,9 @@ type Override struct {
 	By          string // postgresql.auto.conf, or "the command line"
 }
 
-// passwords matches the password in a connection string, in either format.
-var passwords = regexp.MustCompile(`(?i)(\bpassword\s*=\s*)('(?:[^'\\]|\\.)*'|\S+)|(://[^:/@\s]*:)[^@\s]*(@)`)
+// passwords matches the secrets in a connection string of either format, such as password and sslpassword,
+// and the value of PGPASSWORD.
+var passwords = regexp.MustCompile(`(?i)((?:password|secret)\s*=\s*)('(?:[^'\\]|\\.)*'|(?:\\.|\S)+)|(://[^:/@\s]*:)[^@\s]*(@)`)
 
 // Shown returns the value without passwords, for logs and reports.
 func (o Override) Shown() string { return passwords.ReplaceAllString(o.Value, "$1$3…$4") }

@@ -119,6 +119,10 @@ func TestPasswordsInOverridesAreNotShown(t *testing.T) {
 		`password = 'se\' cret' host=a`:      "password = … host=a",
 		"postgres://b:secret@a/postgres?x=1": "postgres://b:…@a/postgres?x=1",
 		"host=a passfile=/home/b/.pgpass":    "host=a passfile=/home/b/.pgpass",
+		"host=a sslpassword=secret":          "host=a sslpassword=…",
+		"+ PGPASSWORD=secret pg_basebackup":  "+ PGPASSWORD=… pg_basebackup",
+		"oauth_client_secret=secret host=a":  "oauth_client_secret=… host=a",
+		`password=se\ cret host=a`:           "password=… host=a",
 		"ANY 1 (s1, s2)":                     "ANY 1 (s1, s2)",
 	} {
 		if got := (Override{Value: value}).Shown(); got != want {
