@@ -82,15 +82,16 @@ type strand struct {
 }
 
 // noteCloned resets the agent's records of the data that a clone has replaced.
-func (a *Agent) noteCloned(ctx context.Context, done pgctl.Rejoined, old strand) {
+func (a *Agent) noteCloned(ctx context.Context, done pgctl.Rejoined) {
 	if done.ByCommand {
 		a.log.InfoContext(ctx, "clone_command has made the copy")
 	} else {
 		a.setCatchUp(wal.Position{}) //nolint:errcheck // noteCaughtUp tries again
 	}
+	at, long := a.relay.Stranded(a.cfg.Name) // not before the clone: the relay may have been working on the last request
 	a.clones.mu.Lock()
 	defer a.clones.mu.Unlock()
-	a.clones.replaced = old
+	a.clones.replaced = strand{at, long}
 }
 
 // stranded is the relay's method Stranded for the local standby. It ignores the requests of data that a

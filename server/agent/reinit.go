@@ -139,12 +139,10 @@ func (a *Agent) rejoinFiles(ctx context.Context, opt pgctl.RejoinOptions) (pgctl
 			a.log.WarnContext(ctx, "the server cannot be rewound: cloning it again", "error", why)
 		}
 	}
-	var old strand
-	old.at, old.long = a.relay.Stranded(a.cfg.Name)
 	done, err := a.pg.Rejoin(ctx, opt)
 	if err == nil || errors.Is(err, pgctl.ErrStarting) {
 		if done.Rung == pgctl.Reclone {
-			a.noteCloned(ctx, done, old)
+			a.noteCloned(ctx, done)
 		}
 		a.clones.isNewCause("")
 	}
