@@ -203,6 +203,10 @@ func (c Config) settings() map[string]string {
 		"wal_log_hints": "on",
 		gateSetting:     gateName,
 		readOnlySetting: "off",
+
+		// The guard finds writers in pg_stat_activity. Without this, state_change is NULL there, and in
+		// PostgreSQL 13 also the wait_event of a commit.
+		"track_activities": "on",
 	})
 	return set
 }
