@@ -41,6 +41,8 @@ type fakeNode struct {
 	lease      time.Duration // end of the lease, by Clock
 	leases     int           // number of leases granted
 	promotes   int
+
+	former bool // the node has the data from before a major upgrade
 }
 
 func newFakeNode(name string) *fakeNode {

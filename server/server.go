@@ -309,6 +309,7 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+pathReinit, handle(s.handleReinit))
 	peers.HandleFunc("POST "+pathCancelReinit, handle(s.handleCancelReinit))
 	peers.HandleFunc("POST "+pathCheckUpgrade, handle(s.handleCheckUpgrade))
+	peers.HandleFunc("POST "+pathFormerData, handle(s.handleFormerData))
 	peers.HandleFunc("POST "+pathKnown, handle(func(context.Context, empty) (knownPrimary, error) {
 		return knownPrimaryOf(s.log.State()), nil
 	}))

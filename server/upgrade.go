@@ -14,8 +14,12 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// pathCheckUpgrade asks a companion whether its node can change to another major version.
-const pathCheckUpgrade = "/peer/upgrade/check"
+const (
+	// pathCheckUpgrade asks a companion whether its node can change to another major version.
+	pathCheckUpgrade = "/peer/upgrade/check"
+	// pathFormerData asks a companion whether its node has the data from before the upgrade.
+	pathFormerData = "/peer/upgrade/former"
+)
 
 type (
 	// An upgradeCall has only a version. Each node finds the programs by its own configuration.
@@ -49,6 +53,12 @@ func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgr
 		a.PgBackRest, a.OtherArchive = a.PgBackRest || known, a.OtherArchive || !known
 	}
 	return a, nil
+}
+
+// handleFormerData answers for this companion's node.
+func (s *Server) handleFormerData(context.Context, empty) (bool, error) {
+	n, ok := s.node.(interface{ HasFormerData() bool })
+	return ok && n.HasFormerData(), nil
 }
 
 // upgrade carries out an order of a major upgrade. It returns when the log has the next stage. The engine
@@ -87,7 +97,7 @@ func (s *Server) planUpgrade(ctx context.Context, o api.Order) (c failover.Comma
 	case o.FinishUpgrade:
 		step, steps, err = s.planFinish(ctx, state)
 	default:
-		step, steps, err = planRollback(u, o)
+		step, steps, err = s.planRollback(ctx, state, o)
 	}
 	if err != nil {
 		return c, nil, err
@@ -214,7 +224,8 @@ func (s *Server) planFinish(ctx context.Context, state *failover.State) (failove
 	return step, []string{fmt.Sprintf("delete the data of PostgreSQL %d on all nodes: no rollback is possible afterwards", u.From)}, nil
 }
 
-func planRollback(u failover.Upgrade, o api.Order) (failover.UpgradeStep, []string, error) {
+func (s *Server) planRollback(ctx context.Context, state *failover.State, o api.Order) (failover.UpgradeStep, []string, error) {
+	u := state.Upgrade
 	step := failover.UpgradeStep{Stage: failover.UpgradeRolledBack, AcceptLoss: o.RollBackUpgrade.AcceptLoss, Reason: strings.TrimSuffix("ordered by "+o.By, " by ")}
 	loss := fmt.Sprintf("lose nothing: PostgreSQL %d has taken no writes", u.To)
 	if u.Stage == failover.UpgradeTrial {
@@ -222,8 +233,21 @@ func planRollback(u failover.Upgrade, o api.Order) (failover.UpgradeStep, []stri
 		if loss = "lose " + writes; !step.AcceptLoss {
 			return step, nil, refused("save what you need first; helios upgrade rollback --accept_loss goes back all the same", "a rollback loses %s", writes)
 		}
+		if !s.findsFormerData(ctx, state) { // the rollback would empty all data directories
+			return step, nil, refused("start the companion of a node that has it; if it is deleted, run helios upgrade finish, or restore a backup",
+				"no node that answers has the data of PostgreSQL %d", u.From)
+		}
 	}
 	return step, []string{fmt.Sprintf("put the data of PostgreSQL %d back on all nodes", u.From), loss, fmt.Sprintf("start %s as the primary", u.Node)}, nil
+}
+
+// findsFormerData reports whether a node has the data from before the upgrade. A companion that does not
+// know the question is assumed to have it.
+func (s *Server) findsFormerData(ctx context.Context, state *failover.State) bool {
+	answers := askNodes(state.Members, func(m failover.Member) (bool, error) {
+		return callNode(ctx, s, callBudget, m.Name, pathFormerData, empty{}, s.handleFormerData)
+	})
+	return slices.ContainsFunc(answers, func(a nodeAnswer[bool]) bool { return a.out || errors.Is(a.err, &api.Error{Code: codeOlder}) })
 }
 
 // upgradeHasEffect reports whether the log shows the effect of an order of an upgrade.

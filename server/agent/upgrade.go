@@ -79,6 +79,9 @@ func (a *Agent) CheckUpgrade(ctx context.Context, major int) (from int, programs
 	return a.pg.Major(), o.Programs.Dir, o.Archive, err
 }
 
+// HasFormerData reports whether the node has kept its data from before a major upgrade.
+func (a *Agent) HasFormerData() bool { return a.pg.Former() != "" }
+
 // awaitUpgrade waits until an upgrade allows a clone, and returns the primary of that time. Without an
 // upgrade it returns m. The log may name a ready primary before the assignment does. After the restart that
 // follows setAside, it even names those of earlier epochs.

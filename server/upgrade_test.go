@@ -1,0 +1,43 @@
+package server
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/api"
+)
+
+func (n *fakeNode) HasFormerData() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.former
+}
+
+// An operator has deleted the old data, to make room. A rollback would leave all data directories empty.
+func TestARollbackNeedsANodeWithTheOldData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "n1", "n2", "n3")
+		c.await("n1 is primary of three", c.ready("n1", "n1"))
+		name, _ := c.members["n1"].log.Leader()
+		for _, step := range []failover.UpgradeStep{
+			{Stage: failover.UpgradeConverting, From: 15, To: 17}, {Stage: failover.UpgradeSwitching}, {Stage: failover.UpgradeTrial, SystemID: 8, Timeline: 1},
+		} {
+			if err := c.members[name].propose(t.Context(), failover.Command{Upgrade: &step}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		rollback := api.Order{RollBackUpgrade: &api.Rollback{AcceptLoss: true}}
+		if err := c.order("n2", rollback); err == nil || !strings.Contains(err.Error(), "has the data of PostgreSQL 15") {
+			t.Fatalf("a rollback without old data: %v, want a refusal", err)
+		}
+		n3 := c.members["n3"].node
+		n3.mu.Lock()
+		n3.former = true
+		n3.mu.Unlock()
+		if err := c.order("n2", rollback); err != nil || c.members["n2"].State().Upgrade.Stage != failover.UpgradeRolledBack {
+			t.Errorf("a rollback with old data on n3: %v, and the log has %+v", err, c.members["n2"].State().Upgrade)
+		}
+	})
+}
