@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -264,7 +265,7 @@ func (a *Agent) setAside(ctx context.Context, u failover.Upgrade) error {
 		return errors.New("its upgraded data is gone; run helios upgrade rollback")
 	}
 	if system != u.OldSystemID {
-		return nil
+		return a.checkRelayed(system, u.OldSystemID)
 	}
 	if err := a.stopForUpgrade(ctx); err != nil {
 		return err
@@ -279,6 +280,15 @@ func (a *Agent) setAside(ctx context.Context, u failover.Upgrade) error {
 	return ErrDataExchanged
 }
 
+// checkRelayed returns ErrDataExchanged if the node has no data, but its relay has WAL of a retired system,
+// as during a first clone. That relay would refuse every later primary.
+func (a *Agent) checkRelayed(stored, retired uint64) error {
+	if stored == 0 && a.relay.Status().System == strconv.FormatUint(retired, 10) {
+		return ErrDataExchanged
+	}
+	return nil
+}
+
 // rollBack gives the server the data of the old version back. A node that has none is emptied, and then
 // cloned.
 func (a *Agent) rollBack(ctx context.Context, u failover.Upgrade) error {
@@ -291,7 +301,7 @@ func (a *Agent) rollBack(ctx context.Context, u failover.Upgrade) error {
 		return a.pg.DropFormer() // the record of an exchange that has not begun, or was undone
 	}
 	if a.pg.Former() == "" && (system == 0 || system != u.NewSystemID) {
-		return nil
+		return a.checkRelayed(system, u.NewSystemID)
 	}
 	if err := a.stopForUpgrade(ctx); err != nil {
 		return err
