@@ -212,47 +212,7 @@ func (i *Instance) copyOwnConfiguration(to string) error {
 			err = errors.Join(err, setLink(filepath.Join(to, e.Name()), target))
 		}
 	}
-	err = errors.Join(err, i.copyConfigFiles(from, to), i.copyNamedFiles(from, to))
-	return errors.Join(err, ignoreGone(i.installFile(filepath.Join(from, optsFile), filepath.Join(to, optsFile))))
-}
-
-// copyNamedFiles copies the files in subdirectories of a data directory that its configuration includes or
-// names, such as certificates. The server does not start without them.
-func (i *Instance) copyNamedFiles(from, to string) error {
-	i.mu.Lock()
-	conf, err := i.configFileLocked()
-	i.mu.Unlock()
-	if err != nil {
-		return err
-	}
-	within := func(path string) string { // from may be the former data
-		if rest, ok := strings.CutPrefix(i.inData(path), i.cfg.Dir+"/"); ok && !isBelow(path, from) {
-			return filepath.Join(from, rest)
-		}
-		return path
-	}
-	var r confReader
-	r.read(within(conf), maxIncludes)
-	r.read(filepath.Join(from, autoConf), maxIncludes)
-	for name, value := range r.values() {
-		if strings.HasSuffix(name, "_file") && name != "external_pid_file" && value != "" {
-			r.files = append(r.files, within(value))
-		}
-	}
-	for _, path := range r.files {
-		dir, inside := strings.CutPrefix(resolved(filepath.Dir(path)), resolved(from)+"/")
-		if !inside || !exists(path) {
-			continue
-		}
-		copied := filepath.Join(to, dir, filepath.Base(path))
-		err = errors.Join(err, i.user.MkdirAll(filepath.Dir(copied)))
-		if target, notLink := os.Readlink(path); notLink == nil {
-			err = errors.Join(err, setLink(copied, target))
-		} else {
-			err = errors.Join(err, i.installFile(path, copied), syncDir(filepath.Dir(copied)))
-		}
-	}
-	return err
+	return errors.Join(err, i.copyConfigFiles(from, to), ignoreGone(i.installFile(filepath.Join(from, optsFile), filepath.Join(to, optsFile))))
 }
 
 // optsFile has the last command line of a server, and so the location of its configuration.

@@ -1,6 +1,7 @@
 package pgctl
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -119,7 +120,57 @@ func (i *Instance) copyConfigFiles(from, to string) error {
 	for _, name := range dirs {
 		err = errors.Join(err, i.replaceConfigDir(filepath.Join(from, name), filepath.Join(to, name)))
 	}
+	return errors.Join(err, i.copyNamedFiles(from, to))
+}
+
+// copyNamedFiles copies the files in subdirectories of a data directory that its configuration includes or
+// names, such as certificates. The server does not start without them.
+func (i *Instance) copyNamedFiles(from, to string) error {
+	i.mu.Lock()
+	conf, err := i.configFileLocked()
+	i.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	within := func(path string) string { // from may be the former data, or the directory of saveConfigFiles
+		if rest, ok := strings.CutPrefix(i.inData(path), i.cfg.Dir+"/"); ok && !isBelow(path, from) {
+			return filepath.Join(from, rest)
+		}
+		return path
+	}
+	var r confReader
+	r.read(within(conf), maxIncludes)
+	r.read(filepath.Join(from, autoConf), maxIncludes)
+	for name, value := range r.values() {
+		if strings.HasSuffix(name, "_file") && name != "external_pid_file" && value != "" {
+			r.files = append(r.files, value)
+		}
+	}
+	for _, path := range r.files {
+		path = within(path)
+		dir, inside := strings.CutPrefix(resolved(filepath.Dir(path)), resolved(from)+"/")
+		if !inside || isBelow(dir, "base") || isBelow(dir, "global") || !exists(path) { // the files of databases are never mixed
+			continue
+		}
+		err = errors.Join(err, i.installUnlessEqual(path, filepath.Join(to, dir, filepath.Base(path))))
+	}
 	return err
+}
+
+// installUnlessEqual is like installFile, and creates missing directories. An absolute link stays a link. A target
+// with the same content is left alone, because it may be on a read-only volume.
+func (i *Instance) installUnlessEqual(from, to string) error {
+	want, err := os.ReadFile(from)
+	if has, missing := os.ReadFile(to); err != nil || missing == nil && bytes.Equal(has, want) {
+		return err
+	}
+	if err := i.user.MkdirAll(filepath.Dir(to)); err != nil {
+		return err
+	}
+	if target, notLink := os.Readlink(from); notLink == nil && filepath.IsAbs(target) {
+		return setLink(to, target)
+	}
+	return errors.Join(i.installFile(from, to), syncDir(filepath.Dir(to)))
 }
 
 // replaceConfigDir replaces a directory for include_dir by a copy of another one.

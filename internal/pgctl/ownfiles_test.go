@@ -45,3 +45,23 @@ func TestUpgradedDataHasTheConfigurationFilesOfTheOld(t *testing.T) {
 		t.Errorf("the server has %q, want %q", got, want)
 	}
 }
+
+func TestARewindAndACloneKeepTheCertificatesInASubdirectory(t *testing.T) {
+	ctx := testContext(t)
+	p := failedOver(ctx, t, nil)
+	p.diverge(ctx, t, stopFast)
+	for _, i := range []*Instance{p.old, p.now} {
+		ok(t, errors.Join(MakeDir(filepath.Join(i.Dir(), "tls")), WriteFile(filepath.Join(i.Dir(), "tls/server.key"), i.Dir())))
+		addConf(t, i, "ssl_key_file = 'tls/server.key'\n")
+	}
+	for _, rung := range []Rung{Rewind, Reclone} {
+		opt := p.options()
+		opt.From = rung
+		p.rejoin(ctx, t, opt, rung)
+		if got, err := os.ReadFile(filepath.Join(p.old.Dir(), "tls/server.key")); string(got) != p.old.Dir() {
+			t.Fatalf("after a %s the key is that of %q, %v; want the server's own", rung, got, err)
+		}
+		ok(t, p.old.Stop(ctx, Fast))
+		run(ctx, t, p.now, "DELETE FROM t WHERE x = 3")
+	}
+}
