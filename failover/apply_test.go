@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -174,13 +175,9 @@ func TestStateJSONRoundTrip(t *testing.T) {
 		Command{At: at, Switchover: &Switchover{To: "n1", At: at}},
 	)...)
 	text, err := json.Marshal(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var back State
-	if err := json.Unmarshal(text, &back); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, json.Unmarshal(text, &back))
 	if !reflect.DeepEqual(&back, s) {
 		t.Errorf("%s decoded to\n%+v, want\n%+v", text, back, s)
 	}
@@ -230,9 +227,7 @@ func TestHistoryIsBoundedAndKeepsTheLastReadyPrimary(t *testing.T) {
 	s := applyAll(t, threeNodes()...)
 	for range 3 * HistoryLimit {
 		next, err := s.Apply(Command{Fence: &Fence{Epoch: s.Epoch + 1}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		s = next
 	}
 	if len(s.History) != HistoryLimit || s.Ruler() != "n1" {
@@ -256,9 +251,7 @@ func TestWALOfAForgottenEpochIsAstray(t *testing.T) {
 			{Ready: &Ready{Epoch: epoch, Timeline: s.Timeline + 1, SwitchLSN: 100}},
 		} {
 			next, err := s.Apply(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			s = next
 		}
 	}

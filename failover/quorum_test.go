@@ -15,26 +15,14 @@ func replaced(t *testing.T) *State {
 	at := func(node string, lsn wal.LSN) Sealed {
 		return Sealed{Node: node, Position: wal.Position{Timeline: 1, LSN: lsn}, Reign: 1}
 	}
-	s := &State{}
-	for _, c := range []Command{
-		{Join: &Member{Name: "n1", Companion: "n1:1", Postgres: "n1:2"}},
-		{Join: &Member{Name: "n2", Companion: "n2:1", Postgres: "n2:2"}},
-		{Join: &Member{Name: "n3", Companion: "n3:1", Postgres: "n3:2"}},
-		{Settings: &settings},
-		{Found: &Found{Node: "n1", SystemID: 7, Timeline: 1}},
-		{Ready: &Ready{Epoch: 1, Timeline: 1}},
-		{SyncSet: &SyncSet{Members: []string{"n2", "n3"}, K: 1}},
-		{Fence: &Fence{Epoch: 2, Reason: "n1 is silent"}},
-		{Elect: &Elect{Epoch: 2, Node: "n2", Sealed: []Sealed{at("n2", 0x5000), at("n3", 0x4000)}}},
-		{Fence: &Fence{Epoch: 3, Reason: "n2 is silent"}},
-	} {
-		next, err := s.Apply(c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s = next
-	}
-	return s
+	return applyAll(t, join("n1"), join("n2"), join("n3"),
+		Command{Settings: &settings},
+		Command{Found: &Found{Node: "n1", SystemID: 7, Timeline: 1}},
+		Command{Ready: &Ready{Epoch: 1, Timeline: 1}},
+		Command{SyncSet: &SyncSet{Members: []string{"n2", "n3"}, K: 1}},
+		Command{Fence: &Fence{Epoch: 2, Reason: "n1 is silent"}},
+		Command{Elect: &Elect{Epoch: 2, Node: "n2", Sealed: []Sealed{at("n2", 0x5000), at("n3", 0x4000)}}},
+		Command{Fence: &Fence{Epoch: 3, Reason: "n2 is silent"}})
 }
 
 // Absent members count only beside a node that has every acknowledged commit.

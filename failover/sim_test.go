@@ -415,17 +415,13 @@ func (w *world) heal() {
 
 // allowAll switches on what operators have switched off.
 func (w *world) allowAll() {
-	s := w.state()
-	off := false
-	for _, c := range []Command{{Pause: &off}} {
-		next, err := s.Apply(c)
-		if err != nil {
-			w.fail("%v", err)
-			return
-		}
-		w.committed(c, next)
-		s = next
+	resume := Command{Pause: new(false)}
+	s, err := w.state().Apply(resume)
+	if err != nil {
+		w.fail("%v", err)
+		return
 	}
+	w.committed(resume, s)
 	for _, m := range s.Members {
 		m.Maintenance, m.NoCandidate = false, false
 		if next, err := w.state().Apply(Command{Join: &m}); err == nil {

@@ -150,14 +150,13 @@ func (w *world) call(from, to *simNode, request func(answer func(Input)), lost I
 
 // quorum reports whether n can reach a majority of the voters.
 func (w *world) quorum(n *simNode) bool {
-	voters, reached := 0, 0
+	reached := 0
 	for _, o := range w.nodes {
-		voters++
 		if o.alive() && w.linked(n, o) && w.linked(o, n) {
 			reached++
 		}
 	}
-	return n.alive() && 2*reached > voters
+	return n.alive() && 2*reached > len(w.nodes)
 }
 
 // manageLeader ends a leadership that has lost its majority and begins a new one. The old leader

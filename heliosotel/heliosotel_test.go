@@ -22,6 +22,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
 	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A lab is an instrumented *sql.DB on a cluster in memory, with what it has reported.
@@ -54,9 +55,7 @@ func newLab(t *testing.T, params string, options ...any) *lab {
 	}
 	var err error
 	l.db, err = helios.Open("helios://app@n1,n2/shop?sslmode=disable&"+params, append(driver, heliosotel.Instrument(telemetry...))...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { l.db.Close() })
 	return l
 }
@@ -83,9 +82,7 @@ func texts(set attribute.Set) map[string]string {
 func (l *lab) metric(t *testing.T, name string) metricdata.Aggregation {
 	t.Helper()
 	var all metricdata.ResourceMetrics
-	if err := l.reader.Collect(t.Context(), &all); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, l.reader.Collect(t.Context(), &all))
 	for _, scope := range all.ScopeMetrics {
 		for _, m := range scope.Metrics {
 			if m.Name == name {
@@ -99,9 +96,7 @@ func (l *lab) metric(t *testing.T, name string) metricdata.Aggregation {
 func (l *lab) read(t *testing.T, ctx context.Context) {
 	t.Helper()
 	var name string
-	if err := l.db.QueryRowContext(ctx, "SELECT name FROM users WHERE id = $1", 1).Scan(&name); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, l.db.QueryRowContext(ctx, "SELECT name FROM users WHERE id = $1", 1).Scan(&name))
 }
 
 func TestASpanFollowsTheConventions(t *testing.T) {
@@ -196,15 +191,11 @@ func TestErrorsHaveAType(t *testing.T) {
 func TestTheEndOfATransactionIsAnOperation(t *testing.T) {
 	l := newLab(t, "")
 	tx, err := l.db.BeginTx(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := tx.ExecContext(t.Context(), "UPDATE users SET name = $1 WHERE id = $2", "Ada", 1); err != nil {
 		t.Fatal(err)
 	}
-	if err := tx.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, tx.Commit())
 	var got []string
 	for _, span := range l.spans.Ended() {
 		got = append(got, span.Name()+"/"+texts(attribute.NewSet(span.Attributes()...))["db.operation.name"])
@@ -267,9 +258,7 @@ func BenchmarkRead(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			cluster := pgcanned.NewCluster(1)
 			db, err := helios.Open("helios://app@n1/shop?sslmode=disable", option, helios.WithDialFunc(cluster.Dial), helios.WithLookupFunc(cluster.Lookup))
-			if err != nil {
-				b.Fatal(err)
-			}
+			must.OK(b, err)
 			defer db.Close()
 			b.ReportAllocs()
 			for b.Loop() {

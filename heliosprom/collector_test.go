@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosprom"
 	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/released"
 	"github.com/heliosdb/helios/internal/wait"
 )
@@ -28,9 +29,7 @@ func open(t *testing.T, database string) *sql.DB {
 	cluster := pgcanned.NewCluster(2)
 	db, err := helios.Open("helios://app@n1,n2/"+database+"?sslmode=disable&companion=n1:7101&consistency=strong&pool_max_conns=7",
 		helios.WithDialFunc(cluster.Dial), helios.WithLookupFunc(cluster.Lookup))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { db.Close() })
 	return db
 }
@@ -39,9 +38,7 @@ func open(t *testing.T, database string) *sql.DB {
 func values(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	all := map[string]float64{}
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
@@ -72,17 +69,13 @@ func inUse(t *testing.T) *prometheus.Registry {
 	registry.MustRegister(heliosprom.NewCollector(db))
 	for range 3 {
 		var name string
-		if err := db.QueryRowContext(t.Context(), "SELECT name FROM users").Scan(&name); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, db.QueryRowContext(t.Context(), "SELECT name FROM users").Scan(&name))
 	}
 	err := wait.Until(t.Context(), time.Millisecond, func() (bool, error) {
 		_, known := values(t, registry)["helios_driver_member_lag_seconds{n2:5432}"]
 		return known, nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return registry
 }
 
@@ -133,9 +126,7 @@ var registerOther = sync.OnceFunc(func() { sql.Register("other", other{}) })
 func TestAnotherDriverIsRefused(t *testing.T) {
 	registerOther()
 	db, err := sql.Open("other", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer db.Close()
 	if err := prometheus.NewRegistry().Register(heliosprom.NewCollector(db)); err == nil || !strings.Contains(err.Error(), "cluster of this *sql.DB") {
 		t.Errorf("Register = %v, want the reason", err)
@@ -144,9 +135,7 @@ func TestAnotherDriverIsRefused(t *testing.T) {
 
 func TestNamesFollowThePrometheusRules(t *testing.T) {
 	problems, err := testutil.CollectAndLint(heliosprom.NewCollector(open(t, "shop")))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for _, p := range problems {
 		t.Errorf("%s: %s", p.Metric, p.Text)
 	}
@@ -154,9 +143,7 @@ func TestNamesFollowThePrometheusRules(t *testing.T) {
 
 func TestReleasedMetricsStay(t *testing.T) {
 	families, err := inUse(t).Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	now := released.Entries{}
 	for _, family := range families {
 		labels := map[string]bool{}
@@ -172,9 +159,7 @@ func TestReleasedMetricsStay(t *testing.T) {
 func TestTwoHandlesOfOneDatabaseAreRegisteredWithALabelEach(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	for _, handle := range []string{"web", "jobs"} {
-		if err := prometheus.WrapRegistererWith(prometheus.Labels{"handle": handle}, registry).Register(heliosprom.NewCollector(open(t, "shop"))); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, prometheus.WrapRegistererWith(prometheus.Labels{"handle": handle}, registry).Register(heliosprom.NewCollector(open(t, "shop"))))
 	}
 	if n, err := testutil.GatherAndCount(registry, "helios_driver_has_primary"); n != 2 || err != nil {
 		t.Errorf("helios_driver_has_primary has %d values, %v; want 2", n, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // issue creates an authority and a certificate that it signs, both at the given time. It returns
@@ -17,17 +18,11 @@ import (
 func issue(t *testing.T, name string, at time.Time, create func(certs.Request) (string, error)) *x509.Certificate {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "ca")
-	if err := certs.Init(certs.Request{Dir: dir, Now: at}); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, certs.Init(certs.Request{Dir: dir, Now: at}))
 	made, err := create(certs.Request{Dir: dir, Name: name, Hosts: []string{"127.0.0.1"}, Now: at})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	id, err := certs.Load(made, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return id.Certificate()
 }
 

@@ -16,8 +16,7 @@ import (
 // the address of n5.
 func TestAskAroundReturnsTheNewestKnownPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		c.await("n2 knows that", c.ready("n2", "n1"))
 		hung := c.net.Listen("n4:7101")
 		defer hung.Close()
@@ -38,10 +37,7 @@ func TestAskAroundReturnsTheNewestKnownPrimary(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		c.members["n1"].node.crash()
-		c.await("n2 or n3 is primary", func() bool {
-			s := c.members["n2"].State()
-			return s.Phase == failover.PhaseReady && s.Primary != "n1"
-		})
+		c.awaitSuccessor()
 		if got := ask(&state); got.Epoch != 2 || got.Primary != c.members["n2"].State().Primary {
 			t.Errorf("after a failover to %s askAround = %+v", c.members["n2"].State().Primary, got)
 		}

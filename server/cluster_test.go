@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/internal/testkit/memnet"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
@@ -210,6 +211,14 @@ func newTestCluster(t *testing.T, names ...string) *testCluster {
 	return c
 }
 
+// readyCluster returns a cluster of n1, n2 and n3, when n1 is its primary.
+func readyCluster(t *testing.T) *testCluster {
+	t.Helper()
+	c := newTestCluster(t, "n1", "n2", "n3")
+	c.await("n1 is primary of three", c.ready("n3", "n1"))
+	return c
+}
+
 // start starts a companion. The first one creates the cluster.
 func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	c.t.Helper()
@@ -223,9 +232,7 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 		Name: name, Dir: dir, Log: quiet,
 		Stream: consensus.NewStreamLayer(l.Raft(), consensus.Address(addr), dial),
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	must.OK(c.t, err)
 	cfg := Config{
 		Self:     failover.Member{Name: name, Companion: addr, Postgres: name + ":5432", NonVoter: c.nonVoters[name]},
 		Settings: failover.DefaultSettings(), Interval: 500 * time.Millisecond,
@@ -325,8 +332,7 @@ func (c *testCluster) ready(at, primary string) func() bool {
 
 func TestFailoverBeginsAtOnceAfterACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		c.await("n1 has leases", func() bool { return c.members["n1"].node.LeaseRemaining() > time.Second })
 		time.Sleep(5 * time.Second) // by then the leadership has moved away from n1
 		c.members["n1"].node.crash()
@@ -354,11 +360,8 @@ func TestFailoverBeginsAtOnceAfterACrash(t *testing.T) {
 // Every companion shows the warnings for operators, as long as their cause lasts.
 func TestWarningsReachEveryCompanion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
-		if err := c.order("n2", api.Order{Settings: &api.SettingsPatch{AutoFailover: new(false)}}); err != nil {
-			t.Fatal(err)
-		}
+		c := readyCluster(t)
+		must.OK(t, c.order("n2", api.Order{Settings: &api.SettingsPatch{AutoFailover: new(false)}}))
 		warned := func(name string) bool {
 			b, _ := c.members[name].Bulletin()
 			return len(b.Warnings) == 1 && strings.Contains(b.Warnings[0], "auto_failover is off")
@@ -374,9 +377,7 @@ func TestWarningsReachEveryCompanion(t *testing.T) {
 		for name := range c.members {
 			c.await(name+" warns", func() bool { return warned(name) })
 		}
-		if err := c.order("n3", api.Order{Promote: "n2"}); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, c.order("n3", api.Order{Promote: "n2"}))
 		for name := range c.members {
 			c.await(name+" has no warning after the failover", func() bool { return silent(name) })
 		}
@@ -385,15 +386,11 @@ func TestWarningsReachEveryCompanion(t *testing.T) {
 
 func TestPrimaryWithoutCompanionIsReplacedAfterItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		time.Sleep(5 * time.Second)
 		c.members["n1"].end()
 		from := time.Now()
-		c.await("another is primary", func() bool {
-			s := c.members["n2"].State()
-			return s.Phase == failover.PhaseReady && s.Primary != "n1"
-		})
+		c.awaitSuccessor()
 		lease := c.members["n1"].node.LeaseRemaining()
 		if lease > 0 {
 			t.Errorf("another node is primary while n1 has a lease for %v", lease)
@@ -406,8 +403,7 @@ func TestPrimaryWithoutCompanionIsReplacedAfterItsLease(t *testing.T) {
 
 func TestEveryCompanionAcceptsASwitchover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		time.Sleep(3 * time.Second)
 		for _, at := range []string{"n1", "n2", "n3"} {
 			from := c.members[at].State().Primary
@@ -445,13 +441,10 @@ func TestEveryCompanionShowsTheEffectOfAnOrderWhenItIsDone(t *testing.T) {
 					continue
 				}
 				synctest.Test(t, func(t *testing.T) {
-					c := newTestCluster(t, "n1", "n2", "n3")
-					c.await("n1 is primary of three", c.ready("n3", "n1"))
+					c := readyCluster(t)
 					time.Sleep(3 * time.Second)
 					if name == "resume" {
-						if err := c.order(at, api.Order{Pause: new(true)}); err != nil {
-							t.Fatal(err)
-						}
+						must.OK(t, c.order(at, api.Order{Pause: new(true)}))
 						time.Sleep(time.Second)
 					}
 					err := c.order(at, tt.order)
@@ -459,9 +452,7 @@ func TestEveryCompanionShowsTheEffectOfAnOrderWhenItIsDone(t *testing.T) {
 						time.Sleep(100 * time.Millisecond)
 						err = c.order(at, tt.order)
 					}
-					if err != nil {
-						t.Fatal(err)
-					}
+					must.OK(t, err)
 					if s := c.members[at].State(); !tt.shows(s) {
 						t.Errorf("after the order %s was done, %s shows %+v", name, at, s)
 					}
@@ -473,8 +464,7 @@ func TestEveryCompanionShowsTheEffectOfAnOrderWhenItIsDone(t *testing.T) {
 
 func TestLeaseThatConflictsWithTheConfigurationIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		order := func(lease time.Duration) error {
 			return c.order("n2", api.Order{Settings: &api.SettingsPatch{Lease: new(api.Duration(lease))}})
 		}
@@ -493,8 +483,7 @@ func TestLeaseThatConflictsWithTheConfigurationIsRefused(t *testing.T) {
 
 func TestPrimaryStaysWhileItsCompanionRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		time.Sleep(3 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -511,8 +500,7 @@ func TestPrimaryStaysWhileItsCompanionRestarts(t *testing.T) {
 
 func TestEveryCompanionKnowsHowFarItIsInTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		time.Sleep(5 * time.Second)
 		leader, _ := c.members["n1"].Leader()
 		c.await("the positions of all companions are equal and above 0", func() bool {
@@ -536,8 +524,7 @@ func TestEveryCompanionKnowsHowFarItIsInTheLog(t *testing.T) {
 
 func TestBulletinsReachEveryCompanion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		for name, a := range c.members {
 			c.await(name+" shows n1 as primary, and three nodes that are up", func() bool {
 				b, _ := a.Bulletin()

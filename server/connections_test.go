@@ -11,15 +11,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // dialPort opens a connection to the test's own port.
 func dialPort(t *testing.T, addr, hello string) net.Conn {
 	t.Helper()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { conn.Close() })
 	if _, err := io.WriteString(conn, hello); err != nil {
 		t.Fatal(err)
@@ -122,14 +122,10 @@ func TestASlowBodyEndsItsConnection(t *testing.T) {
 		c.await("n1 is primary", c.ready("n1", "n1"))
 		for _, path := range []string{pathReport, pathSeal, "/v1/pause"} {
 			conn, err := c.net.DialContext(t.Context(), "tcp", "n1:7101")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{", path)
 			began := time.Now()
-			if err := conn.SetReadDeadline(began.Add(time.Minute)); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, conn.SetReadDeadline(began.Add(time.Minute)))
 			res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 			if err != nil {
 				t.Fatalf("POST %s: %v", path, err)
@@ -146,9 +142,7 @@ func TestASlowBodyEndsItsConnection(t *testing.T) {
 // A witness has no relay for standbys, so it closes their connections.
 func TestAWitnessClosesConnectionsOfStandbys(t *testing.T) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	listeners := NewListeners(l, nil, quiet)
 	New(Config{Log: quiet}, listeners, noLog{}, nil)
 	ctx, stop := context.WithCancel(t.Context())

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/internal/openapi"
 )
 
@@ -16,16 +17,12 @@ import (
 func (c *testCluster) ask(method, member, path, body string) *http.Response {
 	c.t.Helper()
 	req, err := http.NewRequestWithContext(c.t.Context(), method, "http://"+member+":7101"+path, strings.NewReader(body))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	must.OK(c.t, err)
 	req.Host = "localhost:7101"
 	req.Header.Set("Content-Type", "application/json")
 	client := http.Client{Transport: &http.Transport{DialContext: c.net.DialContext, DisableKeepAlives: true}}
 	resp, err := client.Do(req)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	must.OK(c.t, err)
 	c.t.Cleanup(func() { resp.Body.Close() })
 	return resp
 }
@@ -44,13 +41,9 @@ func TestAnswersMatchTheOpenAPIDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, "n1", "n2", "n3")
 		document, err := io.ReadAll(c.ask(http.MethodGet, "n1", "/openapi.json", "").Body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		d, err := openapi.Parse(document)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		everything := func(when string) {
 			t.Helper()
 			for path, operations := range d.Paths {
@@ -90,17 +83,13 @@ func TestPeerCallsOfWebPagesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, "n1")
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://n1:7101"+pathOrder, strings.NewReader(`{"pause": true}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		// After DNS rebinding, the page's own host name leads to 127.0.0.1, so that its
 		// requests are same-origin.
 		req.Header.Set("Origin", "http://n1:7101")
 		client := http.Client{Transport: &http.Transport{DialContext: c.net.DialContext, DisableKeepAlives: true}}
 		resp, err := client.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden {
 			t.Errorf("POST %s by a web page = %s, want 403", pathOrder, resp.Status)

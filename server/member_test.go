@@ -40,8 +40,7 @@ func TestTheNumberOfVotersIsLimitedWhenCompanionsJoinAtOnce(t *testing.T) {
 // Orders that change different settings at the same time all take effect.
 func TestOrdersAtTheSameTimeKeepEachOthersChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("n1 is primary of three", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		for i := range 10 {
 			want := api.Duration(time.Duration(i+1) * time.Second)
 			var all sync.WaitGroup

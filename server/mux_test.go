@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // openPort starts a mux on a free port of the loopback interface. limit replaces the
@@ -17,9 +19,7 @@ import (
 func openPort(t *testing.T, limit ...int) (*mux, string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	m := newMux(l, nil, slog.New(slog.DiscardHandler))
 	for _, n := range limit {
 		small := newConnTable(n)
@@ -47,18 +47,9 @@ func TestTheFirstByteSelectsTheProtocol(t *testing.T) {
 		"a companion": {"POST /peer/report HTTP/1.1\r\n\r\n", protocolHTTP},
 	} {
 		t.Run(name, func(t *testing.T) {
-			conn, err := net.Dial("tcp", addr)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			if _, err := io.WriteString(conn, tt.hello); err != nil {
-				t.Fatal(err)
-			}
+			conn := dialPort(t, addr, tt.hello)
 			got, err := m.listenerFor(tt.wire).Accept()
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			defer got.Close()
 			if _, ok := got.(*net.TCPConn); !ok {
 				t.Errorf("Accept returns a %T, want the socket itself", got)
@@ -74,12 +65,7 @@ func TestTheFirstByteSelectsTheProtocol(t *testing.T) {
 
 func TestTLSWithoutACertificateIsRefused(t *testing.T) {
 	_, addr := openPort(t)
-	conn, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	io.WriteString(conn, "\x16\x03\x01")
+	conn := dialPort(t, addr, "\x16\x03\x01")
 	conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Read = %v, want the end of the connection", err)
@@ -88,17 +74,13 @@ func TestTLSWithoutACertificateIsRefused(t *testing.T) {
 
 func TestASilentConnectionEndsWithTheMux(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	m := newMux(l, nil, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error)
 	go func() { ended <- m.run(ctx) }()
 	conn, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer conn.Close()
 	stop()
 	select {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/config"
 )
 
@@ -18,32 +19,20 @@ import (
 func TestConnectionsForWALUseRenewedCertificates(t *testing.T) {
 	newNode := func() string {
 		r := certs.Request{Dir: filepath.Join(t.TempDir(), "ca"), Name: "n1", Hosts: []string{"127.0.0.1"}, Now: time.Now()}
-		if err := certs.Init(r); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, certs.Init(r))
 		home, err := certs.Node(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		return home
 	}
 	home, renewed := newNode(), newNode()
 	w := wiring{cfg: config.Config{Name: "n1", TLS: home}, log: quiet}
-	if err := w.secrets(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, w.secrets())
 	source, err := w.peer(failover.Member{Name: "n2", Companion: "127.0.0.1:7101", Postgres: "127.0.0.1:5432"}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	other, err := certs.Load(renewed, quiet)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	l, err := tls.Listen("tcp", "127.0.0.1:0", other.Server(true))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer l.Close()
 	connect := func() error {
 		answered := make(chan struct{})
@@ -67,13 +56,7 @@ func TestConnectionsForWALUseRenewedCertificates(t *testing.T) {
 		t.Fatal("a node of another authority is accepted")
 	}
 	for _, file := range []string{"node.key", "node.crt", "ca.crt"} {
-		content, err := os.ReadFile(filepath.Join(renewed, file))
-		if err == nil {
-			err = os.WriteFile(filepath.Join(home, file), content, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(home, file), must.ReadFile(t, filepath.Join(renewed, file)), 0o600))
 	}
 	for began := time.Now(); ; { // changes are noticed within a second
 		err := connect()

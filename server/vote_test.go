@@ -49,8 +49,7 @@ func TestTheConfigurationDecidesWhetherAMemberVotes(t *testing.T) {
 
 func TestAVoterThatIsNeededKeepsItsVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1", "n2", "n3")
-		c.await("all are members", c.ready("n3", "n1"))
+		c := readyCluster(t)
 		c.members["n3"].end()
 		c.restartVoting("n2", false)
 		time.Sleep(30 * time.Second)

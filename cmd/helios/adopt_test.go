@@ -1,12 +1,12 @@
 package main
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestServerCheckShowsChangesAndMakesNone(t *testing.T) {
@@ -19,9 +19,7 @@ func TestServerCheckShowsChangesAndMakesNone(t *testing.T) {
 		names, err := filepath.Glob(filepath.Join(local.Dir(), "*.conf"))
 		pgtest.OK(t, err)
 		for _, name := range names {
-			text, err := os.ReadFile(name)
-			pgtest.OK(t, err)
-			all += filepath.Base(name) + ":\n" + string(text)
+			all += filepath.Base(name) + ":\n" + string(must.ReadFile(t, name))
 		}
 		return all
 	}

@@ -5,8 +5,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
@@ -326,10 +325,7 @@ func TestLossMustBeConfirmedWithTheName(t *testing.T) {
 
 func TestTokenIsSentWithOrders(t *testing.T) {
 	f := startFake(t)
-	file := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := must.TempFile(t, "token", "secret\n")
 	if code, _, stderr := runHelios(t.Context(), "", "pause", "--token_file", file); code != cli.ExitOK || f.token != "Bearer secret" {
 		t.Errorf("exit code %d, %q, with %q, want Bearer secret", code, stderr, f.token)
 	}

@@ -2,12 +2,11 @@ package main
 
 import (
 	"flag"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/config"
 )
 
@@ -15,19 +14,12 @@ import (
 func loadSample(t *testing.T, prefix string, flags ...string) *config.Effective {
 	t.Helper()
 	var sample strings.Builder
-	if err := writeSample(&sample); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, writeSample(&sample))
 	text := regexp.MustCompile(`(?m)^`+prefix+`(\w+ = )`).ReplaceAllString(sample.String(), "$1")
-	file := filepath.Join(t.TempDir(), "helios.conf")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := must.TempFile(t, "helios.conf", text)
 	fs := flag.NewFlagSet("config", flag.ContinueOnError)
 	loader := config.Register(fs)
-	if err := fs.Parse(append(flags, "--config", file)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, fs.Parse(append(flags, "--config", file)))
 	effective, err := loader.Load(nil)
 	if err != nil {
 		t.Fatalf("the sample without %q before its settings: %v", prefix, err)

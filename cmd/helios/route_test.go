@@ -71,13 +71,13 @@ func (c *lineCounter) Write(p []byte) (int, error) {
 }
 
 func TestRouteReportsAnInputError(t *testing.T) {
-	var errs bytes.Buffer
-	in := io.MultiReader(strings.NewReader("SELECT 1\n"), iotest.ErrReader(errors.New("disk on fire")))
-	if code := cli.Run(t.Context(), commands(), []string{"route"}, cli.Streams{In: in, Out: io.Discard, Err: &errs}); code != cli.ExitFailed {
-		t.Errorf("run = %d, want %d", code, cli.ExitFailed)
-	}
-	if want := "helios: route: standard input: disk on fire\n"; errs.String() != want {
-		t.Errorf("stderr %q, want %q", errs.String(), want)
+	for args, text := range map[string]string{"route": "SELECT 1\n", "route --log": "[1] LOG:  statement: SELECT 1\n"} {
+		in := io.MultiReader(strings.NewReader(text), iotest.ErrReader(errors.New("disk on fire")))
+		var errs bytes.Buffer
+		code := cli.Run(t.Context(), commands(), strings.Fields(args), cli.Streams{In: in, Out: io.Discard, Err: &errs})
+		if want := "helios: route: standard input: disk on fire\n"; code != cli.ExitFailed || errs.String() != want {
+			t.Errorf("%s = %d, %q, want %d, %q", args, code, errs.String(), cli.ExitFailed, want)
+		}
 	}
 }
 
@@ -124,14 +124,5 @@ func TestLogsMayBeCompressed(t *testing.T) {
 	}
 	if code, _, stderr := runHelios(t.Context(), log.String()[:log.Len()-4], "route", "--log"); code != cli.ExitFailed || !strings.Contains(stderr, "standard input: unexpected EOF") {
 		t.Errorf("route --log of a truncated file = %d, %q", code, stderr)
-	}
-}
-
-func TestAnUnreadableLogIsReported(t *testing.T) {
-	in := io.MultiReader(strings.NewReader("[1] LOG:  statement: SELECT 1\n"), iotest.ErrReader(errors.New("disk on fire")))
-	var errs bytes.Buffer
-	code := cli.Run(t.Context(), commands(), []string{"route", "--log"}, cli.Streams{In: in, Out: io.Discard, Err: &errs})
-	if want := "helios: route: standard input: disk on fire\n"; code != cli.ExitFailed || errs.String() != want {
-		t.Errorf("route --log = %d, %q, want %q", code, errs.String(), want)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/cmd/helios/internal/waltools"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/walfake"
 	"github.com/heliosdb/helios/wal"
 )
@@ -97,12 +98,10 @@ func TestDumpReportsInvalidFiles(t *testing.T) {
 		content, err := os.ReadFile(file)
 		pgtest.OK(t, err)
 		content[at] ^= 0x10
-		damaged := filepath.Join(t.TempDir(), filepath.Base(file))
-		pgtest.OK(t, os.WriteFile(damaged, content, 0o600))
+		damaged := must.TempFile(t, filepath.Base(file), content)
 		return damaged
 	}
-	text := filepath.Join(t.TempDir(), "text")
-	pgtest.OK(t, os.WriteFile(text, []byte("hello"), 0o600))
+	text := must.TempFile(t, "text", "hello")
 	size := wal.MinSegmentSize
 	far := filepath.Join(t.TempDir(), size.Name(1, 0x1300000))
 	pgtest.OK(t, os.Rename(second, far))

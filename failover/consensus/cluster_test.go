@@ -286,7 +286,7 @@ func has(s *failover.State, number int) bool {
 // refused returns a command that every state refuses.
 func refused() failover.Command { return failover.Command{Cancel: "there is none"} }
 
-func ok(t *testing.T, err error) {
+func ok(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -35,9 +35,7 @@ func eventually(t testing.TB, what string, condition func() bool) {
 func onLoopback(t testing.TB, name string, timings consensus.Timings) (*consensus.Node, string) {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	addr := listener.Addr().String()
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -46,9 +44,7 @@ func onLoopback(t testing.TB, name string, timings consensus.Timings) (*consensu
 		Name: name, Dir: filepath.Join(t.TempDir(), name), Timings: timings,
 		Stream: consensus.NewStreamLayer(listener, consensus.Address(addr), dial),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() {
 		if err := node.Close(); err != nil {
 			t.Error(err)
@@ -70,9 +66,7 @@ func threeOnLoopback(t testing.TB, timings consensus.Timings) []*consensus.Node 
 		} else {
 			err = nodes[0].AddVoter(t.Context(), name, addr)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		ok(t, err)
 	}
 	return nodes
 }

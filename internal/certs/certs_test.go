@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // cluster creates an authority, the node n1 and the client ops.
@@ -17,9 +19,7 @@ func cluster(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	r := Request{Dir: dir, Now: time.Now()}
-	if err := Init(r); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, Init(r))
 	r.Name, r.Hosts = "n1", []string{"db1", "10.0.0.1"}
 	if _, err := Node(r); err != nil {
 		t.Fatal(err)
@@ -35,9 +35,7 @@ func cluster(t *testing.T) (dir string) {
 func identity(t *testing.T, dir string) *Identity {
 	t.Helper()
 	i, err := Load(dir, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return i
 }
 
@@ -140,9 +138,7 @@ func TestOnlyTheOwnerCanReadKeys(t *testing.T) {
 			t.Errorf("%s: %v, %v, want mode 0600", key, info, err)
 		}
 	}
-	if err := os.Chmod(filepath.Join(dir, "n1/node.key"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.Chmod(filepath.Join(dir, "n1/node.key"), 0o644))
 	if _, err := Load(filepath.Join(dir, "n1"), nil); err == nil || !strings.Contains(err.Error(), "run chmod 600 on it") {
 		t.Errorf("Load with a key that all users can read: %v", err)
 	}
@@ -154,30 +150,21 @@ func TestRenewedCertificatesAreReloaded(t *testing.T) {
 	n1, ops := identity(t, home), identity(t, filepath.Join(dir, "ops"))
 	serial := func() string {
 		c, err := n1.Server(false).GetConfigForClient(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		return c.Certificates[0].Leaf.SerialNumber.String()
 	}
 	look := func() { n1.mu.Lock(); n1.checked = time.Time{}; n1.mu.Unlock() }
 	before := serial()
 
 	// With a key that does not match, the old pair stays in use.
-	good, err := os.ReadFile(filepath.Join(home, "node.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(home, "node.key"), good[:50], 0o600); err != nil {
-		t.Fatal(err)
-	}
+	good := must.ReadFile(t, filepath.Join(home, "node.key"))
+	must.OK(t, os.WriteFile(filepath.Join(home, "node.key"), good[:50], 0o600))
 	look()
 	if got := serial(); got != before {
 		t.Errorf("with a broken key the certificate is %s, want the one before, %s", got, before)
 	}
 	for _, home := range []string{dir, home} { // renew the authority too: certificates that it has signed stay valid
-		if err := Renew(Request{Dir: dir, Now: time.Now()}, home); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, Renew(Request{Dir: dir, Now: time.Now()}, home))
 	}
 	look()
 	if got := serial(); got == before {
@@ -206,27 +193,19 @@ func TestRenewedCertificateIsValidAsLongAsIntended(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			now := time.Now()
 			r := Request{Dir: t.TempDir(), Days: tt.authority, Now: now.Add(-3*day - time.Hour)}
-			if err := Init(r); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, Init(r))
 			r.Name, r.Hosts, r.Days, r.Now = "n1", []string{"db1"}, tt.asked, r.Now.Add(90*time.Minute)
 			home, err := Node(r)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			for _, dir := range []string{r.Dir, home, home} { // the second renewal must not shorten the validity either
 				again := Request{Dir: r.Dir, Now: now}
 				if dir == home {
 					again.Days = tt.renewal
 				}
-				if err := Renew(again, dir); err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, Renew(again, dir))
 			}
 			_, cert, err := readLeaf(home)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			if left := cert.NotAfter.Sub(now).Round(time.Minute); left != time.Duration(tt.want)*day {
 				t.Errorf("the renewed certificate is valid for %v, want %d days", left, tt.want)
 			}
@@ -263,9 +242,7 @@ func TestConnectionsUseARenewedAuthority(t *testing.T) {
 		t.Error("a server with another name is accepted")
 	}
 	l, err := tls.Listen("tcp", "127.0.0.1:0", renewed.Server(true))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer l.Close()
 	go func() {
 		if conn, err := l.Accept(); err == nil {
@@ -317,13 +294,7 @@ func TestShowReportsProblems(t *testing.T) {
 
 func copyFile(t *testing.T, from, to string) {
 	t.Helper()
-	content, err := os.ReadFile(from)
-	if err == nil {
-		err = os.WriteFile(to, content, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(to, must.ReadFile(t, from), 0o600))
 }
 
 func TestInvalidRequestsAreRefused(t *testing.T) {
@@ -346,18 +317,12 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 // libpq before PostgreSQL 15 looks for an address among the names of a certificate.
 func TestAddressesAreAlsoNamesInTheCertificate(t *testing.T) {
 	r := Request{Dir: t.TempDir(), Now: time.Now()}
-	if err := Init(r); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, Init(r))
 	r.Name, r.Hosts = "n1", []string{"db1", "10.0.0.1", "fd00::1"}
 	dir, err := Node(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	_, cert, err := readLeaf(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if got := strings.Join(cert.DNSNames, " "); got != "db1 10.0.0.1 fd00::1" || len(cert.IPAddresses) != 2 {
 		t.Errorf("names %s, addresses %v; want every host among the names, and two addresses", got, cert.IPAddresses)
 	}

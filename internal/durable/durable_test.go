@@ -5,15 +5,15 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestReplaceLeavesOnlyTheNewFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "f")
 	for _, text := range []string{"first", "the second one"} {
-		if err := Replace(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, Replace(path, []byte(text), 0o600))
 		got, err := os.ReadFile(path)
 		if err != nil || string(got) != text {
 			t.Errorf("the file contains %q, %v; want %q", got, err, text)
@@ -35,15 +35,11 @@ func TestLockIsExclusive(t *testing.T) {
 	mine := errors.New("taken")
 	path := filepath.Join(t.TempDir(), "lock")
 	first, err := Lock(path, mine)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if _, err := Lock(path, mine); !errors.Is(err, mine) {
 		t.Errorf("second Lock = %v, want %v", err, mine)
 	}
-	if err := first.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, first.Close())
 	again, err := Lock(path, mine)
 	if err != nil {
 		t.Fatalf("Lock after Close = %v", err)

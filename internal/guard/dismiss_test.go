@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A guard whose companion has ended normally waits for hours. Dismiss ends it, and returns only after
@@ -13,9 +15,7 @@ import (
 func TestADismissedGuardEnds(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "guard.lock")
 	here, err := enter(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	orders, ended := make(chan Orders, 1), make(chan struct{})
 	orders <- Orders{Now: clock(), WritesUntil: clock() + time.Hour, Voters: 3}
 	close(orders)
@@ -34,9 +34,7 @@ func TestADismissedGuardEnds(t *testing.T) {
 		t.Error("Dismiss() returned before the guard had ended")
 	}
 	next, err := enter(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer next.file.Close()
 	if next.dismissed() {
 		t.Error("the guard of the next companion is dismissed too")

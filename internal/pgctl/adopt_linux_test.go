@@ -16,9 +16,7 @@ import (
 )
 
 func TestBackendIsNotAdoptedAsPostmaster(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	conn, err := i.Connect(ctx)
 	ok(t, err)
 	defer conn.Close(ctx)
@@ -49,8 +47,7 @@ func startBelowAParentThatDoesNotReap(t *testing.T, i *Instance) {
 // killToZombie returns a server whose postmaster was killed and is not reaped.
 func killToZombie(t *testing.T) *Instance {
 	t.Helper()
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	i.mu.Lock()
 	err := i.writeSettingsLocked()
 	i.mu.Unlock()
@@ -95,15 +92,11 @@ func TestZombieCountsAsEnded(t *testing.T) {
 func TestACompanionThatIsProcess1ReapsItsServer(t *testing.T) {
 	ok(t, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 	t.Cleanup(func() { ok(t, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)) })
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(nil))
 	_, err := i.user.Output(ctx, i.Binaries().Program("pg_ctl"), "start", "-w", "-s", "-D", i.Dir(), "-l", i.Log())
 	ok(t, err)
-	found, err := i.Adopt(ctx)
-	if !found || err != nil {
-		t.Fatalf("Adopt = %v, %v; want true", found, err)
-	}
+	adopt(ctx, t, i)
 	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
 	if tree[0].Parent != os.Getpid() {
@@ -125,9 +118,7 @@ func TestACompanionThatIsProcess1ReapsItsServer(t *testing.T) {
 }
 
 func TestHardStopEndsAFrozenServer(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	ok(t, i.Freeze())
 	begin := time.Now()
 	ok(t, i.HardStop(ctx, 50*time.Millisecond))
@@ -140,9 +131,7 @@ func TestHardStopEndsAFrozenServer(t *testing.T) {
 }
 
 func TestStartKillsBackendsOfADeadPostmaster(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
 	for _, q := range tree[1:] {
@@ -161,8 +150,7 @@ func TestStartKillsBackendsOfADeadPostmaster(t *testing.T) {
 }
 
 func TestServerStartsDespiteAnEmptyLockFile(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, WriteFile(filepath.Join(i.Dir(), "postmaster.pid"), ""))
 	if found, err := i.Adopt(ctx); found || err != nil {
 		t.Errorf("Adopt = %v, %v; want false", found, err)

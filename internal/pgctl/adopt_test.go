@@ -43,21 +43,24 @@ func detachedFrom(t testing.TB, cfg Config) *Instance {
 	return i
 }
 
+// adopt makes i adopt its server, which must run.
+func adopt(ctx context.Context, t testing.TB, i *Instance) {
+	t.Helper()
+	if found, err := i.Adopt(ctx); !found || err != nil {
+		t.Fatalf("Adopt of the running %s = %v, %v; want true", i.cfg.Name, found, err)
+	}
+}
+
 // adopted returns another Instance that has adopted the running server of i.
 func adopted(ctx context.Context, t testing.TB, i *Instance) *Instance {
 	t.Helper()
 	other := detachedFrom(t, Config{Binaries: i.cfg.Binaries, Name: i.cfg.Name, Dir: i.cfg.Dir, Log: i.cfg.Log, Detached: true})
-	found, err := other.Adopt(ctx)
-	if !found || err != nil {
-		t.Fatalf("Adopt of the running %s = %v, %v; want true", i.cfg.Name, found, err)
-	}
+	adopt(ctx, t, other)
 	return other
 }
 
 func TestAdoptedServerCanBeControlled(t *testing.T) {
-	ctx, first := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, first)
-	ok(t, first.Start(ctx))
+	ctx, first := started(t, newDetached(t, "n1"))
 	second := adopted(ctx, t, first)
 	if got, want := second.PID(), first.PID(); got != want || !second.Running() {
 		t.Errorf("PID of the adopted server = %d, running %v; want %d", got, second.Running(), want)
@@ -92,9 +95,7 @@ func TestAdoptedServerCanBeControlled(t *testing.T) {
 }
 
 func TestSettingsOfAnEarlierProcessAreKept(t *testing.T) {
-	ctx, first := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, first)
-	ok(t, first.Start(ctx))
+	ctx, first := started(t, newDetached(t, "n1"))
 	ok(t, first.Configure(map[string]string{"helios.a": `it's a \ slash`, "helios.b": "old"}))
 	second := adopted(ctx, t, first)
 	ok(t, second.Configure(map[string]string{"helios.b": "new"}))
@@ -124,9 +125,7 @@ func TestStaleLockFileIsNotAdopted(t *testing.T) {
 }
 
 func TestServerOfAnotherDirectoryIsNotAdopted(t *testing.T) {
-	ctx, other := testContext(t), newInstance(t, "other")
-	initialise(ctx, t, other)
-	ok(t, other.Start(ctx))
+	ctx, other := started(t, newInstance(t, "other"))
 	i := newDetached(t, "n1")
 	ok(t, MakeDir(i.Dir()))
 	content, err := os.ReadFile(filepath.Join(other.Dir(), "postmaster.pid"))
@@ -138,9 +137,7 @@ func TestServerOfAnotherDirectoryIsNotAdopted(t *testing.T) {
 }
 
 func TestEndOfAKilledPostmasterIsDetected(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	second := adopted(ctx, t, i)
 	begin := time.Now()
 	ok(t, syscall.Kill(second.PID(), syscall.SIGKILL))
@@ -150,9 +147,7 @@ func TestEndOfAKilledPostmasterIsDetected(t *testing.T) {
 }
 
 func TestStartFailsIfTheServerAlreadyRuns(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	other := detachedFrom(t, i.cfg)
 	if err := other.Start(ctx); !errors.Is(err, errRunning) {
 		t.Errorf("Start of a server that runs unadopted = %v, want %v", err, errRunning)
@@ -165,8 +160,7 @@ func TestStartFailsIfTheServerAlreadyRuns(t *testing.T) {
 // If the sockets are in the data directory, a rewind leaves two socket lock files in it: that of the
 // source, and an empty one for our own socket. Neither is a configuration file.
 func TestServerStartsDespiteForeignSocketLocks(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"unix_socket_directories": i.Dir()}))
 	_, port := i.endpoint()
 	for _, port := range []int{port, port + 1} {
@@ -181,8 +175,7 @@ func TestServerStartsDespiteForeignSocketLocks(t *testing.T) {
 }
 
 func TestStartContinuesAfterItsContextEnds(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	short, cancel := context.WithCancelCause(ctx)
 	cancel(errors.New("cannot wait"))
 	err := i.Start(short)

@@ -65,8 +65,7 @@ func TestUnsuitableSettingsAreReportedWithAHint(t *testing.T) {
 }
 
 func TestCheckOfARunningServer(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"wal_log_hints": "off", "max_wal_senders": "4"}))
 	ok(t, i.Start(ctx))
 	run(ctx, t, i, "ALTER SYSTEM SET primary_conninfo = 'host=/none'")
@@ -113,17 +112,12 @@ func wantProblems(t testing.TB, i *Instance, opt CheckOptions, want ...string) {
 }
 
 func TestMissingPrivilegesAreListedAsStatements(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	run(ctx, t, i, "CREATE ROLE watcher LOGIN")
 	cfg := i.cfg
 	cfg.Superuser = "watcher"
 	as := detachedFrom(t, cfg)
-	found, err := as.Adopt(ctx)
-	if !found || err != nil {
-		t.Fatalf("Adopt = %v, %v", found, err)
-	}
+	adopt(ctx, t, as)
 	wantProblems(t, as, CheckOptions{Nodes: 3}, "watcher is not a superuser")
 	got, err := as.Check(ctx, CheckOptions{Nodes: 3})
 	ok(t, err)
@@ -145,9 +139,7 @@ func TestMissingPrivilegesAreListedAsStatements(t *testing.T) {
 // than PostgreSQL's own. The role's operator must not run with the rights of the superuser that
 // checks the server.
 func TestCheckIgnoresOperatorsOfOtherRoles(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	for _, sql := range []string{
 		"CREATE TABLE public.callers (name text)",
 		"GRANT INSERT ON public.callers TO PUBLIC",

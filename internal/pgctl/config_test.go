@@ -8,20 +8,19 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // addConf appends text to the postgresql.conf of a server.
 func addConf(t testing.TB, i *Instance, text string) {
 	t.Helper()
 	path := filepath.Join(i.Dir(), "postgresql.conf")
-	conf, err := os.ReadFile(path)
-	ok(t, err)
-	ok(t, i.user.Rewrite(path, string(conf)+text))
+	ok(t, i.user.Rewrite(path, string(must.ReadFile(t, path))+text))
 }
 
 func TestConfigureOnlyRaisesWhatOthersNeed(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, os.Mkdir(filepath.Join(i.Dir(), "conf.d"), 0o755))
 	ok(t, os.WriteFile(filepath.Join(i.Dir(), "conf.d", "own.conf"), []byte("MAX_WAL_SENDERS 50 # for the replicas\n"), 0o644))
 	addConf(t, i, "include_dir 'conf.d'\nwal_keep_size = 2GB\n")
@@ -73,8 +72,7 @@ func TestWithdrawRestoresTheConfiguration(t *testing.T) {
 		files, err := filepath.Glob(filepath.Join(i.Dir(), "*.conf"))
 		ok(t, err)
 		for _, file := range files {
-			text, err := os.ReadFile(file)
-			ok(t, err)
+			text := must.ReadFile(t, file)
 			all += filepath.Base(file) + ":\n" + string(text)
 		}
 		return all
@@ -110,8 +108,7 @@ func TestWithdrawRestoresTheConfiguration(t *testing.T) {
 func sortedLines(text string) string { return confText(parseConf(text)) }
 
 func TestRestoredBaseBackupDoesNotWaitForACompanion(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"synchronous_standby_names": "helios", "default_transaction_read_only": "on"}))
 	ok(t, i.Start(ctx))
 	ok(t, i.Stop(ctx, Fast))
@@ -126,16 +123,12 @@ func TestRestoredBaseBackupDoesNotWaitForACompanion(t *testing.T) {
 	_, err = i.user.Output(ctx, i.Binaries().Program("pg_ctl"), "start", "--wait", "--silent", "--pgdata", restored.Dir(), "--log", restored.Log(), "-o", options)
 	ok(t, err)
 	again := detachedFrom(t, restored.cfg)
-	found, err := again.Adopt(ctx)
-	if !found || err != nil {
-		t.Fatalf("Adopt = %v, %v", found, err)
-	}
+	adopt(ctx, t, again)
 	run(ctx, t, again, "CREATE TABLE t (x int)")
 }
 
 func TestCopiedOrMovedDirectoryIsStartedWhereItIs(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"listen_addresses": "127.0.0.1", "work_mem": "5MB"}))
 	ok(t, i.Start(ctx))
 	ok(t, i.Stop(ctx, Fast))
@@ -156,8 +149,7 @@ func TestCopiedOrMovedDirectoryIsStartedWhereItIs(t *testing.T) {
 
 // On Debian the configuration is in /etc/postgresql, and a base backup does not contain it.
 func TestCloneHasTheConfigurationFromOutsideTheDataDirectory(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	etc := i.Dir() + ".etc"
 	ok(t, MakeDir(etc))
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
@@ -165,8 +157,7 @@ func TestCloneHasTheConfigurationFromOutsideTheDataDirectory(t *testing.T) {
 	}
 	hba := "# by hand\nlocal all all trust\nlocal replication all trust\nhost all all 127.0.0.1/32 trust\nhost replication all 127.0.0.1/32 trust\n"
 	ok(t, WriteFile(filepath.Join(etc, "pg_hba.conf"), hba))
-	conf, err := os.ReadFile(filepath.Join(etc, "postgresql.conf"))
-	ok(t, err)
+	conf := must.ReadFile(t, filepath.Join(etc, "postgresql.conf"))
 	ok(t, WriteFile(filepath.Join(etc, "postgresql.conf"), string(conf)+fmt.Sprintf(
 		"data_directory = '%s'\nhba_file = '%s/pg_hba.conf'\nident_file = '%[2]s/pg_ident.conf'\nshared_preload_libraries = 'auto_explain'\narchive_mode = on\narchive_command = 'test %%p'\nssl_cert_file = '/none/node.crt'\nauto_explain.log_min_duration = 7000\n", i.Dir(), etc)))
 	i.args = []string{"-D", i.Dir(), "-c", "config_file=" + filepath.Join(etc, "postgresql.conf")}
@@ -215,9 +206,7 @@ func TestCloneTakesThePasswordFromTheFile(t *testing.T) {
 }
 
 func TestServerOfAnotherProgramIsEnded(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newDetached(t, "n1"))
 	if pid, err := i.EndIntruder(ctx); pid != 0 || err != nil || !i.Running() {
 		t.Errorf("EndIntruder of the own server = %d, %v", pid, err)
 	}

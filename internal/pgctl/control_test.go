@@ -34,8 +34,7 @@ func TestControlDataHasTheStateAfterAStopAndACrash(t *testing.T) {
 }
 
 func TestInvalidControlDataIsAnError(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newInstance(t, "n1"))
 	text, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), i.Dir())
 	ok(t, err)
 	if _, err := parseControlData(text); err != nil {
@@ -85,9 +84,7 @@ func TestFastStopReturnsTheEndOfTheWAL(t *testing.T) {
 }
 
 func TestWALEndOfACrashedServerMatchesRecovery(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	run(ctx, t, i, "CREATE TABLE t AS SELECT generate_series(1, 20000) AS x")
 	flushed := ask(ctx, t, i, "SELECT pg_current_wal_flush_lsn()::text")
 	ok(t, i.Kill())
@@ -107,9 +104,7 @@ func TestWALEndOfACrashedServerMatchesRecovery(t *testing.T) {
 }
 
 func TestWALEndsAtADamagedRecord(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	run(ctx, t, i, "CREATE TABLE t(x text); SELECT pg_switch_wal(); CHECKPOINT")
 	before := ask(ctx, t, i, "INSERT INTO t VALUES ('a') RETURNING pg_current_wal_insert_lsn()::text")
 	run(ctx, t, i, "INSERT INTO t SELECT repeat(md5(g::text), 60) FROM generate_series(1, 200) g")

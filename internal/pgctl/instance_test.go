@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // patience is the time limit for every wait for a server.
@@ -27,16 +28,12 @@ func newInstance(t testing.TB, name string) *Instance {
 		t.Skip(err)
 	}
 	dir, err := MakeTempDir("pgctl-test")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	i, err := New(Config{Name: name, Dir: filepath.Join(dir, "data"), Port: freePort(t), Settings: map[string]string{
 		"fsync": "off", "dynamic_shared_memory_type": "mmap", "shared_buffers": "4MB", "wal_log_hints": "on", "wal_retrieve_retry_interval": "50ms", "wal_keep_size": "64MB",
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() {
 		if err := errors.Join(i.Close(), i.Remove()); err != nil {
 			t.Errorf("Close and Remove of %s: %v", name, err)
@@ -74,6 +71,22 @@ func initialise(ctx context.Context, t testing.TB, i *Instance) {
 	ok(t, i.Clone(ctx, made))
 }
 
+// initialised gives i a data directory. It returns the context of the test, and i.
+func initialised(t testing.TB, i *Instance) (context.Context, *Instance) {
+	t.Helper()
+	ctx := testContext(t)
+	initialise(ctx, t, i)
+	return ctx, i
+}
+
+// started is like initialised, but also starts the server.
+func started(t testing.TB, i *Instance) (context.Context, *Instance) {
+	t.Helper()
+	ctx, _ := initialised(t, i)
+	ok(t, i.Start(ctx))
+	return ctx, i
+}
+
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(toolParent); dir != "" {
 		if err := runTool(dir); err != nil {
@@ -91,9 +104,7 @@ func TestMain(m *testing.M) {
 func freePort(t testing.TB) int {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	defer l.Close()
 	return l.Addr().(*net.TCPAddr).Port
 }
@@ -180,8 +191,7 @@ func TestServerStartsStopsAndStartsAgain(t *testing.T) {
 }
 
 func TestStartReturnsTheServersErrorMessage(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newInstance(t, "n1"))
 	ok(t, i.Configure(map[string]string{"shared_buffers": "plenty"}))
 	err := i.Start(ctx)
 	if err == nil || !strings.Contains(err.Error(), `invalid value for parameter "shared_buffers": "plenty"`) {
@@ -190,9 +200,7 @@ func TestStartReturnsTheServersErrorMessage(t *testing.T) {
 }
 
 func TestKillLeavesNoProcessAndTheServerRecovers(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	run(ctx, t, i, "CREATE TABLE t AS SELECT 1 AS x")
 	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
@@ -213,9 +221,7 @@ func TestKillLeavesNoProcessAndTheServerRecovers(t *testing.T) {
 }
 
 func TestFrozenServerAnswersOnlyAfterThaw(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	conn, err := i.Connect(ctx)
 	ok(t, err)
 	defer conn.Close(ctx)
@@ -265,9 +271,7 @@ func TestReplicaFollowsAndIsPromoted(t *testing.T) {
 }
 
 func TestReloadReturnsWhenSettingsAreRead(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	for _, want := range []string{"it's", `back\slash`, ""} {
 		ok(t, i.Configure(map[string]string{"cluster_name": "n1", "helios.note": want}))
 		ok(t, i.Reload(ctx))
@@ -282,12 +286,9 @@ func TestReloadReturnsWhenSettingsAreRead(t *testing.T) {
 }
 
 func TestReloadReportsAWrongLineInTheConfiguration(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	path := filepath.Join(i.Dir(), "postgresql.conf")
-	before, err := os.ReadFile(path)
-	ok(t, err)
+	before := must.ReadFile(t, path)
 	for _, tt := range []struct {
 		name, line string
 		ignored    bool // true: the server ignores all changes of its files
@@ -319,9 +320,7 @@ func TestReloadReportsAWrongLineInTheConfiguration(t *testing.T) {
 
 // After the clock was set back, the new load time is before the old one.
 func TestReloadEndsAfterTheClockWasSetBack(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
-	ok(t, i.Start(ctx))
+	ctx, i := started(t, newInstance(t, "n1"))
 	conn, err := i.Connect(ctx)
 	ok(t, err)
 	defer conn.Close(ctx)
@@ -345,8 +344,7 @@ func TestCloneOfStoppedServerKeepsItsOwnPort(t *testing.T) {
 
 // The log contains statements with their values.
 func TestOnlyTheOwnerReadsTheLog(t *testing.T) {
-	ctx, i := testContext(t), newInstance(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newInstance(t, "n1"))
 	ok(t, os.WriteFile(i.Log(), nil, 0o644)) // as earlier releases did
 	ok(t, os.Chmod(i.Log(), 0o644))
 	ok(t, i.Start(ctx))

@@ -16,8 +16,7 @@ func TestTheDefaultOfWALKeepSizeFitsTheVolume(t *testing.T) {
 }
 
 func TestAnOperatorsWALKeepSizeHolds(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ours := map[string]string{"wal_keep_size": "1000TB"} // more than any volume has
 	var volume syscall.Statfs_t
 	ok(t, syscall.Statfs(filepath.Join(i.Dir(), "pg_wal"), &volume))

@@ -7,20 +7,16 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/pgctl/account"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // PostgreSQL's user owns the data directory and may make links there. A process of root must not
 // write to their targets.
 func TestFilesAreNotWrittenThroughLinks(t *testing.T) {
 	owner, err := account.Server()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	i := &Instance{user: owner}
-	source := filepath.Join(t.TempDir(), "source")
-	if err := os.WriteFile(source, []byte("new"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	source := must.TempFile(t, "source", "new")
 	for name, write := range map[string]func(path string) error{
 		"writeFile":   func(path string) error { return owner.WriteFile(path, "new") },
 		"installFile": func(path string) error { return i.installFile(source, path) },
@@ -31,17 +27,11 @@ func TestFilesAreNotWrittenThroughLinks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			victim, path := filepath.Join(dir, "victim"), filepath.Join(dir, "pgctl.conf")
-			if err := os.WriteFile(victim, []byte("precious"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			ok(t, os.WriteFile(victim, []byte("precious"), 0o600))
 			for _, link := range []string{path, path + ".new"} {
-				if err := os.Symlink(victim, link); err != nil {
-					t.Fatal(err)
-				}
+				ok(t, os.Symlink(victim, link))
 			}
-			if err := write(path); err != nil {
-				t.Fatal(err)
-			}
+			ok(t, write(path))
 			if text, err := os.ReadFile(victim); string(text) != "precious" {
 				t.Errorf("the target of the link contains %q, %v; want its old content", text, err)
 			}

@@ -9,8 +9,7 @@ import (
 )
 
 func TestNextStartListsWhatARestartChanges(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	i.args = []string{"-c", "max_files_per_process=500"}
 	auto := filepath.Join(i.Dir(), autoConf)
 	const first = "max_connections = 30\ntrack_commit_timestamp = on\n"
@@ -64,8 +63,7 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 }
 
 func TestHeldLimitsBelongToOneStart(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	auto := filepath.Join(i.Dir(), autoConf)
 	ok(t, i.user.Rewrite(auto, "max_connections = 40\n"))
 	ok(t, i.Start(ctx))

@@ -5,11 +5,12 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestOverridesAreFoundAndRemoved(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
 	i.args = []string{"-c", "max_connections=33", "--synchronous-standby-names=someone"}
 	ok(t, i.Start(ctx))
@@ -46,16 +47,14 @@ func TestOverridesAreFoundAndRemoved(t *testing.T) {
 }
 
 func TestConfigurationOutsideTheDataDirectoryIsUsed(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	etc := filepath.Join(filepath.Dir(i.Dir()), "etc")
 	ok(t, MakeDir(etc))
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
 		ok(t, os.Rename(filepath.Join(i.Dir(), name), filepath.Join(etc, name)))
 	}
 	conf := filepath.Join(etc, "postgresql.conf")
-	text, err := os.ReadFile(conf)
-	ok(t, err)
+	text := must.ReadFile(t, conf)
 	text = append(text, "\ndata_directory = '"+i.Dir()+"'\nhba_file = '"+etc+"/pg_hba.conf'\nident_file = '"+etc+"/pg_ident.conf'\n"...)
 	ok(t, i.user.Rewrite(conf, string(text)))
 	ok(t, os.Chmod(conf, 0o644))
@@ -98,16 +97,13 @@ func TestParseArgs(t *testing.T) {
 }
 
 func TestIncludeStaysTheLastLineOfPostgresqlConf(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	_, i := initialised(t, newDetached(t, "n1"))
 	conf := filepath.Join(i.Dir(), "postgresql.conf")
 	ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
-	text, err := os.ReadFile(conf)
-	ok(t, err)
+	text := must.ReadFile(t, conf)
 	ok(t, i.user.Rewrite(conf, string(text)+"include_if_exists '/elsewhere/pgctl.conf'\nwork_mem = '6MB'\n"))
 	ok(t, i.Configure(nil))
-	again, err := os.ReadFile(conf)
-	ok(t, err)
+	again := must.ReadFile(t, conf)
 	if got, want := string(again), string(text[:len(text)-len("\ninclude_if_exists 'pgctl.conf'\n")])+"\nwork_mem = '6MB'\n\ninclude_if_exists 'pgctl.conf'\n"; got != want {
 		t.Errorf("postgresql.conf ends with %q, want %q", got[max(0, len(got)-200):], want[max(0, len(want)-200):])
 	}

@@ -87,7 +87,7 @@ func (p *pair) rejoin(ctx context.Context, t testing.TB, opt RejoinOptions, want
 func TestServerThatHasNotDivergedFollowsAtOnce(t *testing.T) {
 	for name, end := range map[string]func(context.Context, *Instance) error{
 		"stopped in order": stopFast,
-		"crashed":          func(_ context.Context, i *Instance) error { return i.Kill() },
+		"crashed":          crash,
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx := testContext(t)

@@ -192,9 +192,7 @@ func FuzzSetSystemID(f *testing.F) {
 // A clone keeps its backup_label until its first start, which fails if the address is in use.
 func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
 	dir, err := MakeTempDir("helios-clone-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	open := func() *Instance {
 		i, err := New(Config{Dir: dir, Detached: true})
@@ -205,13 +203,9 @@ func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
 	}
 	err = errors.Join(WriteFile(filepath.Join(dir, versionFile), strconv.Itoa(open().Binaries().Major())+"\n"),
 		WriteFile(filepath.Join(dir, "postgresql.conf"), ""), WriteFile(filepath.Join(dir, backupLabel), ""))
-	if err := errors.Join(err, open().Configure(map[string]string{"listen_addresses": "*"})); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, errors.Join(err, open().Configure(map[string]string{"listen_addresses": "*"})))
 	i := open()
-	if err := i.ReplaceOwnSettings(func() map[string]string { return map[string]string{"listen_addresses": "127.0.0.2"} }); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, i.ReplaceOwnSettings(func() map[string]string { return map[string]string{"listen_addresses": "127.0.0.2"} }))
 	if settings, err := i.Settings(); err != nil || settings["listen_addresses"] != "127.0.0.2" {
 		t.Errorf("listen_addresses = %q, %v, want 127.0.0.2", settings["listen_addresses"], err)
 	}

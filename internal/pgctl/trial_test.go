@@ -15,8 +15,7 @@ func wantVerdict(t *testing.T, what string, err error, want string) {
 }
 
 func TestATrialFindsWhatWouldPreventAStart(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	_, err := i.WriteShared(map[string]string{"wal_level": "logical", "max_connections": "50"})
 	ok(t, err)
 	addConf(t, i, "wal_level = replica\n") // the start moves the include lines behind it
@@ -50,8 +49,7 @@ func TestATrialFindsWhatWouldPreventAStart(t *testing.T) {
 }
 
 func TestSharedParametersStayText(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	initialise(ctx, t, i)
+	ctx, i := initialised(t, newDetached(t, "n1"))
 	const value = `it's \n # '' = \`
 	for _, want := range []bool{true, false} {
 		if changed, err := i.WriteShared(map[string]string{"app.note": value}); changed != want || err != nil {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // home makes a home directory with files of all kinds, each changed by save.
@@ -25,9 +27,7 @@ func home(t *testing.T, save func(string) string) string {
 	t.Setenv("TMPDIR", filepath.Join(dir, ".postgresql"))
 	public, private, _ := ed25519.GenerateKey(nil)
 	cert, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	key, _ := x509.MarshalPKCS8PrivateKey(private)
 	certText := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}))
 	os.Mkdir(filepath.Join(dir, ".postgresql"), 0o700)
@@ -37,9 +37,7 @@ func home(t *testing.T, save func(string) string) string {
 		".postgresql/root.crt": certText, ".postgresql/postgresql.crt": certText,
 		".postgresql/postgresql.key": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})),
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(save(strings.ReplaceAll(text, "\n", "\r\n"))), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(save(strings.ReplaceAll(text, "\n", "\r\n"))), 0o600))
 	}
 	return dir
 }

@@ -6,8 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -198,19 +197,11 @@ func secured(t *testing.T, authority *pgtest.Authority, method replication.Metho
 	}
 }
 
-// write writes a file in a temporary directory and returns its path.
-func write(t *testing.T, name string, content []byte) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	pgtest.OK(t, os.WriteFile(path, content, 0o600))
-	return path
-}
-
 func authority(t *testing.T) (a *pgtest.Authority, caFile string) {
 	t.Helper()
 	a, err := pgtest.NewAuthority()
 	pgtest.OK(t, err)
-	return a, write(t, "ca.crt", a.PEM())
+	return a, must.TempFile(t, "ca.crt", a.PEM())
 }
 
 // try connects and sends IDENTIFY_SYSTEM.

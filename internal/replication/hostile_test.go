@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -84,6 +85,16 @@ func allocates(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
+// streaming returns a client that has started a stream on conn.
+func streaming(t *testing.T, conn net.Conn) *replication.Client {
+	t.Helper()
+	c := replication.ClientOn(conn)
+	if started, _, err := c.Start(t.Context(), "", 1, 1, ""); !started || err != nil {
+		t.Fatalf("Start() = %v, %v", started, err)
+	}
+	return c
+}
+
 func TestClientRefusesInvalidStreams(t *testing.T) {
 	for name, text := range map[string]string{
 		"an empty message":                     message('d', ""),
@@ -100,10 +111,7 @@ func TestClientRefusesInvalidStreams(t *testing.T) {
 		"nothing after the end":                message('c', ""),
 		"an incomplete error":                  message('E', "SERROR\x00VERROR\x00C42P01\x00Mx\x00\x00"),
 	} {
-		c := replication.ClientOn(says(copyBoth + text))
-		if started, _, err := c.Start(t.Context(), "", 1, 1, ""); !started || err != nil {
-			t.Fatalf("Start() = %v, %v", started, err)
-		}
+		c := streaming(t, says(copyBoth+text))
 		if e, err := c.Next(); err == nil || errors.Is(err, io.EOF) {
 			t.Errorf("%s: Next() = %+v, %v; want an error that is not io.EOF", name, e, err)
 		}
@@ -117,10 +125,7 @@ func TestErrorEndsStreamAndFatalErrorEndsConnection(t *testing.T) {
 		if usable {
 			after = ready + message('C', "DROP\x00") + ready
 		}
-		c := replication.ClientOn(says(copyBoth + message('N', "\x00") + message('S', "a\x00b\x00") + complaint + after))
-		if started, _, err := c.Start(t.Context(), "", 1, 1, ""); !started || err != nil {
-			t.Fatalf("Start() = %v, %v", started, err)
-		}
+		c := streaming(t, says(copyBoth+message('N', "\x00")+message('S', "a\x00b\x00")+complaint+after))
 		_, err := c.Next()
 		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "58P01" {
 			t.Errorf("%s: Next() = %v, want 58P01", severity, err)
@@ -234,9 +239,7 @@ func FuzzSession(f *testing.F) {
 
 func FuzzAccept(f *testing.F) {
 	startup, err := (&pgproto3.StartupMessage{ProtocolVersion: 3 << 16, Parameters: map[string]string{"user": "a", "replication": "1"}}).Encode(nil)
-	if err != nil {
-		f.Fatal(err)
-	}
+	must.OK(f, err)
 	request := "\x00\x00\x00\x08\x04\xd2\x16\x2f"
 	f.Add(request + string(startup) + message('p', "SCRAM-SHA-256\x00\x00\x00\x00\x0cn,,n=,r=abcd") + message('p', "c=biws,r=abcd,p="+strings.Repeat("A", 43)+"="))
 	f.Add(string(startup) + message('p', "SCRAM-SHA-256-PLUS\x00\x00\x00\x00\x03y,,"))
@@ -257,10 +260,7 @@ func TestReceivingDoesNotAllocate(t *testing.T) {
 	const events = 1000
 	body := make([]byte, 9000)
 	one := append(replication.AppendDataHeader(nil, 1, 2, time.Now(), len(body)), body...)
-	c := replication.ClientOn(&wire{Reader: io.MultiReader(strings.NewReader(copyBoth), bytes.NewReader(bytes.Repeat(one, events+1)))})
-	if started, _, err := c.Start(t.Context(), "", 1, 1, ""); !started || err != nil {
-		t.Fatal(started, err)
-	}
+	c := streaming(t, &wire{Reader: io.MultiReader(strings.NewReader(copyBoth), bytes.NewReader(bytes.Repeat(one, events+1)))})
 	got := testing.AllocsPerRun(events, func() {
 		if e, err := c.Next(); err != nil || e.Size != len(body) || e.Start != wal.LSN(1) {
 			t.Fatal(e, err)
@@ -280,9 +280,7 @@ func TestSendingDoesNotAllocate(t *testing.T) {
 	s := replication.SessionOn(server)
 	header, body := make([]byte, 30), make([]byte, 100)
 	got := testing.AllocsPerRun(1000, func() {
-		if err := s.Write(header, body); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, s.Write(header, body))
 	})
 	if got != 0 {
 		t.Errorf("Write allocates %v times, want 0", got)
@@ -293,18 +291,12 @@ func TestSendingDoesNotAllocate(t *testing.T) {
 func tcpPair(t *testing.T) (client, server net.Conn) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer listener.Close()
 	client, err = net.Dial("tcp", listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	server, err = listener.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() {
 		client.Close()
 		server.Close()
@@ -317,10 +309,7 @@ func TestCloseDoesNotWaitForServer(t *testing.T) {
 	if _, err := server.Write([]byte(copyBoth)); err != nil {
 		t.Fatal(err)
 	}
-	c := replication.ClientOn(client)
-	if started, _, err := c.Start(t.Context(), "", 1, 1, ""); !started || err != nil {
-		t.Fatal(started, err)
-	}
+	c := streaming(t, client)
 	sent, received := make(chan error, 1), make(chan error, 1)
 	go func() {
 		var err error
@@ -362,15 +351,11 @@ func TestIdleSessionUsesLittleMemory(t *testing.T) {
 		_, _ = s.ReadCopy()
 	})
 	startup, err := (&pgproto3.StartupMessage{ProtocolVersion: 3 << 16, Parameters: map[string]string{"user": "a", "replication": "1"}}).Encode(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	before := inUse()
 	for range sessions {
 		conn, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		t.Cleanup(func() { conn.Close() })
 		if _, err := conn.Write(startup); err != nil {
 			t.Fatal(err)

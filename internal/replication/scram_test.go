@@ -14,9 +14,7 @@ import (
 func verifier(t testing.TB, password string) replication.Verifier {
 	t.Helper()
 	v, err := replication.NewVerifier(password)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, err)
 	return v
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestSessionHasStartupParameters(t *testing.T) {
@@ -105,7 +106,7 @@ func TestCertificateAuthentication(t *testing.T) {
 	certificate, key, err := a.Issue("standby")
 	pgtest.OK(t, err)
 	verified := "?sslmode=verify-full&sslrootcert=" + ca
-	own := verified + "&sslcert=" + write(t, "client.crt", certificate) + "&sslkey=" + write(t, "client.key", key)
+	own := verified + "&sslcert=" + must.TempFile(t, "client.crt", certificate) + "&sslkey=" + must.TempFile(t, "client.key", key)
 	for name, tt := range map[string]struct {
 		user, params string
 		ok           bool

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // manager listens like a service manager until the test ends.
@@ -14,9 +16,7 @@ func manager(t *testing.T) *net.UnixConn {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "notify")
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
 	t.Setenv("NOTIFY_SOCKET", name)
@@ -26,13 +26,9 @@ func manager(t *testing.T) *net.UnixConn {
 func TestReadyIsReportedOnceThePortIsOpen(t *testing.T) {
 	conn := manager(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer l.Close()
-	if err := ReadyOnceOpen(t.Context(), l.Addr().String()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, ReadyOnceOpen(t.Context(), l.Addr().String()))
 	told := make([]byte, 100)
 	if n, err := conn.Read(told); err != nil || string(told[:n]) != "READY=1" {
 		t.Errorf("the manager got %q, %v, want READY=1", told[:n], err)

@@ -12,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func inUTF16(order unicode.Endianness, text string) string {
@@ -57,9 +59,7 @@ func TestOtherFormatsAreRefusedByName(t *testing.T) {
 		"tar": zipped(strings.Repeat("\x00", 257) + "ustar  \x00"), "UTF-32": "\xff\xfe\x00\x00a\x00\x00\x00",
 		"parts in UTF-16": "name = a long enough line\nz\x00o\x00", "unexpected EOF": zipped("name = n1\n")[:15],
 	} {
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(file, []byte(content), 0o600))
 		if _, err := ReadFile(file); err == nil || !strings.HasPrefix(err.Error(), file+": ") || !strings.Contains(err.Error(), want) {
 			t.Errorf("ReadFile(%q): %v, want the name of the file and %q", content, err, want)
 		}
@@ -68,9 +68,7 @@ func TestOtherFormatsAreRefusedByName(t *testing.T) {
 
 func TestALineIsPassedOnBeforeTheNextIsTyped(t *testing.T) {
 	in, err := NewReader(io.MultiReader(strings.NewReader("END\n"), iotest.ErrReader(io.ErrNoProgress)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	got := make([]byte, 100)
 	if n, err := in.Read(got); err != nil || string(got[:n]) != "END\n" {
 		t.Errorf("Read = %q, %v, want the first line", got[:n], err)

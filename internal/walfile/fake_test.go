@@ -101,9 +101,7 @@ func (l *fakeLog) promote(t wal.Timeline, at wal.LSN) []byte {
 func (l *fakeLog) history(t testing.TB) wal.History {
 	t.Helper()
 	h, err := wal.ParseHistory(l.timeline, l.histories[l.timeline])
-	if err != nil {
-		t.Fatal(err)
-	}
+	ok(t, err)
 	return h
 }
 
@@ -120,9 +118,7 @@ func (l *fakeLog) segmentFile(t testing.TB, dir string, id segmentID) {
 
 func writeFile(t testing.TB, path string, content []byte) {
 	t.Helper()
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.WriteFile(path, content, 0o600))
 }
 
 func testRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }

@@ -25,9 +25,7 @@ func writePages(t *testing.T, dir string, start wal.LSN, pages int, content byte
 		binary.LittleEndian.PutUint64(data[at+8:], address)
 		data[at+100] = content
 	}
-	if err := os.WriteFile(filepath.Join(dir, tailSize.Name(1, start)), data, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	ok(t, os.WriteFile(filepath.Join(dir, tailSize.Name(1, start)), data, 0o600))
 }
 
 func TestTailsAreEqualOnlyForTheSameWAL(t *testing.T) {

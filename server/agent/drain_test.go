@@ -19,9 +19,7 @@ import (
 // A client with an open transaction may finish it soon after the stop was ordered. A client that
 // does not finish is disconnected.
 func TestAPlannedStopLetsClientsFinish(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	_, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	soon, err := n1.pg.Connect(t.Context())
 	pgtest.OK(t, err)
@@ -54,9 +52,7 @@ func TestAPlannedStopLetsClientsFinish(t *testing.T) {
 // disconnected between two writes. No write has an unknown outcome. The server takes writes when it
 // is the primary again.
 func TestAPlannedStopInterruptsNoWrite(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	var clients sync.WaitGroup
 	var acknowledged, busy atomic.Int64
@@ -102,9 +98,7 @@ func TestAPlannedStopInterruptsNoWrite(t *testing.T) {
 // On a busy machine, a commit that began long before the stop may still wait for its confirmation.
 // The stop waits for it too.
 func TestAPlannedStopWaitsForOldCommits(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	_, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	client, observer := n1.conn(), n1.conn()
 	var walsender int
@@ -131,9 +125,7 @@ func TestAPlannedStopWaitsForOldCommits(t *testing.T) {
 // A stop may fail after the server began to refuse writes. After its next election, the server
 // accepts writes again, even if it has ended in between.
 func TestWritesAreAcceptedAfterAFailedStop(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	for name, end := range map[string]func() error{
 		"it runs still": func() error { return nil },

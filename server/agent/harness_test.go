@@ -327,20 +327,38 @@ func (m *cluster) found(set failover.SyncSet) {
 	}
 }
 
+// foundOne starts a cluster with only a primary.
+func foundOne(t *testing.T) (m *cluster, n1 *testNode) {
+	t.Helper()
+	m = newCluster(t, "n1")
+	m.found(async)
+	return m, m.nodes[0]
+}
+
+// foundTwo starts a cluster with the primary n1 and a standby.
+func foundTwo(t *testing.T, set failover.SyncSet) (m *cluster, n1, n2 *testNode) {
+	t.Helper()
+	m = newCluster(t, "n1", "n2")
+	m.found(set)
+	return m, m.nodes[0], m.nodes[1]
+}
+
+// foundThree starts a cluster with the primary n1 and two asynchronous standbys.
+func foundThree(t *testing.T) (m *cluster, n1, n2, n3 *testNode) {
+	t.Helper()
+	m = newCluster(t, "n1", "n2", "n3")
+	m.found(async)
+	return m, m.nodes[0], m.nodes[1], m.nodes[2]
+}
+
 // failover seals the nodes and makes one of them the primary of a new epoch.
 func (m *cluster) failover(to *testNode, set failover.SyncSet, others ...*testNode) failover.Promoted {
 	m.t.Helper()
-	ctx := pgtest.Context(m.t)
 	epoch := m.fence()
 	for _, n := range append(others, to) {
-		began := time.Now()
-		s := n.Seal(ctx, epoch)
-		m.t.Logf("FIGURES seal of %s: %v, %+v", n.member.Name, time.Since(began), s.Sealed)
-		if s.Err != "" {
-			m.t.Fatalf("seal of %s: %s", n.member.Name, s.Err)
-		}
+		m.seal(n, epoch)
 	}
-	m.change(func(as *failover.Assignment) { as.Phase, as.Primary, as.Gate = failover.PhaseElected, to.member, set })
+	m.elect(to, set)
 	return m.promote(to, failover.Promote{Node: to.member.Name, Epoch: epoch})
 }
 

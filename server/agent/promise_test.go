@@ -5,25 +5,21 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestAPromiseSurvivesARestart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	p, err := openPromises(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if got := p.get(); got != (promise{}) {
 		t.Errorf("a new directory contains the promise %+v", got)
 	}
 	want := promise{Sealed: 7, Epoch: 6, Primary: "n1", PrimaryEpoch: 3}
-	if err := p.change(func(p *promise) { *p = want }); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, p.change(func(p *promise) { *p = want }))
 	again, err := openPromises(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if got := again.get(); got != want {
 		t.Errorf("promise after a restart = %+v, want %+v", got, want)
 	}
@@ -35,12 +31,8 @@ func TestAPromiseSurvivesARestart(t *testing.T) {
 func TestAPromiseThatCannotBeWrittenIsNotMade(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	p, err := openPromises(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.RemoveAll(dir); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
+	must.OK(t, os.RemoveAll(dir))
 	if err := p.change(func(p *promise) { p.Sealed = 1 }); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("change without a directory = %v, want %v", err, os.ErrNotExist)
 	}
@@ -51,9 +43,7 @@ func TestAPromiseThatCannotBeWrittenIsNotMade(t *testing.T) {
 
 func TestADamagedPromiseFileIsAnError(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, promiseFile), []byte(`{"sealed":`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(filepath.Join(dir, promiseFile), []byte(`{"sealed":`), 0o600))
 	if _, err := openPromises(dir); err == nil {
 		t.Error("openPromises returned no error for a damaged file")
 	}

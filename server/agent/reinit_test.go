@@ -2,6 +2,8 @@ package agent
 
 import (
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A companion that is restarted during a clone must clone again. Otherwise the node would come back with the
@@ -9,17 +11,11 @@ import (
 func TestAReinitIsRememberedByTheNextCompanion(t *testing.T) {
 	dir := t.TempDir()
 	p, err := openPromises(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	a := &Agent{promises: p, gate: &gate{}, wake: make(chan struct{}, 1)}
-	if err := a.Reinit(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.Reinit(t.Context()))
 	next, err := openPromises(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if !next.get().CloneWanted {
 		t.Error("after a restart, the agent does not know that an operator has ordered a clone")
 	}

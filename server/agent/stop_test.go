@@ -82,9 +82,7 @@ func TestAPlannedStopLeavesNoGapInTheArchive(t *testing.T) {
 
 // The shutdown of the primary hangs. When the switchover is given up, the primary takes writes again.
 func TestThePrimaryContinuesAfterAStopThatHangs(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	var checkpointer int
 	pgtest.OK(t, n1.conn().QueryRow(pgtest.Context(t), "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'").Scan(&checkpointer))

@@ -5,23 +5,17 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stored"
 )
 
 func TestPromisesOfEarlierReleasesAreRead(t *testing.T) {
 	stored.Each(t, func(t *testing.T, files string) {
-		text, err := os.ReadFile(filepath.Join(files, promiseFile))
-		if err != nil {
-			t.Fatal(err)
-		}
+		text := must.ReadFile(t, filepath.Join(files, promiseFile))
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, promiseFile), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(filepath.Join(dir, promiseFile), text, 0o600))
 		p, err := openPromises(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		// n2 was a standby of epoch 1 and became the primary of epoch 2.
 		want := promise{Sealed: 2, Epoch: 2, Primary: "n2", PrimaryEpoch: 2, WALEpoch: 2}
 		if got := p.get(); got != want {

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // refuseGate removes the lines for replication through the socket from pg_hba.conf, as in a file
@@ -19,8 +20,7 @@ import (
 func refuseGate(t *testing.T, n *testNode) (restore func()) {
 	t.Helper()
 	path := filepath.Join(n.cfg.DataDir, "pg_hba.conf")
-	was, err := os.ReadFile(path)
-	pgtest.OK(t, err)
+	was := must.ReadFile(t, path)
 	var kept strings.Builder
 	for line := range strings.Lines(string(was)) {
 		if f := strings.Fields(line); len(f) < 2 || f[0] != "local" || f[1] != "replication" {
@@ -38,9 +38,7 @@ func refuseGate(t *testing.T, n *testNode) (restore func()) {
 // A standby whose server refuses the commit gate still answers all queries. As the primary it
 // would acknowledge no commit.
 func TestAStandbyThatRefusesTheCommitGateIsNotPromoted(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n2 := m.nodes[1]
+	m, _, n2 := foundTwo(t, async)
 	restore := refuseGate(t, n2)
 	await(t, "n2 reports the problem", func() bool {
 		r := m.report("n2")
@@ -69,8 +67,7 @@ func handMade(t *testing.T, n *testNode, conf string) *pgctl.Instance {
 	pgtest.OK(t, err)
 	pgtest.OK(t, pg.Init(ctx))
 	path := filepath.Join(n.cfg.DataDir, "postgresql.conf")
-	text, err := os.ReadFile(path)
-	pgtest.OK(t, err)
+	text := must.ReadFile(t, path)
 	own := fmt.Sprintf("port = %d\nunix_socket_directories = '%s'\nlogging_collector = off\n", n.cfg.Port, n.cfg.SocketDir)
 	pgtest.OK(t, pgctl.WriteFile(path, string(text)+own+conf))
 	startByHand(t, n)
@@ -116,8 +113,7 @@ func configuration(t *testing.T, n *testNode) map[string]string {
 	names, err := filepath.Glob(filepath.Join(n.cfg.DataDir, "*.conf"))
 	pgtest.OK(t, err)
 	for _, name := range names {
-		text, err := os.ReadFile(name)
-		pgtest.OK(t, err)
+		text := must.ReadFile(t, name)
 		files[filepath.Base(name)] = string(text)
 	}
 	return files
@@ -179,9 +175,7 @@ func TestARefusedAdoptionChangesNothing(t *testing.T) {
 }
 
 func TestAReplicaRestartedByHandStreamsAgain(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n2 := m.nodes[1]
+	_, _, n2 := foundTwo(t, async)
 	for range 3 {
 		was := n2.Report().StartedAt
 		restartByHand(t, n2)
@@ -194,9 +188,7 @@ func TestAReplicaRestartedByHandStreamsAgain(t *testing.T) {
 
 // While n1 does not hear of its replacement, an operator restarts its server.
 func TestAPrimaryRestartedByHandGivesWayToItsSuccessor(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	m.cut("n1", true)
 	restartByHand(t, n1)
 	m.failover(n2, async)
@@ -257,9 +249,7 @@ func TestTheServerOfAnotherClusterIsLeftAlone(t *testing.T) {
 
 // pg_hba.conf is changed on a running primary, and the gate notices it only when it must reconnect.
 func TestAPrimaryWhoseGateCannotReconnectIsReported(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	m, n1 := foundOne(t)
 	restore := refuseGate(t, n1)
 	n1.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_replication")
 	await(t, "n1 reports that commits wait", func() bool { return strings.Contains(m.report("n1").GateError, "commits would wait for ever") })

@@ -8,21 +8,18 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A replica is cloned from a backup whose archive has a gap after one segment, so the copy passes all checks
 // and never catches up.
 func TestACopyFromABackupThatIsBehind(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	backup := filepath.Join(filepath.Dir(n1.cfg.DataDir), "backup")
 	run := func(script string) {
 		t.Helper()
 		cmd, err := pgctl.Command(t.Context(), "/", "sh", "-ec", script, "sh", backup, n1.serverConninfo(n1.cfg.Self), n1.cfg.DataDir, n1.pg.Binaries().Dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)
 		}
@@ -50,9 +47,7 @@ func TestACopyFromABackupThatIsBehind(t *testing.T) {
 		n2.cfg.CloneCommand, n2.cfg.strandedFor = []string{"cp", "-a", backup + "/.", "%p"}, strandedFor
 		n2.start(m)
 		await(t, "n2 streams", func() bool { return n2.Report().Streaming })
-		if err := n2.Reinit(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, n2.Reinit(t.Context()))
 		await(t, "n2 has the backup", func() bool { p := n2.promises.get(); return p.CatchUp.LSN != 0 && !p.CloneWanted })
 	}
 

@@ -10,9 +10,7 @@ import (
 
 // A delayed standby starts no walreceiver while its replay waits, so its companion receives the WAL.
 func TestLogicalSubscribersDoNotWaitForTheStandInOfADelayedStandby(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	k := &slotKeeper{a: n1.Agent}
 	await(t, "subscribers wait for n2", func() bool { return k.flushed()["n2"] != 0 })
 	n2.halt()

@@ -71,9 +71,7 @@ func (n *testNode) commits(count int) time.Duration {
 // In async mode commits wait only for the lease. When the lease ends, new commits wait at once.
 // The next lease releases them.
 func TestCommitsWaitForTheLease(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	t.Logf("FIGURES a commit through the gate: %v", n1.commits(200))
 
@@ -134,9 +132,7 @@ func TestAFrozenCompanionConfirmsNothingWhenItContinues(t *testing.T) {
 
 // A commit returns when a standby of the set has flushed it, and waits while there is none.
 func TestCommitsWaitForAStandbyOfTheSet(t *testing.T) {
-	m := newCluster(t, "n1", "n2", "n3")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2, _ := foundThree(t)
 	n1.exec("CREATE TABLE t (i int)")
 	changed := n1.Changed()
 	m.setGate(semisync("n2"))
@@ -159,9 +155,7 @@ func TestCommitsWaitForAStandbyOfTheSet(t *testing.T) {
 // While the primary's companion is away, the relay of another node connects to the primary's own
 // walsender. The confirmations of that relay do not count for commits.
 func TestTheRelayOfAnotherNodeReleasesNoCommits(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	n1.halt()
 	await(t, "n2's relay is at the primary itself", func() bool {
@@ -199,9 +193,7 @@ func TestRelaxedFencingAllowsCommitsWithoutTheCompanion(t *testing.T) {
 // A standby's relay was away for so long that the standby connected to the primary itself. It must
 // return to its relay, because only this relay reports its position to the primary's commit gate.
 func TestAStandbyReturnsToItsOwnRelay(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	n2.halt()
 	conn := n1.conn()
@@ -226,9 +218,7 @@ func TestAStandbyReturnsToItsOwnRelay(t *testing.T) {
 
 // A user removes the gate with ALTER SYSTEM, which overrides the companion's settings.
 func TestAGateRemovedByHandIsRestored(t *testing.T) {
-	m := newCluster(t, "n1")
-	m.found(async)
-	n1 := m.nodes[0]
+	_, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("ALTER SYSTEM SET synchronous_standby_names = ''")
 	n1.exec("SELECT pg_reload_conf()")

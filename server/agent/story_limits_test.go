@@ -11,9 +11,7 @@ import (
 // The primary was restarted with a higher limit than its standby has. PostgreSQL then pauses the replay on the
 // standby until that is restarted too.
 func TestAStandbyWithALowerLimitThanThePrimaryIsRestarted(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(semisync("n2"))
-	n1, n2 := m.nodes[0], m.nodes[1]
+	_, n1, n2 := foundTwo(t, semisync("n2"))
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("ALTER SYSTEM SET max_connections = 150")
 	pgtest.OK(t, n1.pg.Stop(context.Background(), pgctl.Fast))

@@ -12,9 +12,7 @@ import (
 // The primary crashes and its standby takes over. The old primary becomes a standby without
 // pg_rewind.
 func TestACrashedPrimaryIsReplacedAndComesBack(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(semisync("n2"))
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, semisync("n2"))
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("INSERT INTO t SELECT generate_series(1, 100)")
 

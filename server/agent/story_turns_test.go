@@ -122,9 +122,7 @@ func (m *cluster) wantRows(primary *testNode, want int) {
 // A standby may be busy when it is to be promoted, for example with a new WAL segment. The
 // promotion waits until the standby has flushed the WAL that its companion holds for it.
 func TestAPromotionWaitsForAStandbyThatIsSlowToFlush(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (id int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
 	var receiver int
@@ -189,9 +187,7 @@ func TestTwoNodesSwitchOverAndBack(t *testing.T) {
 // A switchover is given up after the old primary has stopped. The old primary continues on its
 // timeline.
 func TestTheOldPrimaryContinuesAfterAFailedSwitchover(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	epoch := m.fence()
 	m.stopPrimary(n1, epoch)
@@ -311,9 +307,7 @@ func TestAPrimaryIsStartedAgainWhenNobodyTakesOver(t *testing.T) {
 		"a stop by hand": func(i *pgctl.Instance) error { return i.Stop(context.Background(), pgctl.Fast) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newCluster(t, "n1", "n2")
-			m.found(semisync("n2"))
-			n1, n2 := m.nodes[0], m.nodes[1]
+			m, n1, n2 := foundTwo(t, semisync("n2"))
 			n1.exec("CREATE TABLE t (i int)")
 			n1.exec("INSERT INTO t VALUES (1)")
 			began := time.Now()
@@ -334,9 +328,7 @@ func TestAPrimaryIsStartedAgainWhenNobodyTakesOver(t *testing.T) {
 
 // The servers keep running while their companions restart, and are adopted as they are.
 func TestServersOutliveTheirCompanions(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(semisync("n2"))
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, semisync("n2"))
 	n1.exec("CREATE TABLE t (i int)")
 	one, two := n1.pg.PID(), n2.pg.PID()
 	for _, n := range m.nodes {
@@ -396,9 +388,7 @@ func (m *cluster) promoteWith(n *testNode, epoch failover.Epoch, from *testNode,
 // The primary of a closed epoch may still write. A standby that has sealed the epoch does not
 // connect to it, even if its relay is away or it is started for a promotion.
 func TestASealedStandbyForgetsTheOldPrimary(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	way := fmt.Sprintf("port=%s,%s ", portOf(t, n2.member.Companion), portOf(t, n1.member.Postgres))
 	knows := func() bool {
 		settings, err := n2.pg.Settings()
@@ -490,9 +480,7 @@ func TestWALOfACrashedPrimaryIsFetchedFromItsCompanion(t *testing.T) {
 // A promotion ends too late, and another node is promoted in the next epoch. Both timelines have
 // the same number and the same switch point.
 func TestAPrimaryThatNeverBecameReadyIsCloned(t *testing.T) {
-	m := newCluster(t, "n1", "n2", "n3")
-	m.found(async)
-	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
+	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t (i int)")
 	for _, n := range []*testNode{n2, n3} {
 		await(t, n.member.Name+" has the table", func() bool { return n.count("t") == 0 })
@@ -538,9 +526,7 @@ func TestAPrimaryThatNeverBecameReadyIsCloned(t *testing.T) {
 // like those of a primary on the old timeline. Its companion has crashed too, and does not have the
 // log yet.
 func TestAPromotionInterruptedByACrashIsRepeated(t *testing.T) {
-	m := newCluster(t, "n1", "n2", "n3")
-	m.found(async)
-	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
+	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t AS SELECT generate_series(1, 100) i")
 	for _, n := range []*testNode{n2, n3} {
 		await(t, n.member.Name+" has the rows", func() bool { return n.count("t") == 100 })
@@ -568,9 +554,7 @@ func TestAPromotionInterruptedByACrashIsRepeated(t *testing.T) {
 // A user has promoted a standby by hand. It is on a timeline that the cluster does not know, and is
 // left alone until an operator requests a clone. The old data is kept.
 func TestAStandbyPromotedByHandIsClonedOnlyOnRequest(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
 	n2.exec("SELECT pg_promote(wait => false)")
@@ -596,9 +580,7 @@ func (m *cluster) writeWhileAway(standby, primary *testNode, write func()) {
 
 // A standby was away for longer than the primary keeps WAL. It is cloned again without an operator.
 func TestAStandbyWhoseWALWasRemovedIsCloned(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
 	n1.keepNoWAL()
@@ -623,9 +605,7 @@ func TestAStandbyWhoseWALWasRemovedIsCloned(t *testing.T) {
 // A standby crashes within a WAL segment while the primary continues. The unused rest of its
 // segment file must not be taken for WAL.
 func TestAStandbyThatCrashedWithinASegmentComesBack(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
 	m.writeWhileAway(n2, n1, func() {
@@ -646,9 +626,7 @@ func TestAStandbyThatCrashedWithinASegmentComesBack(t *testing.T) {
 // received position. Until the replay is complete, it has no position in an election, because it
 // may hold the only copy of a commit.
 func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
 	n2.exec("ALTER SYSTEM SET recovery_min_apply_delay = '1h'")
@@ -690,9 +668,7 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 // The WAL files of a server are missing. It is cloned again, and the old directory is kept. Until
 // then it has no position in an election.
 func TestAServerWithUnreadableWALIsCloned(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t AS SELECT generate_series(1, 10) i")
 	m.cut("n2", true)
 	pgtest.OK(t, n2.pg.Kill())

@@ -28,9 +28,7 @@ func (n *testNode) keepNoWAL() {
 
 // The relay of the primary falls behind while checkpoints run, and wal_keep_size keeps nothing.
 func TestCheckpointsKeepTheWALThatTheRelayHasNotRead(t *testing.T) {
-	m := newCluster(t, "n1", "n2")
-	m.found(async)
-	n1, n2 := m.nodes[0], m.nodes[1]
+	_, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("ALTER SYSTEM SET wal_keep_size = 0")
 	n1.exec("SELECT pg_reload_conf()")

@@ -16,9 +16,7 @@ import (
 // A standby is started while the primary has a transaction with more than 64 subtransactions. The
 // standby accepts no connections, and must still follow when the primary is replaced.
 func TestAStandbyThatAcceptsNoConnectionsFollowsTheNewPrimary(t *testing.T) {
-	m := newCluster(t, "n1", "n2", "n3")
-	m.found(async)
-	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
+	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t (a int)")
 	open := n1.conn()
 	for _, sql := range []string{"BEGIN", `DO $$ BEGIN FOR i IN 1..100 LOOP BEGIN
@@ -41,9 +39,7 @@ func TestAStandbyThatAcceptsNoConnectionsFollowsTheNewPrimary(t *testing.T) {
 // A standby whose configuration has an error loads no new settings. It still follows another
 // primary, and can be promoted.
 func TestAStandbyWithAWrongLineInItsConfigurationIsPromoted(t *testing.T) {
-	m := newCluster(t, "n1", "n2", "n3")
-	m.found(async)
-	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
+	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t (a int)")
 	m.awaitSame(n1)
 	file := filepath.Join(n2.cfg.DataDir, "postgresql.conf")
@@ -64,9 +60,7 @@ func TestAStandbyWithAWrongLineInItsConfigurationIsPromoted(t *testing.T) {
 // The primary hangs while a standby is copied from it. The copy is ended, and the standby is
 // copied from the next primary.
 func TestACopyOfAFrozenPrimaryIsGivenUp(t *testing.T) {
-	m := newCluster(t, "n1", "n2", "n3")
-	m.found(async)
-	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
+	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t AS SELECT generate_series(1, 1000000)") // so that the copy takes a while
 	conn := n1.conn()
 	pgtest.OK(t, n3.Reinit(t.Context()))

@@ -3,22 +3,18 @@ package api_test
 import (
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
 )
 
 func TestDocsNameEveryRouteCodeAndMetric(t *testing.T) {
-	text, err := os.ReadFile("../../docs/api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	docs := string(text)
+	docs := string(must.ReadFile(t, "../../docs/api.md"))
 	var names []string
 	for _, route := range api.Routes() {
 		_, path, _ := strings.Cut(route, " ")
@@ -49,10 +45,7 @@ func TestDocsNameEveryRouteCodeAndMetric(t *testing.T) {
 
 // The checks that docs/api.md shows for HAProxy succeed, with and without certificates.
 func TestHAProxyExampleSucceeds(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	docs := must.ReadFile(t, "../../docs/api.md")
 	check := regexp.MustCompile(`(?m)^    option httpchk (\w+) (\S+)\n    http-check expect status 200$`).FindStringSubmatch(string(docs))
 	if check == nil {
 		t.Fatal("docs/api.md has no example for HAProxy")
@@ -67,13 +60,9 @@ func TestHAProxyExampleSucceeds(t *testing.T) {
 	}
 	for _, url := range []string{plain.URL, url} {
 		req, err := http.NewRequestWithContext(t.Context(), check[1], url+check[2], nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		res, err := secure.Client().Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		res.Body.Close()
 		if res.StatusCode != http.StatusOK {
 			t.Errorf("%s %s = %s, want 200", check[1], req.URL, res.Status)
@@ -83,10 +72,7 @@ func TestHAProxyExampleSucceeds(t *testing.T) {
 
 // docs/security.md says who may use each route, and names every file with a credential.
 func TestSecurityPageNamesEveryRouteAndCredential(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	docs := must.ReadFile(t, "../../docs/security.md")
 	names := []string{"token_file", "read_token_file", "ca.key", "node.key", "client.key", "pgpass", "/peer/…"}
 	for _, route := range api.Routes() {
 		_, path, _ := strings.Cut(route, " ")

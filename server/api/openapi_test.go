@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
@@ -24,13 +25,9 @@ import (
 func openAPI(t *testing.T) *openapi.Description {
 	t.Helper()
 	text, err := io.ReadAll(ask(api.New(api.Config{Cluster: apifake.New("n1")}), http.MethodGet, "/openapi.json", "").Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	d, err := openapi.Parse(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return d
 }
 
@@ -133,9 +130,7 @@ const restartBody = `{"node": "n3", "all": false, "pending": false, "in_place": 
 func check(t *testing.T, d *openapi.Description, path string, resp *http.Response) {
 	t.Helper()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for _, fault := range d.CheckAnswer(resp.Request.Method, path, resp, text) {
 		t.Errorf("%s %s: %s", resp.Request.Method, resp.Request.URL, fault)
 	}

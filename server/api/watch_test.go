@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/memnet"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
 	"github.com/heliosdb/helios/topology"
@@ -55,9 +56,7 @@ func listen(tb testing.TB, dial func(context.Context, string, string) (net.Conn,
 	tb.Helper()
 	client := &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + addr + "/v1/watch" + query)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must.OK(tb, err)
 	tb.Cleanup(func() { resp.Body.Close() })
 	return &stream{resp: resp, lines: bufio.NewReader(resp.Body)}
 }
@@ -146,9 +145,7 @@ func TestListenerGetsLinesAsDescribed(t *testing.T) {
 		serve(t, api.New(api.Config{Cluster: apifake.New("n1")}), mem.Listen(addr))
 		s := listen(t, mem.DialContext, addr, "")
 		line, err := s.lines.ReadBytes('\n')
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		for _, fault := range d.CheckAnswer(http.MethodGet, "/v1/watch", s.resp, line) {
 			t.Error(fault)
 		}
@@ -177,9 +174,7 @@ func TestSlowClientGetsTheNewestBulletin(t *testing.T) {
 		h := api.New(api.Config{Cluster: c})
 		serve(t, h, mem.Listen(addr))
 		conn, err := mem.DialContext(t.Context(), "tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		defer conn.Close()
 		fmt.Fprintf(conn, "GET /v1/watch HTTP/1.1\r\nHost: n1\r\n\r\n")
 		for range 1000 {
@@ -187,9 +182,7 @@ func TestSlowClientGetsTheNewestBulletin(t *testing.T) {
 			c.Publish(changeHold)
 		}
 		resp, err := http.ReadResponse(bufio.NewReaderSize(conn, 16), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		s := &stream{resp: resp, lines: bufio.NewReaderSize(resp.Body, 16)}
 		for lines := 1; ; lines++ {
 			if b := s.next(t); b.Seq == 1100 {
@@ -208,9 +201,7 @@ func TestStreamEndsWhenItsClientDoesNotRead(t *testing.T) {
 		h := api.New(api.Config{Cluster: apifake.New("n1"), WriteTimeout: 5 * time.Second})
 		serve(t, h, mem.Listen(addr))
 		conn, err := mem.DialContext(t.Context(), "tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		defer conn.Close()
 		fmt.Fprintf(conn, "GET /v1/watch HTTP/1.1\r\nHost: n1\r\n\r\n")
 		if _, err := http.ReadResponse(bufio.NewReaderSize(conn, 16), nil); err != nil {
@@ -252,9 +243,7 @@ func TestHeartbeatMayExceedTheWriteTimeoutOverHTTP2(t *testing.T) {
 		client := &http.Client{Transport: &http.Transport{DialContext: mem.DialContext, Protocols: &http2}}
 		defer client.CloseIdleConnections()
 		resp, err := client.Get("http://" + addr + "/v1/watch?heartbeat=3s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		defer resp.Body.Close()
 		s := &stream{resp: resp, lines: bufio.NewReader(resp.Body)}
 		for range 5 {
@@ -373,9 +362,7 @@ func publishAndRead(tb testing.TB, c *apifake.Cluster, streams []*stream) time.D
 func overTCP(tb testing.TB, c *apifake.Cluster, listeners int) []*stream {
 	tb.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must.OK(tb, err)
 	serve(tb, api.New(api.Config{Cluster: c}), l)
 	var streams []*stream
 	for range listeners {

@@ -1,12 +1,12 @@
 package config_test
 
 import (
-	"os"
 	"regexp"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/lint"
 	"github.com/heliosdb/helios/internal/testkit/lint/readme"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/config"
 )
 
@@ -22,10 +22,7 @@ func TestDocumentationListsEveryKey(t *testing.T) {
 // In async mode, a primary that is cut off acknowledges commits until its lease ends, and no standby
 // gets them.
 func TestDocumentationSaysWhatAPartitionLoses(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/configuration.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	docs := must.ReadFile(t, "../../docs/configuration.md")
 	if !regexp.MustCompile("(?m)^- In `async`, a primary that is cut off .*lease").Match(docs) {
 		t.Error("docs/configuration.md does not say that a partition loses the commits of a lease in async mode")
 	}

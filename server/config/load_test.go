@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // load combines a command line, an environment and a file. If file is "", no file is used.
@@ -17,10 +18,7 @@ func load(t *testing.T, args string, environ []string, file string) (*Effective,
 	fs := flag.NewFlagSet("test", flag.ContinueOnError)
 	l := Register(fs)
 	if file != "" {
-		name := filepath.Join(t.TempDir(), "helios.conf")
-		if err := os.WriteFile(name, []byte(file), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		name := must.TempFile(t, "helios.conf", file)
 		args += " --config " + name
 	}
 	if err := fs.Parse(strings.Fields(args)); err != nil {
@@ -59,9 +57,7 @@ func TestPrecedenceIsFlagEnvironmentFileDefault(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e, err := load(t, tt.args, tt.environ, tt.file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			got := e.setting(t, "lease")
 			if e.Config.Settings.Lease != tt.want || got.From != tt.from || !strings.HasSuffix(got.Where, tt.where) {
 				t.Errorf("lease is %v from %s at %q, want %v from %s at %q", e.Config.Settings.Lease, got.From, got.Where, tt.want, tt.from, tt.where)
@@ -72,9 +68,7 @@ func TestPrecedenceIsFlagEnvironmentFileDefault(t *testing.T) {
 
 func TestPrintedSettingsCanBeUsedAsAFile(t *testing.T) {
 	first, err := load(t, "--name n1 --pgdata /x/y --join h1:1,h2:2 --zone a'b --replication_mode semisync --k 2 --witness=off", nil, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var file strings.Builder
 	for _, s := range first.Settings {
 		file.WriteString(s.Line() + "\n")
@@ -102,9 +96,7 @@ func TestDerivedDefaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e, err := load(t, "--name n1 "+tt.args, nil, "")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			if c := e.Config; c.State != tt.state || c.Advertise != tt.advertise || c.Postgres != tt.postgres {
 				t.Errorf("state %q, advertise %q, postgres %q; want %q, %q, %q", c.State, c.Advertise, c.Postgres, tt.state, tt.advertise, tt.postgres)
 			}
@@ -189,9 +181,7 @@ func TestProbableMistakesCauseWarnings(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e, err := load(t, "--name n1 --pgdata /x "+tt.args, tt.environ, "")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			if got := strings.Join(e.Warnings, "\n"); got != tt.want {
 				t.Errorf("warnings are %q, want %q", got, tt.want)
 			}
@@ -201,9 +191,7 @@ func TestProbableMistakesCauseWarnings(t *testing.T) {
 
 func TestMemberHasTheNodesSettings(t *testing.T) {
 	e, err := load(t, "--name n1 --pgdata /x --zone z --priority 3 --nosync --nocandidate", nil, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	want := failover.Member{Name: "n1", Companion: "127.0.0.1:7101", Postgres: "127.0.0.1:5432", Zone: "z", Priority: 3, NoCandidate: true, NoSync: true}
 	if got := e.Config.Member(); got != want {
 		t.Errorf("Member() = %+v, want %+v", got, want)
@@ -226,9 +214,7 @@ func TestTokenFileHasOneWordAndIsNotPublic(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "token")
-			if err := os.WriteFile(file, []byte(tt.content), tt.mode); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, os.WriteFile(file, []byte(tt.content), tt.mode))
 			token, err := ReadToken(file)
 			if tt.want == "" && (err != nil || token != "secret") || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
 				t.Errorf("ReadToken = %q, %v, want secret or %q", token, err, tt.want)

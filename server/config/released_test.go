@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"flag"
 	"maps"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/released"
 	"github.com/heliosdb/helios/server/config"
 )
@@ -38,10 +37,7 @@ func TestReleasedSettingsStay(t *testing.T) {
 			now[s.Where] = s.Name
 		}
 	}
-	file := filepath.Join(t.TempDir(), "helios.conf")
-	if err := os.WriteFile(file, []byte("priority = 7\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := must.TempFile(t, "helios.conf", "priority = 7\n")
 	for _, s := range loadSettings(t, []string{"HELIOS_CONFIG=" + file}) {
 		if s.From == config.FromFile {
 			now["HELIOS_CONFIG"] = "file with settings"

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stored"
 )
 
@@ -32,13 +33,9 @@ func TestFilesOfEarlierReleasesAreReadTheSame(t *testing.T) {
 	stored.Each(t, func(t *testing.T, files string) {
 		fs := flag.NewFlagSet("test", flag.ContinueOnError)
 		l := Register(fs)
-		if err := fs.Parse([]string{"--config", filepath.Join(files, "helios.conf")}); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, fs.Parse([]string{"--config", filepath.Join(files, "helios.conf")}))
 		e, err := l.Load(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if !reflect.DeepEqual(e.Config, want) {
 			t.Errorf("the file results in\n%+v, want\n%+v", e.Config, want)
 		}

@@ -80,13 +80,9 @@ func TestEveryCompanionIsQueried(t *testing.T) {
 func TestFilesOfThisMachineAreChecked(t *testing.T) {
 	dir := t.TempDir()
 	r := certs.Request{Dir: filepath.Join(dir, "ca"), Name: "n1", Hosts: []string{"n1"}, Days: 3, Now: time.Now()}
-	if err := certs.Init(r); err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, certs.Init(r))
 	home, err := certs.Node(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, err)
 	wanted := request(noCompanion(t))
 	wanted.PGData, wanted.State, wanted.Certs = dir, filepath.Join(dir, "not/yet/there"), home
 	p := look(t.Context(), wanted)
@@ -112,9 +108,7 @@ func TestServersAreCheckedOverSQL(t *testing.T) {
 		"SELECT pg_create_physical_replication_slot('full', true)", "SELECT pg_create_physical_replication_slot('idle', true)",
 		"SELECT pg_switch_wal()", "CREATE TABLE t()", "SELECT pg_switch_wal()", "CREATE TABLE u()", "SELECT pg_switch_wal()", "CHECKPOINT",
 	} {
-		if err := n.Exec(t.Context(), sql); err != nil {
-			t.Fatal(err)
-		}
+		pgtest.OK(t, n.Exec(t.Context(), sql))
 	}
 	wanted := request(noCompanion(t))
 	wanted.Servers = []string{n.Addr()}

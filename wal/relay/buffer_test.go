@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -35,9 +36,7 @@ var walRows = func() (rows [256][256]byte) {
 func newTestBuffer(t *testing.T, size int64) *Buffer {
 	t.Helper()
 	b, err := NewBuffer(size)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(b.Close)
 	return b
 }
@@ -46,9 +45,7 @@ func fillBuffer(t *testing.T, b *Buffer, at wal.LSN, n int, branch byte) {
 	t.Helper()
 	for n > 0 {
 		piece := min(n, 100_000)
-		if err := b.Append(at, walAt(at, piece, branch)); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, b.Append(at, walAt(at, piece, branch)))
 		at += wal.LSN(piece)
 		n -= piece
 	}
@@ -104,9 +101,7 @@ func TestBufferSizeIsLimited(t *testing.T) {
 		if errors.Is(err, ErrBehind) {
 			break
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 	}
 	fresh := b.Reader(b.Tail())
 	defer fresh.Close()
@@ -170,13 +165,9 @@ func TestTruncateDropsABranch(t *testing.T) {
 	before := b.Reader(fork - 77)
 	defer before.Close()
 	old, err := before.Next(64 << 10)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	want := walAt(fork-77, len(old), 1)
-	if err := b.Truncate(fork); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, b.Truncate(fork))
 	fillBuffer(t, b, fork, 1<<20, 2)
 	if !bytes.Equal(old, want) {
 		t.Error("Truncate changed bytes that a reader had received")
@@ -239,34 +230,27 @@ func TestConcurrentReadersGetCorrectBytes(t *testing.T) {
 	fillBuffer(t, b, start, 1, 0)
 	stop := make(chan struct{})
 	var readers sync.WaitGroup
-	errs := make(chan error, 64)
 	for i := range 8 {
-		readers.Go(func() { errs <- watchBuffer(b, uint64(i), stop) })
+		readers.Go(func() {
+			if err := watchBuffer(b, uint64(i), stop); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 3000 {
 		n := 1 + rnd.IntN(20_000)
-		if err := b.Append(b.Head(), walAt(b.Head(), n, 0)); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, b.Append(b.Head(), walAt(b.Head(), n, 0)))
 		if rnd.IntN(100) == 0 {
 			back := wal.LSN(rnd.IntN(300_000))
 			if at := b.Head() - back; at > b.Tail() {
-				if err := b.Truncate(at); err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, b.Truncate(at))
 			}
 		}
 	}
 	close(stop)
 	b.wake()
 	readers.Wait()
-	close(errs)
-	for err := range errs {
-		if err != nil {
-			t.Error(err)
-		}
-	}
 }
 
 // watchBuffer reads and checks what arrives, until the channel stop is closed.
@@ -317,9 +301,7 @@ func TestReadingAndAppendingDoNotAllocate(t *testing.T) {
 	}
 	data := make([]byte, 8192)
 	if n := testing.AllocsPerRun(1000, func() {
-		if err := b.Append(b.Head(), data); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, b.Append(b.Head(), data))
 	}); n > 0.1 {
 		t.Errorf("Append allocates %v times, want 0", n)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -71,33 +72,26 @@ func TestReaderNeverMixesBranches(t *testing.T) {
 	fillBuffer(t, b, start, 1000, 0)
 	var stop atomic.Bool
 	var readers sync.WaitGroup
-	errs := make(chan error, 8)
 	for i := range 4 {
-		readers.Go(func() { errs <- w.watch(b, uint64(i), &stop) })
+		readers.Go(func() {
+			if err := w.watch(b, uint64(i), &stop); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for range rounds {
 		at := b.Head() - wal.LSN(rnd.IntN(200))
 		branch := w.fork(at)
-		if err := b.Truncate(at); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, b.Truncate(at))
 		for range 2 {
 			n := 1 + rnd.IntN(200)
-			if err := b.Append(b.Head(), walAt(b.Head(), n, branch)); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, b.Append(b.Head(), walAt(b.Head(), n, branch)))
 		}
 		w.done.Add(1)
 	}
 	stop.Store(true)
 	readers.Wait()
-	close(errs)
-	for err := range errs {
-		if err != nil {
-			t.Error(err)
-		}
-	}
 }
 
 // watch reads near the head without a pause.

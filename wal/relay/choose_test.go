@@ -8,8 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/heliosdb/helios/wal"
 )
 
 // vanish takes the origin's host off the network: connection attempts get no answer.
@@ -23,7 +21,7 @@ func TestFailoverDoesNotWaitForUnreachableHost(t *testing.T) {
 		n := newMemNet()
 		a, b := newOrigin(t, n, 1), newOrigin(t, n, 1)
 		r := runRelay(t, n, nil, a, b)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		s := newStandby(t, n, r.addr, "s1", fromStart)
 		for _, step := range []struct{ goes, stays *origin }{{a, b}, {b, a}, {a, b}} {
 			head := step.goes.write(70_000)
 			await(t, "all WAL at the standby", s.has(1, head))

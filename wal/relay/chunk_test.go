@@ -3,6 +3,7 @@ package relay
 import (
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -14,9 +15,7 @@ func TestReleasedChunksAreReused(t *testing.T) {
 		var lent []*chunk
 		for i := range all {
 			c, err := p.get(wal.LSN(i) * chunkSize)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			c.data[0], c.data[chunkSize-1] = byte(i), byte(i)
 			lent = append(lent, c)
 		}
@@ -35,9 +34,7 @@ func TestReleasedChunksAreReused(t *testing.T) {
 func TestArenaIsReturnedWithItsLastChunk(t *testing.T) {
 	p := &chunkPool{}
 	c, err := p.get(0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	c.data[7] = 7
 	p.drain()
 	if len(p.arenas) != 1 || c.data[7] != 7 {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -264,17 +265,14 @@ func TestPeersAtTheSamePositionShareAFrame(t *testing.T) {
 func TestFrameCacheIsSafeForConcurrentUse(t *testing.T) {
 	c := newFrameCache(new(counter))
 	var peers sync.WaitGroup
-	errs := make(chan error, 16)
 	for i := range 16 {
-		peers.Go(func() { errs <- readFrames(c, uint64(i)) })
+		peers.Go(func() {
+			if err := readFrames(c, uint64(i)); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 	peers.Wait()
-	close(errs)
-	for err := range errs {
-		if err != nil {
-			t.Error(err)
-		}
-	}
 	if n := len(c.frames); n > cachedFrames || n != len(c.order) {
 		t.Errorf("the cache has %d frames and %d keys, want equal numbers up to %d", n, len(c.order), cachedFrames)
 	}
@@ -322,20 +320,14 @@ func TestFramesAreRequestedFromRelaysOnly(t *testing.T) {
 func TestFrameIsReadIntoTheBuffer(t *testing.T) {
 	for name, at := range map[string]wal.LSN{"inside a chunk": chunkSize + 5, "in two chunks": 2*chunkSize - 1000} {
 		for _, lz4 := range []bool{false, true} {
-			b, err := NewBuffer(MinBufferSize)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer b.Close()
+			b := newTestBuffer(t, MinBufferSize)
 			data := compressible(5000, 5, 9)
 			m := body(t, appendFrame(nil, frameHead{start: at, end: at + 5000, lz4: lz4}, data))
 			take := func() error {
 				var r frameReader
 				in := bytes.NewReader(m)
 				f, err := r.begin(in, len(m))
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				return r.appendTo(b, in, f)
 			}
 			m[len(m)-1] ^= 1

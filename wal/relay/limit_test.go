@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -14,9 +15,7 @@ func TestARelayTakesNoTimelineBeyondItsLimit(t *testing.T) {
 		o := newOrigin(t, n, 1)
 		r := runRelay(t, n, nil, o)
 		sources := r.sources.Load().configs
-		if err := r.SetSourceUpTo(sources, 1); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, r.SetSourceUpTo(sources, 1))
 		fork := o.write(10_000)
 		await(t, "the WAL of timeline 1", func() bool { return r.buffer.Head() == fork })
 		o.promote(2, fork)
@@ -25,9 +24,7 @@ func TestARelayTakesNoTimelineBeyondItsLimit(t *testing.T) {
 		if got, want := r.replicator.Position(), (wal.Position{Timeline: 1, LSN: fork}); got != want {
 			t.Errorf("the relay is at %s, want still %s", got, want)
 		}
-		if err := r.SetSourceUpTo(sources, 2); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, r.SetSourceUpTo(sources, 2))
 		await(t, "the WAL of timeline 2", func() bool { return r.replicator.Position() == wal.Position{Timeline: 2, LSN: end} })
 	})
 }

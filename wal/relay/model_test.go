@@ -8,8 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -122,9 +120,7 @@ func (m *model) failover() {
 	}
 	m.now = next
 	m.all = append(m.all, next)
-	if err := m.relays[0].SetSource([]*pgconn.Config{m.net.config(m.t, next.l.Addr(), "")}); err != nil {
-		m.t.Fatal(err)
-	}
+	m.relays[0].switchTo(next)
 }
 
 // settle waits until all subscribers have caught up, and checks them.
@@ -142,7 +138,7 @@ func (m *model) settle() {
 	m.checkSpool(head)
 	for _, s := range m.subs {
 		if s.name == "s1" {
-			await(m.t, "the confirmation of s1", func() bool { return get(m.now, func() wal.LSN { return m.now.told["relay"].Flush }) == head })
+			await(m.t, "the confirmation of s1", func() bool { return toldBy(m.now).Flush == head })
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -424,12 +425,18 @@ type testRelay struct {
 	restart func() *testRelay
 }
 
-// testLog writes log messages to the test's log.
-type testLog struct{ t *testing.T }
+// switchTo makes o the relay's only source.
+func (r *testRelay) switchTo(o *origin) {
+	o.t.Helper()
+	must.OK(o.t, r.SetSource([]*pgconn.Config{o.net.config(o.t, o.l.Addr(), "")}))
+}
 
-func (l testLog) Write(p []byte) (int, error) {
-	l.t.Logf("%s", p)
-	return len(p), nil
+// newChain starts an origin, a relay with that source, and the standby s1 of that relay.
+func newChain(t *testing.T, n *memNet, change func(*Config)) (*origin, *testRelay, *standby) {
+	t.Helper()
+	o := newOrigin(t, n, 1)
+	r := runRelay(t, n, change, o)
+	return o, r, newStandby(t, n, r.addr, "s1", fromStart)
 }
 
 // runRelay runs a relay with these sources until the test ends.
@@ -451,14 +458,12 @@ func runRelayAt(t *testing.T, l *memListener, change func(*Config), sources ...*
 	t.Helper()
 	cfg := DefaultConfig()
 	cfg.Name, cfg.Source, cfg.BufferSize, cfg.LagProbe = "relay", sources, MinBufferSize, -1
-	cfg.Log = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelInfo}))
+	cfg.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 	if change != nil {
 		change(&cfg)
 	}
 	r, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	tr := &testRelay{Relay: r, addr: l.Addr()}
 	tr.restart = func() *testRelay {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -128,9 +129,7 @@ func branchOf(t *testing.T, now wal.Timeline, lines ...string) *branch {
 		file = []byte(strings.Join(lines, "\n") + "\n")
 	}
 	b, err := newBranch(replication.Identity{System: "1", Timeline: now, SegmentSize: 1 << 20}, file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return b
 }
 
@@ -220,9 +219,7 @@ func TestReadDoesNotChangeCopiesOfTheBranch(t *testing.T) {
 	old := branchOf(t, 2, "1 0/500000 x")
 	files := maps.Clone(old.files)
 	next := *old
-	if err := next.read(3, []byte("1 0/500000 x\n2 0/600000 x\n")); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, next.read(3, []byte("1 0/500000 x\n2 0/600000 x\n")))
 	if old.timeline() != 2 || len(old.spans) != 2 || len(old.files) != len(files) {
 		t.Errorf("the original branch was changed to %+v", old)
 	}
@@ -310,9 +307,7 @@ type ackTest struct {
 func newAckTest(t *testing.T, policy string) ackTest {
 	t.Helper()
 	p, err := ParsePolicy(policy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	b := newTestBuffer(t, MinBufferSize)
 	fillBuffer(t, b, 1000, 9000, 0)
 	return ackTest{t, NewReplicator(b, 1, p)}
@@ -365,13 +360,9 @@ func TestConfirmationsOnOldTimelineDoNotCount(t *testing.T) {
 	s := a.stream("s1", 1, 9000)
 	a.confirm(s, 8000)
 	a.want("on the current timeline", 8000)
-	if err := a.r.Advance(2, 7000); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.r.Advance(2, 7000))
 	a.want("right after the switch", 0)
-	if err := a.r.Buffer().Append(7000, walAt(7000, 5000, 1)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.r.Buffer().Append(7000, walAt(7000, 5000, 1)))
 	a.confirm(s, 9000)
 	a.want("a session on the old timeline", 0)
 	s.end()
@@ -438,12 +429,8 @@ func TestSpoolCountsOnCurrentTimelineOnly(t *testing.T) {
 	a := newAckTest(t, "receipt")
 	a.r.spool(wal.Position{Timeline: 1, LSN: 8000})
 	a.want("flushed", 8000)
-	if err := a.r.Advance(2, 7000); err != nil {
-		t.Fatal(err)
-	}
-	if err := a.r.Buffer().Append(7000, walAt(7000, 5000, 1)); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, a.r.Advance(2, 7000))
+	must.OK(t, a.r.Buffer().Append(7000, walAt(7000, 5000, 1)))
 	a.want("flushed WAL that was dropped", 7000)
 	a.r.spool(wal.Position{Timeline: 1, LSN: 9000}) // the flush began before the switch
 	a.want("a later flush of dropped WAL", 7000)
@@ -481,9 +468,7 @@ func TestQuorumHoldsForRandomEvents(t *testing.T) {
 				subs = slices.Delete(subs, i, i+1)
 			case x == 2 && rnd.IntN(3) == 0:
 				timeline++
-				if err := a.r.Advance(timeline, 10_000); err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, a.r.Advance(timeline, 10_000))
 				clear(best)
 			case x < 6:
 				n := subs[rnd.IntN(len(subs))]

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // A recordingListener also sends each accepted connection to a channel.
@@ -36,13 +37,9 @@ func relayOnLoopback(t *testing.T) recordingListener {
 	cfg.Source, cfg.BufferSize, cfg.Zstd = []*pgconn.Config{n.config(t, newOrigin(t, n, 1).l.Addr(), "")}, MinBufferSize, new(countingCodec)
 	cfg.Log = slog.New(slog.DiscardHandler)
 	r, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	socket, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	l := recordingListener{socket, make(chan net.Conn, 10)}
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -61,9 +58,7 @@ func unsentLimit(t *testing.T, conn net.Conn) (limit int) {
 	if err == nil {
 		raw.Control(func(fd uintptr) { limit, err = syscall.GetsockoptInt(int(fd), syscall.IPPROTO_TCP, notSentLowat) })
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return limit
 }
 
@@ -80,13 +75,9 @@ func TestOnlyAStreamWithZstdLimitsItsUnsentBytes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := relayOnLoopback(t)
 			cfg, err := pgconn.ParseConfig("postgres://repl@" + l.Addr().String() + "?sslmode=disable")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			client, err := replication.Connect(t.Context(), cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			defer client.Close()
 			if _, _, err := client.Start(t.Context(), "", fromStart.LSN, fromStart.Timeline, tt.options); err != nil {
 				t.Fatal(err)

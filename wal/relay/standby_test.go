@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -90,6 +92,22 @@ func (s *standby) position() wal.Position {
 // timeline t.
 func (s *standby) has(t wal.Timeline, at wal.LSN) func() bool {
 	return func() bool { return s.position() == wal.Position{Timeline: t, LSN: at} }
+}
+
+// wasRefused returns a function that reports whether the server's last error message contains text.
+func (s *standby) wasRefused(text string) func() bool {
+	return func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.refused != nil && strings.Contains(s.refused.Error(), text)
+	}
+}
+
+func (s *standby) checkNeverLost() {
+	s.t.Helper()
+	if s.lost > 0 {
+		s.t.Errorf("%s lost its connection %d times", s.name, s.lost)
+	}
 }
 
 func (s *standby) connect(ctx context.Context) error {
@@ -239,4 +257,15 @@ func (s *standby) check(b *branch, salt byte) {
 			return
 		}
 	}
+}
+
+// startStream connects as s1 and starts a stream at testStart. The caller closes the client.
+func startStream(t *testing.T, n *memNet, addr net.Addr, on wal.Timeline) *replication.Client {
+	t.Helper()
+	client, err := replication.Connect(context.Background(), n.config(t, addr, "s1"))
+	must.OK(t, err)
+	if started, _, err := client.Start(context.Background(), "", testStart, on, ""); !started || err != nil {
+		t.Fatalf("START_REPLICATION on timeline %s: started %v, %v", on, started, err)
+	}
+	return client
 }

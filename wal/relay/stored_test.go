@@ -3,12 +3,12 @@ package relay
 import (
 	"bytes"
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stored"
 	"github.com/heliosdb/helios/wal"
 )
@@ -25,16 +25,8 @@ type storedSpool struct {
 func openStoredSpool(t *testing.T, files string) storedSpool {
 	t.Helper()
 	s := storedSpool{dir: stored.Unpack(t, filepath.Join(files, "spool.tar.gz"))}
-	read := func(name string) []byte {
-		content, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return content
-	}
-	if err := json.Unmarshal(read(filepath.Join(files, "status.json")), &s.status); err != nil {
-		t.Fatal(err)
-	}
+	read := func(name string) []byte { return must.ReadFile(t, name) }
+	must.OK(t, json.Unmarshal(read(filepath.Join(files, "status.json")), &s.status))
 	s.history = read(filepath.Join(s.dir, "00000002.history"))
 	segments, err := filepath.Glob(filepath.Join(s.dir, "0000000[12]????????????????*"))
 	if err != nil || len(segments) != 3 {

@@ -11,8 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/walfile"
 	"github.com/heliosdb/helios/wal"
 )
@@ -47,9 +46,7 @@ func TestOldSubscriberIsServedFromTheSource(t *testing.T) {
 				for _, s := range []*standby{s, slow, third} {
 					await(t, "all WAL at "+s.name, s.has(1, head))
 					s.check(o.b, o.salt)
-					if s.lost > 0 {
-						t.Errorf("%s lost its connection %d times", s.name, s.lost)
-					}
+					s.checkNeverLost()
 				}
 				await(t, "the end of all backfills", func() bool { return o.streams("relay_backfill") == 0 })
 			})
@@ -76,9 +73,7 @@ func TestBackfillEndsAtTheFork(t *testing.T) {
 		b.set(func() { b.flush = fork })
 		b.promote(2, fork)
 		b.write(3 << 20)
-		if err := r.SetSource([]*pgconn.Config{n.config(t, b.l.Addr(), "")}); err != nil {
-			t.Fatal(err)
-		}
+		r.switchTo(b)
 		await(t, "all WAL of the new timeline", s.has(2, b.head()))
 		s.check(b.b, b.salt)
 		for _, cut := range s.cuts {
@@ -109,11 +104,7 @@ func TestUnavailableOldWALIsRefused(t *testing.T) {
 				}
 				tt.breakdown(o)
 				s := newStandby(t, n, r.addr, "old", fromStart)
-				await(t, "an error message", func() bool {
-					s.mu.Lock()
-					defer s.mu.Unlock()
-					return s.refused != nil
-				})
+				await(t, "an error message", s.wasRefused(""))
 				if got := s.refused.Error(); !strings.Contains(got, tt.want) || strings.Contains(got, memPassword) {
 					t.Errorf("the standby got the error %q, want %s", got, tt.want)
 				}
@@ -147,9 +138,7 @@ func TestLastPageOnDiskIsNotSent(t *testing.T) {
 			file = append(file, page(here, 1, byte(i))...)
 		}
 		name := filepath.Join(dir, fmt.Sprintf("%08X%08X%08X", 1, uint64(segment)>>32, uint64(segment)%(1<<32)/testSegment))
-		if err := os.WriteFile(name, file, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(name, file, 0o600))
 	}
 	const all = testSegment / pageSize
 	for name, tt := range map[string]struct {

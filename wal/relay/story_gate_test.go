@@ -8,9 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -85,14 +84,10 @@ func TestRelayWithoutSourceServesItsWAL(t *testing.T) {
 		o := newOrigin(t, n, 1)
 		r := runRelayFrom(t, n, func(c *Config) { c.SourceLater = true })
 		time.Sleep(10 * time.Second)
-		if err := r.SetSource([]*pgconn.Config{n.config(t, o.l.Addr(), "")}); err != nil {
-			t.Fatal(err)
-		}
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		r.switchTo(o)
+		s := newStandby(t, n, r.addr, "s1", fromStart)
 		await(t, "all WAL at the standby", s.has(1, o.head()))
-		if err := r.SetSource(nil); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, r.SetSource(nil))
 		await(t, "the end of the stream from the source", func() bool { return o.streams("relay") == 0 && !r.Status().Connected })
 		before := o.head()
 		after := o.write(5000)
@@ -100,15 +95,11 @@ func TestRelayWithoutSourceServesItsWAL(t *testing.T) {
 		if got := r.Replicator().Position().LSN; got != before {
 			t.Errorf("the relay has WAL up to %s without a source, want %s", got, before)
 		}
-		late := newStandby(t, n, r.addr, "s2", wal.Position{Timeline: 1, LSN: testStart})
+		late := newStandby(t, n, r.addr, "s2", fromStart)
 		await(t, "the relay's WAL at a new standby", late.has(1, before))
-		if err := r.SetSource([]*pgconn.Config{n.config(t, o.l.Addr(), "")}); err != nil {
-			t.Fatal(err)
-		}
+		r.switchTo(o)
 		await(t, "the rest of the WAL at the standby", s.has(1, after))
-		if s.lost > 0 {
-			t.Errorf("the standby lost its connection %d times", s.lost)
-		}
+		s.checkNeverLost()
 	})
 }
 
@@ -141,9 +132,7 @@ func TestForgetStartsOverWithAnotherBranch(t *testing.T) {
 		failed, other := newOrigin(t, n, 2, past(testStart+500)), newOrigin(t, n, 2, past(testStart+300))
 		r := runRelay(t, n, func(c *Config) { c.SourceLater = true }, failed)
 		await(t, "a connection to the failed server", func() bool { return r.Status().Connected })
-		if err := r.SetSource([]*pgconn.Config{n.config(t, other.l.Addr(), "")}); err != nil {
-			t.Fatal(err)
-		}
+		r.switchTo(other)
 		await(t, "the refusal of the other server", func() bool { return strings.Contains(r.Status().Error, "a different branch of the same number") })
 		r.Forget()
 		await(t, "a connection to the other server", func() bool { return r.Status().Connected })

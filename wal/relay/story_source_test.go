@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -106,7 +107,7 @@ func TestRelayLeavesSilentSource(t *testing.T) {
 		n := newMemNet()
 		a, b := newOrigin(t, n, 1), newOrigin(t, n, 1)
 		r := runRelay(t, n, func(c *Config) { c.SourceTimeout = 4 * time.Second }, a, b)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		s := newStandby(t, n, r.addr, "s1", fromStart)
 		await(t, "all WAL at the standby", s.has(1, a.head()))
 		time.Sleep(30 * time.Second) // an idle source answers status updates
 		if got := r.Status(); !got.Connected || time.Since(got.Since) < 30*time.Second {
@@ -123,9 +124,7 @@ func TestRelayLeavesSilentSource(t *testing.T) {
 		b.write(5000)
 		await(t, "the other source's WAL at the standby", s.has(1, b.head()))
 		s.check(b.b, b.salt)
-		if s.lost > 0 {
-			t.Errorf("the standby lost its connection %d times", s.lost)
-		}
+		s.checkNeverLost()
 	})
 }
 
@@ -152,7 +151,7 @@ func TestSourceShutdownWaitsForConfirmations(t *testing.T) {
 						tt.change(c)
 					}
 				}, o)
-				s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+				s := newStandby(t, n, r.addr, "s1", fromStart)
 				await(t, "all WAL at the standby", s.has(1, o.head()))
 				s.with(func() { s.mute = tt.mute })
 				head := o.write(5000)
@@ -173,9 +172,7 @@ func TestSourceShutdownWaitsForConfirmations(t *testing.T) {
 func TestSourceShutdownEndsWithTheLastConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
-		o := newOrigin(t, n, 1)
-		r := runRelay(t, n, quorumOf("s1"), o)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		o, _, s := newChain(t, n, quorumOf("s1"))
 		await(t, "all WAL at the standby", s.has(1, o.head()))
 		s.with(func() { s.mute = true })
 		head := o.write(5000)
@@ -187,11 +184,9 @@ func TestSourceShutdownEndsWithTheLastConfirmation(t *testing.T) {
 			t.Fatal("the relay disconnected before the end of ShutdownGrace")
 		}
 		s.with(func() { s.mute = false })
-		if err := s.confirm(s.client); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, s.confirm(s.client))
 		await(t, "the end of the source", func() bool { return o.streams("relay") == 0 })
-		if got := get(o, func() wal.LSN { return o.told["relay"].Flush }); got != head {
+		if got := toldBy(o).Flush; got != head {
 			t.Errorf("the source was told %s, want %s", got, head)
 		}
 	})
@@ -201,9 +196,7 @@ func TestSourceShutdownEndsWithTheLastConfirmation(t *testing.T) {
 func TestFrequentRequestsAreNoShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
-		o := newOrigin(t, n, 1)
-		r := runRelay(t, n, quorumOf("s1"), o)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		o, r, s := newChain(t, n, quorumOf("s1"))
 		s.with(func() { s.mute = true })
 		await(t, "all WAL at the standby", s.has(1, o.head()))
 		for range 40 {
@@ -228,9 +221,7 @@ func TestSubscribersAreRefusedWithoutSource(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newMemNet()
-				o := newOrigin(t, n, 1)
-				r := runRelay(t, n, func(c *Config) { c.OrphanTimeout = 10 * time.Second }, o)
-				s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+				o, r, s := newChain(t, n, func(c *Config) { c.OrphanTimeout = 10 * time.Second })
 				await(t, "all WAL at the standby", s.has(1, o.head()))
 				breakdown(o)
 				time.Sleep(9 * time.Second)
@@ -280,7 +271,7 @@ func TestSetSource(t *testing.T) {
 		n := newMemNet()
 		a, b := newOrigin(t, n, 1), newOrigin(t, n, 1)
 		r := runRelay(t, n, nil, a)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		s := newStandby(t, n, r.addr, "s1", fromStart)
 		for i := range 20 {
 			from, to := a, b
 			if i%2 == 1 {
@@ -291,17 +282,13 @@ func TestSetSource(t *testing.T) {
 				await(t, "all WAL of the old source", s.has(1, head))
 			}
 			to.set(func() { to.flush = head })
-			if err := r.SetSource([]*pgconn.Config{n.config(t, to.l.Addr(), "")}); err != nil {
-				t.Fatal(err)
-			}
+			r.switchTo(to)
 			await(t, "a stream from the new source only", func() bool { return to.streams("relay") == 1 && from.streams("relay") == 0 })
 		}
 		head := a.write(5000)
 		await(t, "the WAL of both sources", s.has(1, head))
 		s.check(a.b, a.salt)
-		if s.lost > 0 {
-			t.Errorf("the standby lost its connection %d times", s.lost)
-		}
+		s.checkNeverLost()
 		if err := r.SetSource(nil); err == nil {
 			t.Error("SetSource(nil) succeeded, want an error")
 		}
@@ -313,20 +300,14 @@ func TestSetSource(t *testing.T) {
 func TestRelaySkipsRemovedWAL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
-		o := newOrigin(t, n, 1)
-		r := runRelay(t, n, nil, o)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		o, r, s := newChain(t, n, nil)
 		await(t, "all WAL at the standby", s.has(1, o.head()))
 		o.stop()
 		o.write(3 * testSegment)
 		o.set(func() { o.oldest = testStart + 2*testSegment })
 		o.restart()
 		await(t, "the newest WAL at the relay", func() bool { return r.Status().Head == o.head() })
-		await(t, "the standby's error about removed WAL", func() bool {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			return s.refused != nil && strings.Contains(s.refused.Error(), "already been removed")
-		})
+		await(t, "the standby's error about removed WAL", s.wasRefused("already been removed"))
 		fresh := newStandby(t, n, r.addr, "s2", wal.Position{Timeline: 1, LSN: testStart + 2*testSegment})
 		await(t, "all WAL at a newer standby", fresh.has(1, o.write(1000)))
 		fresh.check(o.b, o.salt)
@@ -338,31 +319,23 @@ func TestSourceWithOtherHistoryIsRefused(t *testing.T) {
 		"another cluster": func(o *origin) { o.b.identity.System = "2"; o.salt = 9 },
 		"an old primary":  func(o *origin) { o.b = branchOf(o.t, 1); o.b.identity.SegmentSize = testSegment },
 		"another branch with the same timeline number": func(o *origin) { o.b = branchOf(o.t, 2, "1 0/3000100 x"); o.b.identity.SegmentSize = testSegment },
-		"other segments": nil,
 	} {
-		if change == nil {
-			continue
-		}
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newMemNet()
 				good, bad := newOrigin(t, n, 2, "1 0/3000200 x"), newOrigin(t, n, 2, "1 0/3000200 x")
 				change(bad)
 				r := runRelay(t, n, nil, good)
-				s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+				s := newStandby(t, n, r.addr, "s1", fromStart)
 				await(t, "all WAL at the standby", s.has(2, good.head()))
 				bad.set(func() { bad.flush = good.flush + 10_000 })
-				if err := r.SetSource([]*pgconn.Config{n.config(t, bad.l.Addr(), "")}); err != nil {
-					t.Fatal(err)
-				}
+				r.switchTo(bad)
 				time.Sleep(5 * time.Second)
 				if got := r.Status(); got.Connected || got.Head != good.head() || strings.Contains(got.Error, memPassword) {
 					t.Errorf("the relay accepted the source: %+v", got)
 				}
 				good.write(1000)
-				if err := r.SetSource([]*pgconn.Config{n.config(t, good.l.Addr(), "")}); err != nil {
-					t.Fatal(err)
-				}
+				r.switchTo(good)
 				await(t, "WAL from the good source again", s.has(2, good.head()))
 				s.check(good.b, good.salt)
 			})

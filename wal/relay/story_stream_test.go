@@ -5,14 +5,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -21,9 +19,7 @@ var fromStart = wal.Position{Timeline: 1, LSN: testStart}
 func TestStandbyGetsAllWAL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
-		o := newOrigin(t, n, 1)
-		r := runRelay(t, n, nil, o)
-		s := newStandby(t, n, r.addr, "s1", fromStart)
+		o, _, s := newChain(t, n, nil)
 		await(t, "all WAL at the standby", s.has(1, o.head()))
 		ends := map[wal.LSN]bool{o.head(): true}
 		for i := range 200 {
@@ -71,9 +67,7 @@ func TestSubscribersFollowTimelineSwitch(t *testing.T) {
 		b.promote(2, fork)
 		b.write(7000)
 		s1.with(func() { s1.mute = true })
-		if err := r.SetSource([]*pgconn.Config{n.config(t, b.l.Addr(), "")}); err != nil {
-			t.Fatal(err)
-		}
+		r.switchTo(b)
 		all := []*standby{ahead, old, s1, again}
 		await(t, "the WAL of the new timeline at all standbys", func() bool {
 			for _, s := range all {
@@ -94,7 +88,7 @@ func TestSubscribersFollowTimelineSwitch(t *testing.T) {
 		}
 		s1.with(func() { s1.mute = false })
 		head := b.write(100)
-		await(t, "a confirmation on the new timeline", func() bool { return get(b, func() wal.LSN { return b.told["relay"].Flush }) == head })
+		await(t, "a confirmation on the new timeline", func() bool { return toldBy(b).Flush == head })
 	})
 }
 
@@ -106,41 +100,25 @@ func TestDivergedStandbyDoesNotCount(t *testing.T) {
 		o := newOrigin(t, n, 2, "1 0/3000200 x")
 		r := runRelay(t, n, quorumOf("s1"), o)
 		await(t, "all WAL at the relay", func() bool { return r.Status().Head == o.head() })
-		client, err := replication.Connect(context.Background(), n.config(t, r.addr, "s1"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		client := startStream(t, n, r.addr, 1)
 		defer client.Close()
-		if started, _, err := client.Start(context.Background(), "", testStart, 1, ""); !started || err != nil {
-			t.Fatalf("START_REPLICATION on the old timeline: started %v, %v", started, err)
-		}
 		far := o.head() + 1<<20
 		for range 5 {
-			if err := client.SendStatus(replication.Status{Write: far, Flush: far, Apply: far}); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, client.SendStatus(replication.Status{Write: far, Flush: far, Apply: far}))
 			o.write(1000)
 			time.Sleep(100 * time.Millisecond)
 		}
-		if got := get(o, func() replication.Status { return o.told["relay"] }); got.Flush != 0 || got.Write != 0 {
+		if got := toldBy(o); got.Flush != 0 || got.Write != 0 {
 			t.Errorf("the source got the positions %+v, want none", got)
 		}
 		// If a standby on the current timeline reports too much, only the WAL that was sent to
 		// it counts.
-		other, err := replication.Connect(context.Background(), n.config(t, r.addr, "s1"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		other := startStream(t, n, r.addr, 2)
 		defer other.Close()
-		if started, _, err := other.Start(context.Background(), "", testStart, 2, ""); !started || err != nil {
-			t.Fatalf("START_REPLICATION on the new timeline: started %v, %v", started, err)
-		}
 		head := o.head()
 		time.Sleep(100 * time.Millisecond)
-		if err := other.SendStatus(replication.Status{Write: far, Flush: far, Apply: far}); err != nil {
-			t.Fatal(err)
-		}
-		await(t, "a confirmation of the WAL that was sent", func() bool { return get(o, func() wal.LSN { return o.told["relay"].Flush }) == head })
+		must.OK(t, other.SendStatus(replication.Status{Write: far, Flush: far, Apply: far}))
+		await(t, "a confirmation of the WAL that was sent", func() bool { return toldBy(o).Flush == head })
 	})
 }
 
@@ -150,24 +128,18 @@ func TestAbandonedBranchIsNotContinued(t *testing.T) {
 		a := newOrigin(t, n, 2, "1 0/3000200 x")
 		b := newOrigin(t, n, 3, "1 0/3000100 x")
 		r := runRelay(t, n, nil, a)
-		s := newStandby(t, n, r.addr, "s1", wal.Position{Timeline: 1, LSN: testStart})
+		s := newStandby(t, n, r.addr, "s1", fromStart)
 		head := a.write(2 * testSegment)
 		await(t, "the WAL of the first branch", s.has(2, head))
 		b.write(3 * testSegment)
-		if err := r.SetSource([]*pgconn.Config{n.config(t, b.l.Addr(), "")}); err != nil {
-			t.Fatal(err)
-		}
-		await(t, "the standby's error about its history", func() bool {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			return s.refused != nil && strings.Contains(s.refused.Error(), "not in this server's history")
-		})
+		r.switchTo(b)
+		await(t, "the standby's error about its history", s.wasRefused("not in this server's history"))
 		time.Sleep(time.Second)
 		if got := s.position(); got != (wal.Position{Timeline: 2, LSN: head}) {
 			t.Errorf("the standby got more WAL and has %s", got)
 		}
 		s.check(a.b, a.salt)
-		fresh := newStandby(t, n, r.addr, "s2", wal.Position{Timeline: 1, LSN: testStart})
+		fresh := newStandby(t, n, r.addr, "s2", fromStart)
 		await(t, "all WAL of the other branch at a new standby", fresh.has(3, b.head()))
 		fresh.check(b.b, b.salt)
 	})
@@ -176,14 +148,10 @@ func TestAbandonedBranchIsNotContinued(t *testing.T) {
 func TestReplyRequestIsAnsweredAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
-		o := newOrigin(t, n, 1)
-		r := runRelay(t, n, nil, o)
-		s := newStandby(t, n, r.addr, "s1", fromStart)
+		o, _, s := newChain(t, n, nil)
 		await(t, "all WAL at the standby", s.has(1, o.head()))
 		for i := range 3 {
-			if err := s.client.SendStatus(replication.Status{Write: o.head(), Reply: true}); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, s.client.SendStatus(replication.Status{Write: o.head(), Reply: true}))
 			synctest.Wait() // does not let time pass
 			s.with(func() {
 				if s.pongs != i+1 {
@@ -211,14 +179,8 @@ func TestSilentSubscriberIsDisconnected(t *testing.T) {
 					n := newMemNet()
 					o := newOrigin(t, n, 1)
 					r := runRelay(t, n, func(c *Config) { c.SenderTimeout = timeout }, o)
-					client, err := replication.Connect(context.Background(), n.config(t, r.addr, "s1"))
-					if err != nil {
-						t.Fatal(err)
-					}
+					client := startStream(t, n, r.addr, 1)
 					defer client.Close()
-					if _, _, err := client.Start(context.Background(), "", testStart, 1, ""); err != nil {
-						t.Fatal(err)
-					}
 					began := time.Now()
 					stop := make(chan struct{})
 					defer close(stop)
@@ -235,6 +197,7 @@ func TestSilentSubscriberIsDisconnected(t *testing.T) {
 						}
 					}()
 					asked := 0
+					var err error
 					for {
 						var e replication.Event
 						if e, err = client.Next(); err != nil || time.Since(began) > 5*timeout {
@@ -243,9 +206,7 @@ func TestSilentSubscriberIsDisconnected(t *testing.T) {
 						if e.Kind == replication.KindKeepalive && e.Reply {
 							asked++
 							if !tt.mute {
-								if err := client.SendStatus(replication.Status{Write: o.head()}); err != nil {
-									t.Fatal(err)
-								}
+								must.OK(t, client.SendStatus(replication.Status{Write: o.head()}))
 							}
 						}
 					}
@@ -269,18 +230,12 @@ func TestSessionMayBeSilentBetweenStreams(t *testing.T) {
 		n := newMemNet()
 		o := newOrigin(t, n, 2, "1 0/3000200 x")
 		r := runRelay(t, n, func(c *Config) { c.SenderTimeout = 10 * time.Second }, o)
-		client, err := replication.Connect(context.Background(), n.config(t, r.addr, "s1"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		client := startStream(t, n, r.addr, 1)
 		defer client.Close()
-		if started, _, err := client.Start(context.Background(), "", testStart, 1, ""); !started || err != nil {
-			t.Fatalf("%v, %v", started, err)
-		}
 		for e := (replication.Event{Kind: 1}); e.Kind != replication.KindEnd; {
-			if e, err = client.Next(); err != nil {
-				t.Fatal(err)
-			}
+			var err error
+			e, err = client.Next()
+			must.OK(t, err)
 		}
 		time.Sleep(time.Hour)
 		if started, _, err := client.Start(context.Background(), "", testStart+0x200, 2, ""); !started || err != nil {
@@ -299,7 +254,7 @@ func TestReceiptIsReportedAtOnce(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			head := o.write(100)
 			synctest.Wait()
-			if got := get(o, func() replication.Status { return o.told["relay"] }); got.Write != head || got.Flush != 0 {
+			if got := toldBy(o); got.Write != head || got.Flush != 0 {
 				t.Errorf("the source got %+v, want %s written and nothing flushed", got, head)
 			}
 		}
@@ -320,11 +275,9 @@ func TestConfirmationsAreReportedAfterReconnect(t *testing.T) {
 		await(t, "all WAL at the standby", s.has(1, head))
 		n.cut(a.addr)
 		s.with(func() { s.mute = false })
-		if err := s.confirm(s.client); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, s.confirm(s.client))
 		began := time.Now()
-		await(t, "the confirmation at the primary", func() bool { return get(o, func() wal.LSN { return o.told["relay"].Flush }) == head })
+		await(t, "the confirmation at the primary", func() bool { return toldBy(o).Flush == head })
 		if took := time.Since(began); took > 500*time.Millisecond {
 			t.Errorf("the confirmation took %v, want less than 500ms", took)
 		}
@@ -357,9 +310,7 @@ func TestConnectionMayBreakInsideAFrame(t *testing.T) {
 		if m := a.Status().Metrics; m.Frames == 0 {
 			t.Error("no frames were sent")
 		}
-		if s.lost > 0 {
-			t.Errorf("the standby lost its connection %d times", s.lost)
-		}
+		s.checkNeverLost()
 	})
 }
 
@@ -374,18 +325,12 @@ func TestShutdownWaitsForSubscribers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newMemNet()
-				o := newOrigin(t, n, 1)
-				r := runRelay(t, n, nil, o)
-				s := newStandby(t, n, r.addr, "s1", fromStart)
+				o, r, s := newChain(t, n, nil)
 				idle, err := replication.Connect(context.Background(), n.config(t, r.addr, "idle"))
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				defer idle.Close()
 				silent, err := n.dial(context.Background(), "", r.addr.String()) // never logs in
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				defer silent.Close()
 				await(t, "all WAL at the standby", s.has(1, o.head()))
 				s.with(func() { s.mute = tt.mute })
@@ -401,11 +346,7 @@ func TestShutdownWaitsForSubscribers(t *testing.T) {
 				if got := s.position().LSN; got != head {
 					t.Errorf("the standby has WAL up to %s, want all up to %s", got, head)
 				}
-				await(t, "the standby's error message about the shutdown", func() bool {
-					s.mu.Lock()
-					defer s.mu.Unlock()
-					return s.refused != nil && strings.Contains(s.refused.Error(), "57P01")
-				})
+				await(t, "the standby's error message about the shutdown", s.wasRefused("57P01"))
 			})
 		})
 	}

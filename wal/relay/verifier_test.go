@@ -4,25 +4,22 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/testkit/memnet"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 func TestSubscriberLogsInWithPassword(t *testing.T) {
 	plain, err := relay.NewVerifier("secret")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	stored, err := relay.NewVerifier(plain.String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	users := map[string]relay.Verifier{"plain": plain, "stored": stored}
 	for name, tt := range map[string]struct{ user, password, code string }{
 		"right password":                      {"plain", "secret", "57P03"}, // the login has succeeded; the relay has no source yet
@@ -58,10 +55,9 @@ func TestNewVerifierRefusesWhatIsNeitherPasswordNorSCRAM(t *testing.T) {
 func logIn(t *testing.T, cfg relay.Config, user, password string) error {
 	t.Helper()
 	r, err := relay.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := pipeListener{make(chan net.Conn), make(chan struct{})}
+	must.OK(t, err)
+	mem := memnet.New()
+	l := mem.Listen("127.0.0.1:5432")
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- r.Run(ctx, l) }()
@@ -69,41 +65,13 @@ func logIn(t *testing.T, cfg relay.Config, user, password string) error {
 		stop()
 		<-done
 	}()
-	client, err := pgconn.ParseConfig("host=127.0.0.1 sslmode=disable replication=true")
-	if err != nil {
-		t.Fatal(err)
-	}
+	client, err := pgconn.ParseConfig("host=127.0.0.1 port=5432 sslmode=disable replication=true")
+	must.OK(t, err)
 	client.User, client.Password = user, password
-	client.DialFunc = func(context.Context, string, string) (net.Conn, error) {
-		here, there := net.Pipe()
-		l.conns <- there
-		return here, nil
-	}
+	client.DialFunc = mem.DialContext
 	conn, err := pgconn.ConnectConfig(ctx, client)
 	if err == nil {
 		err = conn.Close(ctx)
 	}
 	return err
-}
-
-// A pipeListener accepts connections in memory.
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func (l pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }
-
-func (l pipeListener) Close() error {
-	close(l.closed)
-	return nil
 }

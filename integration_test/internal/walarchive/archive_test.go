@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -32,9 +33,7 @@ func TestMissingFollowsTheTimelineHistory(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			a := &Archive{dir: t.TempDir(), first: wal.Position{Timeline: 1, LSN: 0x2000028}}
-			if err := os.Mkdir(a.path("wal"), 0o700); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, os.Mkdir(a.path("wal"), 0o700))
 			var want []string
 			for name, content := range complete {
 				if name == tt.file {
@@ -42,9 +41,7 @@ func TestMissingFollowsTheTimelineHistory(t *testing.T) {
 						continue
 					}
 				}
-				if err := os.WriteFile(a.path("wal", name), []byte(content), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, os.WriteFile(a.path("wal", name), []byte(content), 0o600))
 			}
 			if got := a.Missing(wal.Position{Timeline: 4, LSN: 0x6000100}, history); !slices.Equal(got, want) {
 				t.Errorf("Missing = %v, want %v", got, want)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // network creates a network, or skips the test where that is impossible.
@@ -18,9 +20,7 @@ func network(t *testing.T, names ...string) *Network {
 		t.Skip("no network namespaces:", err)
 	}
 	n, err := New(names...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if err := n.Close(); err != nil {
 			t.Error(err)
@@ -72,18 +72,14 @@ func TestACutIsSilentAndHeals(t *testing.T) {
 	if !reaches(t, n, "b", addr) || !reaches(t, n, "c", addr) {
 		t.Fatal("hosts cannot connect to each other")
 	}
-	if err := n.Cut("a", "b"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, n.Cut("a", "b"))
 	if reaches(t, n, "b", addr) {
 		t.Error("b can connect to a despite the cut")
 	}
 	if !reaches(t, n, "c", addr) {
 		t.Error("c cannot connect to a, although only b was cut off")
 	}
-	if err := n.Heal(); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, n.Heal())
 	if !reaches(t, n, "b", addr) {
 		t.Error("b cannot connect to a after Heal")
 	}
@@ -92,9 +88,7 @@ func TestACutIsSilentAndHeals(t *testing.T) {
 func TestCutOneWayDropsPacketsInOneDirection(t *testing.T) {
 	n := network(t, "a", "b")
 	addr := listen(t, n, "a")
-	if err := n.CutOneWay("b", "a"); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, n.CutOneWay("b", "a"))
 	if reaches(t, n, "b", addr) {
 		t.Error("b can connect to a, although its packets are dropped")
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // fakeMachine is a fake machine that does one thing at a time. Its clock moves only during work. If
@@ -60,9 +62,7 @@ func TestFiguresAreRightOnADisturbedMachine(t *testing.T) {
 				Clients:     1, Slice: 5 * time.Millisecond, Duration: 3 * time.Second, Latency: true, Meter: l.meter(),
 			}
 			results, err := race.Run(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			for i, want := range []struct {
 				name    string
 				units   float64
@@ -99,9 +99,7 @@ func TestSlicesHaveTheRequestedLength(t *testing.T) {
 		Clients:     1, Slice: 5 * time.Millisecond, Duration: time.Second, Meter: l.meter(),
 	}
 	results, err := race.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if n, m := len(results[0].Slices), len(results[1].Slices); n != m || n < 90 || n > 110 {
 		t.Errorf("%d and %d slices in a second, want about 100 of 5ms each", n, m)
 	}
@@ -124,9 +122,7 @@ func TestSlicesRecoverFromASlowStart(t *testing.T) {
 	}}
 	race := Race{Contestants: []Contestant{l.worker("a", 1, 0)}, Clients: 1, Slice: 5 * time.Millisecond, Duration: time.Second, Meter: l.meter()}
 	results, err := race.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if all := results[0].Slices; all[len(all)/2].Wall != race.Slice {
 		t.Errorf("a slice in the middle of the race took %v, want %v", all[len(all)/2].Wall, race.Slice)
 	}
@@ -136,9 +132,7 @@ func TestAShortRaceHasEnoughSlices(t *testing.T) {
 	l := &fakeMachine{slow: func(time.Duration) time.Duration { return time.Second }}
 	race := Race{Contestants: []Contestant{l.worker("a", 7, 0)}, Clients: 1, Slice: time.Millisecond, Meter: l.meter()}
 	results, err := race.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if n := len(results[0].Slices); n != minSlices || results[0].Ops() != minSlices {
 		t.Errorf("%d slices, %d operations; want %d slices of one operation", n, results[0].Ops(), minSlices)
 	}
@@ -186,9 +180,7 @@ func TestClientsWorkAtTheSameTime(t *testing.T) {
 			Clients: 8, Slice: 20 * time.Millisecond, Duration: time.Second, Latency: true,
 		}
 		results, err := race.Run(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if most.Load() != 8 {
 			t.Errorf("%d concurrent operations, want 8", most.Load())
 		}
@@ -204,9 +196,7 @@ func TestLatencyDoesNotIncludeBefore(t *testing.T) {
 	c.Before = l.worker("", 90, 0).Do
 	race := Race{Contestants: []Contestant{c}, Clients: 1, Slice: 5 * time.Millisecond, Latency: true, Meter: l.meter()}
 	results, err := race.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if r := results[0]; r.P50() != 10*time.Microsecond || !about(r.Wall(), 100_000) {
 		t.Errorf("p50 %v, wall %.0f ns; want 10µs of 100µs", r.P50(), r.Wall())
 	}
@@ -285,9 +275,7 @@ func TestTheMeasurementAllocatesNothing(t *testing.T) {
 			Clients:     1, Slice: time.Millisecond, Latency: latency,
 		}
 		results, err := race.Run(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		// The runtime also allocates a few objects in each slice, even if a busy machine executes
 		// few operations in it.
 		got, allowed := uint64(0), uint64(results[0].Ops()/100+20*len(results[0].Slices))

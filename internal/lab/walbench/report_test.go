@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestRatiosAreCalculatedWithinRounds(t *testing.T) {
@@ -22,9 +24,7 @@ func TestRatiosAreCalculatedWithinRounds(t *testing.T) {
 		round++
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if got := b.report.find("fanout", "20", pathRelay, unitRate); got.Ratio != 0.9 || got.Value != 9*16 {
 		t.Errorf("the relay has %+v, want the middle round's 144 and a ratio of 0.9", got)
 	}
@@ -55,9 +55,7 @@ func TestReportFormats(t *testing.T) {
 	}
 	r.want("fan-out", true, 0.4, "×", 0.33)
 	var out strings.Builder
-	if err := r.Write(&out, false); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, r.Write(&out, false))
 	for _, want := range []string{
 		"PostgreSQL 15.18; go1.26, linux/amd64, 2 CPUs; load average 1 2 3, then 4 5 6\n",
 		"20 subscribers  direct  3  724        -\n",
@@ -71,9 +69,7 @@ func TestReportFormats(t *testing.T) {
 	}
 	out.Reset()
 	var back Report
-	if err := r.Write(&out, true); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, r.Write(&out, true))
 	if err := json.Unmarshal([]byte(out.String()), &back); err != nil || back.find("fanout", "20 subscribers", pathRelay, unitRate).Ratio != 1.126 {
 		t.Errorf("error %v; the JSON report is decoded as %+v", err, back)
 	}

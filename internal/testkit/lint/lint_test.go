@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the findings of the fixtures to testdata/*.txt")
@@ -16,9 +18,7 @@ const root = "../../.."
 
 func TestTheRepositoryFollowsEveryRule(t *testing.T) {
 	tree, err := Load(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	for _, rule := range Rules() {
 		t.Run(rule.Name, func(t *testing.T) { report(t, rule.Check(tree)) })
 	}
@@ -26,9 +26,7 @@ func TestTheRepositoryFollowsEveryRule(t *testing.T) {
 
 func TestImportsPointDown(t *testing.T) {
 	packages, err := Packages(t.Context(), root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if len(packages) == 0 {
 		t.Fatal("go list found no package")
 	}
@@ -51,9 +49,7 @@ func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 	} {
 		t.Run(dir, func(t *testing.T) {
 			tree, err := Load(filepath.Join("testdata", dir))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			var got strings.Builder
 			for _, f := range check(tree) {
 				got.WriteString(f.String() + "\n")
@@ -67,15 +63,10 @@ func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 func golden(t *testing.T, file, got string) {
 	t.Helper()
 	if *rewrite {
-		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(file, []byte(got), 0o644))
 		return
 	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	want := must.ReadFile(t, file)
 	if got != string(want) {
 		t.Errorf("%s:\ngot:\n%swant:\n%s", file, got, want)
 	}
@@ -83,9 +74,7 @@ func golden(t *testing.T, file, got string) {
 
 func TestEveryRuleHasAFixture(t *testing.T) {
 	dirs, err := filepath.Glob("testdata/*.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if len(dirs) != len(Rules()) {
 		t.Errorf("there are %d rules, but %d fixtures in testdata: %v", len(Rules()), len(dirs), dirs)
 	}
@@ -93,9 +82,7 @@ func TestEveryRuleHasAFixture(t *testing.T) {
 
 func TestLoadRefusesGoThatDoesNotParse(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "half.go"), []byte("package half\nfunc"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(filepath.Join(dir, "half.go"), []byte("package half\nfunc"), 0o600))
 	if _, err := Load(dir); err == nil || !strings.Contains(err.Error(), "half.go") {
 		t.Errorf("Load = %v, want an error that names half.go", err)
 	}

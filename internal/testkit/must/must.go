@@ -2,6 +2,7 @@ package must
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -19,4 +20,12 @@ func ReadFile(t testing.TB, path string) []byte {
 	content, err := os.ReadFile(path)
 	OK(t, err)
 	return content
+}
+
+// TempFile writes a file into a new temporary directory, and returns its path. Only its owner may read it.
+func TempFile[T string | []byte](t testing.TB, name string, content T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	OK(t, os.WriteFile(path, []byte(content), 0o600))
+	return path
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/wal"
 )
@@ -42,9 +43,7 @@ func TestFaultsHaveTheEffectsOfARealServer(t *testing.T) {
 				cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { notices = append(notices, n.Code) }
 				cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
 				conn, err := pgx.ConnectConfig(t.Context(), cfg)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				c.Node(1).Inject("INSERT*", 1, tt.fault)
 				takes(t, latency+tt.after, func() { _, err = conn.Exec(t.Context(), insert) })
 				if code(err) != tt.code || (err != nil) != (tt.code != "" || tt.broken) {
@@ -111,9 +110,7 @@ func TestCommitThatWaitsForAStandby(t *testing.T) {
 				var notice pgconn.Notice
 				cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { notice = *n }
 				conn, err := pgx.ConnectConfig(t.Context(), cfg)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				c.Node(1).Inject("INSERT*", 1, pgfake.Fault{SyncWait: true})
 				time.AfterFunc(time.Second, func() { tt.interrupt(c.Node(1), conn) })
 				_, err = conn.Exec(t.Context(), insert, pgx.QueryExecModeExec)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/wal"
 )
@@ -32,9 +33,7 @@ func inBubble(t *testing.T, test func(t *testing.T, c *pgfake.Cluster)) {
 func config(tb testing.TB, n *pgfake.Node) *pgx.ConnConfig {
 	tb.Helper()
 	cfg, err := pgx.ParseConfig("postgres://app@" + n.Address() + "/shop?sslmode=disable")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must.OK(tb, err)
 	cfg.DialFunc = n.Dial
 	cfg.LookupFunc = func(_ context.Context, host string) ([]string, error) { return []string{host}, nil }
 	return cfg
@@ -76,9 +75,7 @@ func TestPreparedQueryReturnsScriptedRows(t *testing.T) {
 		conn := connect(t, c.Node(1))
 		for range 2 {
 			rows, err := conn.Query(t.Context(), "SELECT name, born FROM t WHERE id = $1", 7)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			type person struct {
 				Name *string
 				Born *time.Time
@@ -164,15 +161,11 @@ func TestTwoSyncsInOneFlushTakeOneRoundTrip(t *testing.T) {
 			p.SendQueryParams("INSERT INTO t VALUES (1)", nil, nil, nil, nil)
 			p.SendPipelineSync()
 			p.SendQueryParams("SELECT pg_current_wal_flush_lsn()", nil, nil, nil, nil)
-			if err := p.Sync(); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, p.Sync())
 			var lsn string
 			for {
 				r, err := p.GetResults()
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				if rr, ok := r.(*pgconn.ResultReader); ok {
 					if res := rr.Read(); len(res.Rows) == 1 {
 						lsn = string(res.Rows[0][0])
@@ -182,9 +175,7 @@ func TestTwoSyncsInOneFlushTakeOneRoundTrip(t *testing.T) {
 					break
 				}
 			}
-			if err := p.Close(); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, p.Close())
 			if lsn != "0/1000100" {
 				t.Errorf("LSN %s, want 0/1000100", lsn)
 			}
@@ -288,9 +279,7 @@ func TestAPromotionIsReportedWithTheNextResponse(t *testing.T) {
 			t.Errorf("in_hot_standby = %q before any response, want on", got)
 		}
 		var file string
-		if err := conn.QueryRow(t.Context(), "SELECT pg_walfile_name(pg_current_wal_insert_lsn())").Scan(&file); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, conn.QueryRow(t.Context(), "SELECT pg_walfile_name(pg_current_wal_insert_lsn())").Scan(&file))
 		if status() != "off" || file != "000000020000000000000000" {
 			t.Errorf("in_hot_standby = %q, WAL file %s; want off, and a file of timeline 2", status(), file)
 		}

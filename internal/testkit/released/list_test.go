@@ -3,10 +3,11 @@ package released
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestCompareFindsMissingChangedAndNewEntries(t *testing.T) {
@@ -65,10 +66,7 @@ func TestAListOnlyGrows(t *testing.T) {
 			was := *add
 			t.Cleanup(func() { *add = was })
 			*add = tt.add
-			file := filepath.Join(t.TempDir(), "list.txt")
-			if err := os.WriteFile(file, []byte(before), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			file := must.TempFile(t, "list.txt", before)
 			got := report{TB: t}
 			Check(&got, file, tt.now)
 			if !strings.Contains(got.text, tt.report) || (got.text == "") != (tt.report == "") {

@@ -8,6 +8,8 @@ import (
 	"go/types"
 	"slices"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // source returns a package at path in the module. It has one file, which may import the standard
@@ -16,13 +18,9 @@ func source(t *testing.T, path, text string, others ...Package) []Package {
 	t.Helper()
 	set := token.NewFileSet()
 	file, err := parser.ParseFile(set, "x.go", "package x\n"+text, parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	p, err := check(set, module+"/"+path, []*ast.File{file}, imports(others))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return append(others, p)
 }
 

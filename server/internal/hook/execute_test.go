@@ -9,15 +9,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // script returns the path of a shell script.
 func script(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "my hook")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o700))
 	return path
 }
 
@@ -44,17 +44,13 @@ func TestChildrenEndWithTheCall(t *testing.T) {
 	}{"the call is ended": {"wait", errDeposed}, "the program ends": {"exit 0", nil}} {
 		t.Run(name, func(t *testing.T) {
 			program := script(t, `exec 3>"$0.pipe"; sleep 900 & echo >&3; `+tt.last)
-			if err := syscall.Mkfifo(program+".pipe", 0o600); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, syscall.Mkfifo(program+".pipe", 0o600))
 			ctx, end := context.WithCancelCause(t.Context())
 			defer end(nil)
 			result := make(chan error, 1)
 			go func() { result <- execute(ctx, program, Facts{Role: Primary}) }()
 			pipe, err := os.Open(program + ".pipe")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, err)
 			defer pipe.Close()
 			if _, err := pipe.Read(make([]byte, 1)); err != nil { // the child runs
 				t.Fatal(err)

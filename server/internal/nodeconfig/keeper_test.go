@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
@@ -19,17 +20,13 @@ func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
 		t.Skip("needs PostgreSQL:", err)
 	}
 	dir, err := pgctl.MakeTempDir("helios-nodeconfig-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer os.RemoveAll(dir)
 	server, err := pgctl.New(pgctl.Config{Dir: filepath.Join(dir, "n1"), Detached: true, Spare: dir})
 	if err == nil {
 		err = server.Init(t.Context())
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var wanted failover.PostgresConfig
 	k := New(Config{
 		Server: server, Superuser: "postgres", Policy: pgconfig.Policy{Parameters: []string{"session_preload_libraries"}, HBA: true},

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestLogMessagesContainStatements(t *testing.T) {
@@ -63,9 +64,7 @@ func TestLogsAreStreamed(t *testing.T) {
 	const lines = 20_000
 	line := "2026-12-23 04:39:16.978 UTC [22746] LOG:  statement: DELETE FROM t WHERE a = '" + strings.Repeat("x", 100) + "'\n"
 	w := newRouteCounts()
-	if err := w.addLog(strings.NewReader(strings.Repeat(line, lines))); err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, w.addLog(strings.NewReader(strings.Repeat(line, lines))))
 	if len(w.findings) != 1 || w.findings[0].Count != lines {
 		t.Errorf("findings %+v, want one with %d statements", w.findings, lines)
 	}
@@ -89,14 +88,10 @@ func FuzzLogFormats(f *testing.F) {
 		text := "statement: " + sql
 		var table bytes.Buffer
 		w := csv.NewWriter(&table)
-		if err := w.Write([]string{at, "", "", "7", "", session, "1", "", at, "", "0", "LOG", "00000", text}); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, w.Write([]string{at, "", "", "7", "", session, "1", "", at, "", "0", "LOG", "00000", text}))
 		w.Flush()
 		object, err := json.Marshal(map[string]any{"error_severity": "LOG", "message": text, "session_id": session})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		for name, log := range map[string]string{
 			"stderr":  fmt.Sprintf("%s [%s] LOG:  %s\n", at, session, strings.ReplaceAll(text, "\n", "\n\t")),
 			"csvlog":  table.String(),
@@ -104,9 +99,7 @@ func FuzzLogFormats(f *testing.F) {
 		} {
 			var got []logMessage
 			for m, err := range logMessages(strings.NewReader(log)) {
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				got = append(got, m)
 			}
 			if len(got) != 1 || got[0].session != session || got[0].text != text {
@@ -135,9 +128,7 @@ func FuzzRouteFiles(f *testing.F) {
 		}
 		for _, asJSON := range []bool{false, true} {
 			var out strings.Builder
-			if err := w.report(&out, asJSON); err != nil {
-				t.Fatal(err)
-			}
+			must.OK(t, w.report(&out, asJSON))
 			if strings.ContainsFunc(out.String(), func(r rune) bool { return r != '\n' && !asJSON && cli.Printable(string(r)) != string(r) }) || asJSON && !json.Valid([]byte(out.String())) {
 				t.Errorf("report of %q: %q", text, out.String())
 			}

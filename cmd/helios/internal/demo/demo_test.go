@@ -81,9 +81,7 @@ func TestTextOfASummary(t *testing.T) {
 		figures:   figures{Reads: 12, ReadsByNode: map[string]uint64{"n2": 7, "n1": 5}, Writes: 3, Errors: 2},
 		Primaries: []string{"n1", "n2"}, GapMS: 123.4, FirstErrors: []string{"write: on fire", "read: flooded"},
 	}
-	if err := s.write(&out, false); err != nil {
-		t.Fatal(err)
-	}
+	pgtest.OK(t, s.write(&out, false))
 	for _, want := range []string{"n1 5, n2 7", "write: on fire; read: flooded", "123 ms", "missing on n2"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in:\n%s", want, out.String())
