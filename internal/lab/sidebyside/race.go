@@ -155,6 +155,8 @@ func (r *runner) all(ctx context.Context, n int) error {
 	var next atomic.Int64
 	var failure atomic.Pointer[error]
 	client := func() {
+		ctx, cancel := context.WithCancel(ctx) // as requests have their own; with one context, the clients would compete for its lock
+		defer cancel()
 		for {
 			i := int(next.Add(1)) - 1
 			if i >= n {
