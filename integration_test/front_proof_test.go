@@ -6,15 +6,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	paths "github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/nodes"
 	"github.com/heliosdb/helios/pool"
 )
 
-// dialAsBehindAPooler returns a direct connection that behaves as behind a pooler without prepared statements.
-func dialAsBehindAPooler(t *testing.T, n *pgtest.Node) *pool.Conn {
+// dialAsBehindAPooler returns a connection that behaves as behind a pooler without prepared statements.
+func dialAsBehindAPooler(t *testing.T, dsn string) *pool.Conn {
 	t.Helper()
-	config, err := pgx.ParseConfig(n.DSN())
+	config, err := pgx.ParseConfig(dsn)
 	pgtest.OK(t, err)
 	path := &paths.Path{Pooler: paths.Pooler{Found: true, Shares: true, Unnamed: true}}
 	conn, err := pool.Dial(pgtest.Context(t), pool.DialOptions{Config: config, Traffic: new(pool.Traffic), Path: path})
@@ -26,7 +27,7 @@ func dialAsBehindAPooler(t *testing.T, n *pgtest.Node) *pool.Conn {
 // A group that gives up reuses its memory at once, and its answers are read in the background.
 func TestTheAnswersToABatchAreReadAfterItsMemoryIsReused(t *testing.T) {
 	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
-	conn := dialAsBehindAPooler(t, c.Primary())
+	conn := dialAsBehindAPooler(t, c.Primary().DSN())
 	p, err := conn.Prepare(ctx, "SELECT 1", false)
 	pgtest.OK(t, err)
 	var bound pool.Bound
@@ -45,7 +46,7 @@ func TestTheAnswersToABatchAreReadAfterItsMemoryIsReused(t *testing.T) {
 // direct connection, at a moment that the test chooses.
 func TestAReadSucceedsInASessionThatLacksTheProof(t *testing.T) {
 	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
-	conn := dialAsBehindAPooler(t, c.Primary())
+	conn := dialAsBehindAPooler(t, c.Primary().DSN())
 	run := func(text string) {
 		conn.NewCall().Text = text
 		pgtest.OK(t, nodes.Exchange(ctx, conn))
@@ -79,14 +80,40 @@ func TestAReadSucceedsInASessionThatLacksTheProof(t *testing.T) {
 	if got := value[int](t, ctx, openDSN(t, c.DSN()), "SELECT last_value FROM executions"); got != 10 {
 		t.Errorf("10 reads were executed %d times", got)
 	}
+}
 
-	named := 0
-	for range 100 {
-		if run("DEALLOCATE ALL"); readHasNamedProof(false) {
-			named++
-		}
+// With server_round_robin, a call that is sent again reaches another session than the one that has refused it.
+func TestTheProofGetsPreparedInSessionsThatTakeTurns(t *testing.T) {
+	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	skipWithTLS(t, c)
+	dsn := "postgres://postgres@" + fronts.PgBouncer{Old: true}.Start(t, c.Primary().Addr()) + "/postgres?sslmode=disable"
+	run := func(conn *pool.Conn, text string) {
+		conn.NewCall().Text = text
+		pgtest.OK(t, nodes.Exchange(ctx, conn))
 	}
-	if named > 20 {
-		t.Errorf("the proof was prepared for %d of 100 reads although no session keeps it, want at most 20", named)
+	var conns [4]*pool.Conn
+	for i := range conns { // each transaction makes the pooler open a session
+		conns[i] = dialAsBehindAPooler(t, dsn)
+		run(conns[i], "BEGIN")
+	}
+	for _, conn := range conns {
+		run(conn, "COMMIT")
+	}
+	conn, earlier := conns[0], pool.OneShot("SELECT count(*) FROM pg_prepared_statements WHERE prepare_time < now()")
+	for reads, inARow := 0, 0; inARow < 50; reads++ {
+		if reads == 1000 {
+			t.Fatalf("after %d reads, the proof is still parsed again and again", reads)
+		}
+		pgtest.OK(t, conn.Bind(earlier, nil, nil))
+		call := conn.NewCall()
+		call.Check, call.Main = true, earlier
+		pgtest.OK(t, conn.Send(ctx))
+		if event, err := conn.Next(ctx); event != pool.EventRow || err != nil {
+			t.Fatalf("Next = %v, %v, and the server's error is %v, want a row", event, err, call.Err)
+		}
+		if inARow++; string(conn.Row()[0]) != "1" {
+			inARow = 0
+		}
+		pgtest.OK(t, conn.Drain(ctx))
 	}
 }

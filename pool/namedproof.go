@@ -21,18 +21,17 @@ type namedProof struct {
 	inCall bool   // whether the call that is being buffered begins with the proof
 	call   []byte // the running call, if it was sent without the Parse; otherwise empty
 	missed bool   // whether the server has refused that call
-	debt   int    // grows with each refusal, and sinks with each call
+	parses int    // number of the next calls that begin with the Parse
+	series int    // parses after the last refusal; sinks with each call without the Parse
 }
 
-// A refusal costs a round trip and a line in the server's log. A connection gives up the name if more than one in missCost
-// calls is refused for some time, as by a pooler that resets the session after each transaction.
+// A refusal costs a round trip and a line in the server's log. The call that is sent again may reach another session, so
+// a series of calls repeats the Parse. Its length doubles while refusals are frequent, as behind a pooler that resets the
+// session after each transaction.
 const (
-	missCost = 64
-	mostDebt = 16 * missCost
+	shortestSeries = 16
+	longestSeries  = 1 << 16
 )
-
-// worthwhile reports whether refusals have been rare enough.
-func (p *namedProof) worthwhile() bool { return p.debt < mostDebt }
 
 // bind buffers the execution of the proof as the first step of a call. text returns its SQL.
 func (p *namedProof) bind(out *outbox, text func() string) {
@@ -49,14 +48,14 @@ func (p *namedProof) bind(out *outbox, text func() string) {
 	p.inCall = true
 }
 
-// complete keeps a copy of the buffered call, or puts the Parse before it if it cannot be sent again.
+// complete keeps a copy of the buffered call, or puts the Parse before it.
 func (p *namedProof) complete(out *outbox, syncs int) {
-	if p.parsed && syncs == 1 && len(out.buf)+len(p.parse) <= atOnce {
-		p.call = append(p.call[:0], out.buf...)
+	if p.parsed && p.parses == 0 && syncs == 1 && len(out.buf)+len(p.parse) <= atOnce {
+		p.call, p.series = append(p.call[:0], out.buf...), max(p.series-1, 0)
 	} else {
-		out.buf = slices.Insert(out.buf, 0, p.parse...)
+		out.buf, p.parses = slices.Insert(out.buf, 0, p.parse...), max(p.parses-1, 0)
 	}
-	p.inCall, p.parsed, p.debt = false, true, max(p.debt-1, 0)
+	p.inCall, p.parsed = false, true
 }
 
 // refused reports whether an error with this code means that the server's session lacks the proof.
@@ -69,7 +68,8 @@ func (p *namedProof) refused(r *Call, code string) bool {
 func (p *namedProof) ended(out *outbox) (again bool) {
 	if again = p.missed; again {
 		out.buf = append(append(out.buf, p.parse...), p.call...)
-		p.debt += missCost
+		p.series = min(max(2*p.series, shortestSeries), longestSeries)
+		p.parses = p.series
 	}
 	p.call, p.missed = p.call[:0], false
 	return again

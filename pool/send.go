@@ -227,7 +227,7 @@ func unfinished(err error) error {
 // sendHelper sends h, and prepares it first if necessary.
 func (c *Conn) sendHelper(h Helper) {
 	if c.unnamed {
-		if h == HelperPosition && c.call.n == 1 && c.txStatus == 'I' && c.namedProof.worthwhile() {
+		if h == HelperPosition && c.call.n == 1 && c.txStatus == 'I' {
 			c.namedProof.bind(&c.out, func() string { return c.helperText(h) })
 			return
 		}
