@@ -110,3 +110,44 @@ func TestAnUnflushedCommitIsSeenThroughOtherHandles(t *testing.T) {
 		pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO t VALUES (-1)"))
 	}
 }
+
+// Nothing in the text of these writes shows that their commits do not wait for the flush.
+func TestACommitThatATriggerLeavesUnflushedIsSeen(t *testing.T) {
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"wal_writer_delay": "10s"}})
+	ctx := pgtest.Context(t)
+	for table, tt := range map[string]struct{ when, code string }{
+		"by_set":        {"IMMEDIATE", "SET LOCAL synchronous_commit = off"},
+		"by_set_config": {"IMMEDIATE", "PERFORM set_config('synchronous_commit', 'off', true)"},
+		"by_execute":    {"IMMEDIATE", "EXECUTE 'SET LOCAL synchronous_commit = off'"},
+		"at_commit":     {"DEFERRED", "SET LOCAL synchronous_commit = off"},
+	} {
+		pgtest.OK(t, c.Primary().Exec(ctx, fmt.Sprintf(`CREATE TABLE %[1]s (id int);
+			CREATE FUNCTION %[1]s() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN %[2]s; RETURN NULL; END$$;
+			CREATE CONSTRAINT TRIGGER relax AFTER INSERT ON %[1]s INITIALLY %[3]s FOR EACH ROW EXECUTE FUNCTION %[1]s()`, table, tt.code, tt.when)))
+		pgtest.OK(t, c.WaitCaughtUp(ctx))
+		db, insert, rows := open(t, c), "INSERT INTO "+table+" VALUES (1)", 0
+		for way, write := range map[string]func(context.Context){
+			"a statement":    func(ctx context.Context) { exec(t, ctx, db, insert) },
+			"two statements": func(ctx context.Context) { exec(t, ctx, db, "SELECT 1; "+insert) },
+			"with DDL":       func(ctx context.Context) { exec(t, ctx, db, "ALTER TABLE "+table+" ALTER id DROP DEFAULT; "+insert) },
+			"a transaction": func(ctx context.Context) {
+				pgtest.OK(t, helios.InTx(ctx, db, nil, func(ctx context.Context, tx *sql.Tx) error { exec(t, ctx, tx, insert); return nil }))
+			},
+		} {
+			for _, ctx := range []context.Context{ctx, helios.WithSession(ctx, helios.NewSession())} {
+				write(ctx)
+				write(ctx) // without a session, this one need not ask for its position
+				rows += 2
+				for range 3 {
+					if n := value[int](t, ctx, db, "SELECT count(*) FROM "+table); n != rows {
+						t.Errorf("%s, %s: a read finds %d rows, want %d", table, way, n, rows)
+						break
+					}
+				}
+				pgtest.OK(t, c.Primary().Exec(ctx, "SELECT pg_logical_emit_message(true, '', '')")) // flushes
+				pgtest.OK(t, c.WaitCaughtUp(ctx))
+			}
+		}
+		pgtest.OK(t, db.Close())
+	}
+}

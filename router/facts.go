@@ -45,6 +45,8 @@ type Footprint struct {
 	// Derived is set if the text uses a view, a policy or a function of the application. A replica that is
 	// behind may have another definition of it.
 	Derived bool
+	// Sets is set if code that the text does not show, such as a trigger, may change a setting.
+	Sets bool
 }
 
 // A Fact is what the objects with one name do, together with all objects that they use.
@@ -127,12 +129,13 @@ func (c *classifier) applyFacts() {
 			f.Use = f.Change
 		}
 		all.Reads, all.Writes = all.Reads.Union(f.Use.Reads), all.Writes.Union(f.Use.Writes)
-		all.Derived = all.Derived || f.Use.Derived
+		all.Derived, all.Sets = all.Derived || f.Use.Derived, all.Sets || f.Use.Sets
 		all.Reveals = all.Reveals || r.returning && (f.Use.Reveals || !use.Target && f.Use.Derived)
 	}
-	if !r.other && r.opaque == "" {
-		c.s.Footprint = all
+	if r.other || r.opaque != "" {
+		all = Footprint{Sets: all.Sets}
 	}
+	c.s.Footprint = all
 }
 
 // applyFact returns the fact about a name. It raises the class, unless the classifier has judged the name as a call.

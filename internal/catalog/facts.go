@@ -46,6 +46,7 @@ type walk struct {
 	reads, writes       []uint32
 	readsAll, writesAll bool
 	reveals, derived    bool
+	sets                bool // whether a setting may change
 }
 
 // A step is one way to use an object.
@@ -82,7 +83,7 @@ func (w *walk) footprint() router.Footprint {
 		slices.Sort(oids)
 		return router.Tables{Generation: w.generation, OIDs: slices.Compact(oids)}
 	}
-	return router.Footprint{Reads: tables(w.reads, w.readsAll), Writes: tables(w.writes, w.writesAll), Reveals: w.reveals || w.readsAll, Derived: w.derived}
+	return router.Footprint{Reads: tables(w.reads, w.readsAll), Writes: tables(w.writes, w.writesAll), Reveals: w.reveals || w.readsAll, Derived: w.derived, Sets: w.sets}
 }
 
 // raise notes that the current object needs the primary. what completes a sentence about it.
@@ -105,7 +106,7 @@ func (w *walk) raise(class router.Class, what string) {
 // unknownCode notes code that may do anything.
 func (w *walk) unknownCode(what string) {
 	w.raise(router.Write, what)
-	w.readsAll, w.writesAll = true, true
+	w.readsAll, w.writesAll, w.sets = true, true, true
 }
 
 // get returns an object, or nil if it is not known.
@@ -263,12 +264,14 @@ func (w *walk) function(s step, o *object) {
 	if f, found := w.functions.Configured(o.schema, o.name); found {
 		w.raise(f.Class, " is in write_functions")
 		w.readsAll, w.writesAll, w.derived = true, true, true
+		w.sets = w.sets || f.Class == router.Write
 		return
 	}
 	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, w.generation); found && (system || o.has(flagExtension)) {
 		if !w.isJudged(s) {
 			w.raise(f.Class, " acts on one server, or asks about it")
 		}
+		w.sets = w.sets || o.name == "set_config" && !w.isJudged(s)
 		w.readsAll, w.writesAll = w.readsAll || f.Use.Reads.Generation == 0, w.writesAll || f.Use.Writes.Generation == 0
 		return
 	}

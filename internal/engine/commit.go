@@ -106,8 +106,9 @@ func (t *tx) commit(ctx context.Context) error {
 		call.Identify, call.Assign, call.CommitApart = true, t.notifies, true
 	}
 	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager
+	call.Relaxed = t.hidesSet // a deferred trigger runs after the question for the durability
 	var deferredOn wal.Timeline
-	if routes := dc.cluster.nodes.Routes(); call.Committed && !t.invalidates && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
+	if routes := dc.cluster.nodes.Routes(); call.Committed && !t.invalidates && !call.Relaxed && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
 		call.Committed, deferredOn = false, routes.View.Timeline
 	}
 	call.Shown = dc.cluster.nodes.PrimarySnapshot().Requested()

@@ -84,7 +84,7 @@ func (r *run) outcome(call *pool.Call) error {
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
 			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint,
-			Commit: commitMode(r.conn, call, q.stmt.SetsLocal),
+			Commit: commitMode(r.conn, call, q.setsLocal()),
 		})
 	}
 }
@@ -198,7 +198,7 @@ func (r *run) lostCall() lostcall.Call {
 	stmt, call := r.q.stmt, r.conn.Result()
 	l := lostcall.Call{
 		Node: r.place.node, Session: r.q.session, Answers: call, Effect: lostcall.CommitsAtEnd, Listens: r.touchedBefore || stmt.UsesState,
-		ID: call.Identity, PID: r.conn.PID(), OwnSyncCommit: r.conn.Touched(), Mode: commitMode(r.conn, call, stmt.SetsLocal),
+		ID: call.Identity, PID: r.conn.PID(), OwnSyncCommit: r.conn.Touched(), Mode: commitMode(r.conn, call, r.q.setsLocal()),
 	}
 	if l.ID.XID == 0 && stmt.Is(router.MayNotify) {
 		l.ID = pool.Identity{}

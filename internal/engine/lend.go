@@ -129,7 +129,7 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 	}
 	l.witness.Include(ctx)
 	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
-		t.wrote, t.unidentified, t.setsLocal = true, true, true
+		t.wrote, t.unidentified, t.setsLocal, t.hidesSet = true, true, true, true
 		t.touched, t.footprint = true, router.Footprint{}
 		l.witness.join(t.options)
 	}

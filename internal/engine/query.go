@@ -33,6 +33,7 @@ type query struct {
 	seed         *uint64       // state of the balancer's random numbers
 
 	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
+	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
 	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica
 	namesLevel   bool // whether that transaction names its isolation level, so that the default does not matter
 	onReplica    bool // whether that transaction runs on a replica, or has no node yet
@@ -60,6 +61,8 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
 	}
 	q.treatAsWrite = q.stmt.Learned()
+	// The names in DDL are not looked up, and no names are without replicas.
+	q.hidesSet = q.stmt.Footprint.Sets || q.stmt.Invalidates && q.stmt.Count > 1 || q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0
 	if dc.tx != nil {
 		if err := dc.tx.add(ctx, q); err != nil {
 			return err
@@ -222,6 +225,9 @@ func (q *query) onlyReads() bool { return !q.writes() && !q.writingTx }
 func (q *query) atomic() bool {
 	return q.writes() && q.stmt.Class <= router.Write && q.stmt.Count <= 1
 }
+
+// setsLocal reports whether synchronous_commit or client_min_messages may have another value after the statement.
+func (q *query) setsLocal() bool { return q.stmt.SetsLocal || q.hidesSet }
 
 // mayBeginWrite reports whether the statement may write. The parameter onHold is true while companions
 // delay writes. In this time transactions that may write must not begin, so mayBeginWrite also returns

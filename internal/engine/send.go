@@ -61,11 +61,11 @@ func (r *run) autocommit() frame {
 		return frame{begin: "BEGIN", identify: true, durability: true, end: pool.HelperCommit, commitLSN: true}
 	case q.batch != nil && q.mode == pgx.QueryExecModeSimpleProtocol && q.stmt.Count > 1 && !q.stmt.TxControl:
 		// pgx sends one text, which is a transaction block (exec_simple_query in postgres.c).
-		return frame{begin: "BEGIN", identify: all, durability: q.stmt.SetsLocal, end: pool.HelperCommit, commitLSN: eager}
+		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
 	case !eager && !all:
 		return frame{}
 	}
-	if eager && !q.stmt.Invalidates && !r.dc.cluster.ledger.WriteAsksPosition(q.session) && !q.stmt.SetsLocal {
+	if eager && !q.stmt.Invalidates && !r.dc.cluster.ledger.WriteAsksPosition(q.session) && !q.setsLocal() {
 		r.deferredOn, eager = routes.View.Timeline, false
 		if !all {
 			return frame{}
@@ -75,7 +75,7 @@ func (r *run) autocommit() frame {
 	case (q.atomic() || all && r.fitsBlock()) && q.stmt.Verb != "LOCK":
 		// LOCK gets no BEGIN, because it must fail outside a transaction block of the application. In a
 		// block of the driver it would succeed and lock nothing.
-		return frame{begin: "BEGIN", identify: all, durability: q.stmt.SetsLocal, end: pool.HelperCommit, commitLSN: eager}
+		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
 	case !eager, q.stmt.Is(router.CopiesWithClient), q.stmt.Is(router.EndsWithSession):
 		return frame{}
 	case q.stmt.TxControl:
@@ -165,7 +165,8 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	call.Locks = q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock) && r.dc.tx == nil && conn.TxStatus() == 'I'
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
 	call.Shown = r.place.checkVisible || f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested()
-	call.Relaxed = f.separateSync && q.stmt.SetsLocal || (f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed ||
+	call.Relaxed = q.hidesSet || // a deferred trigger runs after the question for the durability
+		f.separateSync && q.stmt.SetsLocal || (f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed ||
 		q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared() // the session must see commits that the functions have seen before their flush
 	call.Confirm = q.writes() && r.mustConfirmCommit()
 	switch {
@@ -282,7 +283,7 @@ func (e *argumentError) Unwrap() error { return e.err }
 func (r *run) mustConfirmCommit() bool {
 	stmt := r.q.stmt
 	switch {
-	case r.conn.Warns() && !r.touchedBefore && !stmt.SetsLocal:
+	case r.conn.Warns() && !r.touchedBefore && !r.q.setsLocal():
 		return false
 	case r.dc.tx != nil || r.place.replica || stmt.Is(router.CopiesWithClient) || stmt.Is(router.EndsWithSession):
 		return false

@@ -44,6 +44,7 @@ type tx struct {
 	invalidates    bool // made prepared statements invalid, as DDL does
 	notifies       bool // sent a notification
 	setsLocal      bool // changed synchronous_commit for the transaction
+	hidesSet       bool // left a trigger that does so during the commit
 	setsSession    bool // changed a setting of the server session
 	stateOnReplica bool // changed a setting on a replica; the setting is lost after the COMMIT
 
@@ -260,7 +261,7 @@ func (t *tx) asksIdentity(q *query) bool {
 func (t *tx) beforeSend(q *query) {
 	t.begun = true
 	t.wrote = t.wrote || q.writes()
-	t.setsLocal = t.setsLocal || q.stmt.SetsLocal
+	t.setsLocal, t.hidesSet = t.setsLocal || q.setsLocal(), t.hidesSet || q.hidesSet
 	t.setsSession = t.setsSession || q.stmt.SetsLocal && q.stmt.UsesState && !q.stmt.EndsWithTx
 	t.invalidates = t.invalidates || q.stmt.Invalidates && q.stmt.Class != router.Session
 	if t.asksIdentity(q) {
