@@ -72,10 +72,10 @@ type Stats struct {
 	Reads          map[string]uint64 `json:"reads"`           // by node
 	Writes         map[string]uint64 `json:"writes"`          // by node
 	PrimaryReads   map[string]uint64 `json:"primary_reads"`   // reads on the primary, by the reasons in docs/routing.md
-	Retries        uint64            `json:"retries"`         // statements that were sent again
+	Retries        uint64            `json:"retries"`         // statements that were sent again after a failure of a node or a connection
 	Behind         uint64            `json:"behind"`          // reads that a replica could not answer because it had not replayed enough WAL
 	Learned        uint64            `json:"learned"`         // statements that a replica refused because they write; the primary executed them
-	Conflicts      uint64            `json:"conflicts"`       // reads that were cancelled by a conflict with recovery
+	Conflicts      uint64            `json:"conflicts"`       // reads that ran on another node after a conflict with recovery
 	Waits          uint64            `json:"waits"`           // statements that waited for a node
 	WritesLost     uint64            `json:"writes_lost"`     // how often a session got ErrWriteLost
 	Resolved       uint64            `json:"resolved"`        // commits whose answer was lost and whose outcome the driver found out

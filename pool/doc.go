@@ -3,6 +3,9 @@
 //
 // Applications need only the types that package helios refers to. The rest is for helios itself.
 //
+// A statement goes through prepare.go, bind.go, send.go and outbox.go to the socket in wire.go. Its answers
+// come back through inbox.go, receive.go and exec.go.
+//
 // # Invariants
 //
 //   - A connection has one holder at a time: the session that acquired it, or a

@@ -3,14 +3,16 @@
 // A statement goes through these files, in this order:
 //
 //	conn.go    Conn.QueryContext or ExecContext
-//	query.go   its text is classified, and its options are applied
+//	names.go   the name of a prepared statement is replaced by its text
+//	query.go   the text is classified, and its options are applied
 //	run.go     attempts follow each other until one succeeds or must not be repeated
 //	wait.go    the chooser names a node for each attempt, or waits for one
 //	route.go   the rules by which the chooser selects a node
 //	shared.go  on a crowded node, a read first tries to share a round trip with others
-//	send.go    the statement and the driver's own queries are sent through a pool.Conn
+//	acquire.go the attempt takes a pool.Conn of the node
+//	send.go    the statement and the driver's own queries are sent through it
 //	retry.go   after an error, this decides whether there is another attempt
-//	rows.go    the application reads the rows
+//	rows.go    the application reads the rows, which decode.go converts
 //	finish.go  the WAL position of the commit or the read is recorded in package ledger
 //
 // hold.go and tx.go take the place of the chooser and of retry.go while the Conn keeps a physical connection.

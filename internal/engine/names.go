@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"maps"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -33,4 +34,40 @@ func (p *preparedNames) record(afterConnect func(context.Context, *pgx.Conn) err
 		p.texts.Store(&names)
 		return nil
 	}
+}
+
+// newQueryByName is like newQuery, but sql may also be the name of a prepared statement. As in pgx, the exec mode
+// does not apply to such a statement: the server's types decide how its arguments are encoded.
+func (dc *Conn) newQueryByName(ctx context.Context, q *query, sql string, args []any) error {
+	text := dc.Text(ctx, sql)
+	err := dc.newQuery(ctx, q, text, args)
+	if text != sql {
+		q.mode = pgx.QueryExecModeCacheStatement
+	}
+	return err
+}
+
+// Text returns the text of the statement that was prepared with the name sql. If there is none, it returns sql.
+func (dc *Conn) Text(ctx context.Context, sql string) string {
+	if dc.loan.names == nil && dc.cluster.config.AfterConnect == nil {
+		return sql
+	}
+	return dc.lookUp(ctx, sql)
+}
+
+// lookUp does the work of Text.
+func (dc *Conn) lookUp(ctx context.Context, sql string) string {
+	if text, ok := dc.loan.names[sql]; ok {
+		return text
+	}
+	c := dc.cluster
+	if c.config.AfterConnect != nil && c.names.texts.Load() == nil && sql != "" && !strings.ContainsAny(sql, " \t\n") {
+		(&Conn{cluster: c}).Ping(ctx) //nolint:errcheck // it only makes the first connection; the statement gets its own error
+	}
+	if texts := c.names.texts.Load(); texts != nil {
+		if text, ok := (*texts)[sql]; ok {
+			return text
+		}
+	}
+	return sql
 }

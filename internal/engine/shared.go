@@ -24,7 +24,7 @@ type sharing struct {
 
 // worthTrying reports whether r should try to join a group, before its first attempt.
 func (s *sharing) worthTrying(r *run) bool {
-	return r.q.forRows && s.Sharer != nil && s.Crowded(r.place.node) && mayShare(r)
+	return s.Sharer != nil && s.Crowded(r.place.node) && mayShare(r)
 }
 
 // mayShare reports whether r certainly only reads, and needs nothing that a group does not send.
@@ -32,7 +32,7 @@ func mayShare(r *run) bool {
 	q, p := &r.q, &r.place
 	pure := q.stmt.Class == router.Read && q.stmt.Count == 1 && !q.stmt.ByCatalog && !q.stmt.HasUnknown() &&
 		!q.treatAsWrite && q.stmt.Is(router.HasPlan) && !q.stmt.Is(router.TouchesState)
-	plain := r.dc.tx == nil && q.options.Node == "" &&
+	plain := q.forRows && r.dc.tx == nil && q.options.Node == "" &&
 		q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
 	return pure && plain && (p.replica || p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q))
 }

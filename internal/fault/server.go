@@ -58,7 +58,7 @@ func RefusedByStandby(e *pgconn.PgError) bool {
 	}
 }
 
-// ConflictsWithRecovery reports whether replay cancelled a read.
+// ConflictsWithRecovery reports whether replay may have cancelled a read. e must come from a standby.
 func ConflictsWithRecovery(e *pgconn.PgError) bool {
 	return e.Code == CodeSerialization || e.Code == CodeDeadlock
 }

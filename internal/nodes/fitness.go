@@ -13,7 +13,8 @@ import (
 
 // A fitness decides which reads avoid a node. Its methods weigh each piece of evidence once,
 // when it arrives. The choice of a node only reads the result, without a lock. To have a
-// replica avoided earlier or for longer, change a rule in this file.
+// replica avoided earlier or for longer, change a rule in this file. Evidence from statements
+// arrives through methods of [Node], which package engine calls.
 //
 //	Evidence                                 Reads that avoid the replica    Until                     Rule
 //	---------------------------------------  ------------------------------  ------------------------  ----------
