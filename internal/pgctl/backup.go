@@ -23,11 +23,29 @@ const (
 const renewalFile = "pgsql_tmp.pgctl.renewal"
 
 // IsBackup reports whether a data directory is a restored backup that no companion has run yet. Its
-// recovery may have begun or ended. A backup that was started as a standby is a replica like any other.
+// recovery may have begun or ended. A backup that was started as a standby is a replica like any other,
+// unless it has a recovery target.
 func IsBackup(dir string) bool {
 	has := func(name string) bool { return hasEntry(dir, name) }
-	return has(versionFile) && (has(renewalFile) || has(backupLabel) ||
-		!has(standbySignal) && (has(recoverySignal) || has(usedLabel) && lacksGateFile(dir)))
+	switch {
+	case !has(versionFile):
+		return false
+	case has(renewalFile) || has(backupLabel):
+		return true
+	case has(standbySignal):
+		return (has(recoverySignal) || !has(settingsFile) || lacksGateFile(dir)) && wantedTarget(dir) != ""
+	}
+	return has(recoverySignal) || has(usedLabel) && lacksGateFile(dir)
+}
+
+// wantedTarget returns the recovery target that an operator has given to a backup, or "". PostgreSQL obeys
+// it with either signal file. A standby that a companion has set up may only have copied the setting from its
+// primary; it has gateFile.
+func wantedTarget(dir string) string {
+	if hasEntry(dir, recoverySignal) || hasEntry(dir, standbySignal) && !hasEntry(dir, gateFile) {
+		return readBackupConfig(dir).target()
+	}
+	return ""
 }
 
 // FollowsAServer reports whether a data directory is set up as the replica of a server, as by pg_basebackup -R. Until
@@ -52,7 +70,7 @@ func lacksGateFile(dir string) bool {
 // member of an existing one, it would get all changes that its recovery is to leave out.
 func CheckJoinable(dir, companionState string) error {
 	what := "has begun to become a new cluster"
-	if target := readBackupConfig(dir).target(); target != "" && hasEntry(dir, recoverySignal) {
+	if target := wantedTarget(dir); target != "" {
 		what = "is to be recovered up to " + target
 	} else if !hasEntry(dir, renewalFile) {
 		return nil

@@ -120,6 +120,16 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 		await(ctx, t, i, "SELECT pg_is_wal_replay_paused()::text", "true")
 		s.wantRenewed(ctx, t, i, "1 2")
 	})
+	t.Run("a standby that has paused at its target", func(t *testing.T) {
+		i := s.restore(ctx, t, standbySignal, toTwo+"max_prepared_transactions = 2\nprimary_conninfo = ''\n")
+		ok(t, i.Start(ctx))
+		ok(t, os.Remove(filepath.Join(i.Dir(), gateFile))) // Start has written it, unlike pg_ctl
+		await(ctx, t, i, "SELECT pg_is_wal_replay_paused()::text", "true")
+		if !IsBackup(i.Dir()) || CheckJoinable(i.Dir(), "state") == nil {
+			t.Error("the server may join a cluster as a replica")
+		}
+		s.wantRenewed(ctx, t, i, "1 2")
+	})
 	t.Run("a target that is not reached", func(t *testing.T) {
 		i := s.restore(ctx, t, recoverySignal, "recovery_target_name = 'never'\n")
 		for range 2 {
@@ -208,5 +218,35 @@ func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
 	ok(t, i.ReplaceOwnSettings(func() map[string]string { return map[string]string{"listen_addresses": "127.0.0.2"} }))
 	if settings, err := i.Settings(); err != nil || settings["listen_addresses"] != "127.0.0.2" {
 		t.Errorf("listen_addresses = %q, %v, want 127.0.0.2", settings["listen_addresses"], err)
+	}
+}
+
+// PostgreSQL stops at a recovery target with standby.signal too.
+func TestAStandbyWithATargetIsNotJoinable(t *testing.T) {
+	for name, tt := range map[string]struct {
+		files   []string
+		target  string
+		refused bool
+	}{
+		"restored":                      {[]string{backupLabel}, "two", true},
+		"restored from a companion":     {[]string{backupLabel, settingsFile}, "two", true},
+		"started without a companion":   {[]string{usedLabel}, "two", true},
+		"started, from a companion":     {[]string{usedLabel, settingsFile}, "two", true},
+		"a snapshot with both signals":  {[]string{recoverySignal, settingsFile, gateFile}, "two", true},
+		"restored without a target":     {[]string{backupLabel}, "", false},
+		"started without a target":      {[]string{usedLabel}, "", false},
+		"a clone with a copied setting": {[]string{backupLabel, settingsFile, gateFile}, "two", false},
+		"a member with an old setting":  {[]string{usedLabel, settingsFile, gateFile}, "two", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for _, file := range append(tt.files, versionFile, standbySignal) {
+				ok(t, os.WriteFile(filepath.Join(dir, file), []byte("# "+gateFile+"\n"), 0o600))
+			}
+			ok(t, os.WriteFile(filepath.Join(dir, autoConf), []byte("recovery_target_name = '"+tt.target+"'\n"), 0o600))
+			if backup, err := IsBackup(dir), CheckJoinable(dir, "state"); (backup && err != nil) != tt.refused {
+				t.Errorf("IsBackup = %v, CheckJoinable = %v, want refused = %v", backup, err, tt.refused)
+			}
+		})
 	}
 }
