@@ -14,6 +14,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/ledger"
 	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/safecancel"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -226,10 +227,12 @@ func mayAnswerLater(err error) bool {
 // endBackend terminates the server process that still executes the transaction of l. The driver has
 // closed the connection to this process, so nothing will commit the transaction, but its locks are
 // still held. A process that waits for its flush or for a synchronous standby may have committed, and is
-// left alone. If endBackend fails, the next query for the status shows that.
+// left alone. So is one that may wait for a standby without showing it. If endBackend fails, the next
+// query for the status shows that.
 func endBackend(ctx context.Context, conn *pool.Conn, l *Call) {
 	const end = `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity` +
-		` WHERE pid = $1 AND backend_xid::pg_catalog.text = $2 AND coalesce(wait_event, '') !~* '^(syncrep|wal|commit)'`
+		` WHERE pid = $1 AND backend_xid::pg_catalog.text = $2 AND coalesce(wait_event, '') !~* '^(syncrep|wal|commit)'` +
+		` AND (` + safecancel.TrackedSQL + ` OR pg_catalog.current_setting('synchronous_standby_names') = '')`
 	call := conn.NewCall()
 	call.Main = pool.OneShot(end)
 	pid, xid := strconv.FormatUint(uint64(l.PID), 10), strconv.FormatUint(l.ID.XID&0xffffffff, 10)

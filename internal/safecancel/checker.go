@@ -67,6 +67,12 @@ func (c *Checker) Install(config *pgconn.Config) {
 	}
 }
 
+// TrackedSQL is a condition on a row of pg_stat_activity. Unless it is true, the row cannot rule out a
+// commit. With track_activities off, the state is "disabled" and has no time (pgstat_report_activity), and
+// PostgreSQL 13 reports no wait event (pgstat_report_wait_start in pgstat.h). Both columns are NULL for a
+// session that the user may not see.
+const TrackedSQL = `(state <> 'disabled' OR wait_event IS NOT NULL)`
+
 const (
 	// checkLimit is the time limit of a check.
 	checkLimit = 2 * time.Second
@@ -76,9 +82,10 @@ const (
 	maxLooks = 5
 
 	// stateSQL returns whether a session waits for a standby, and whether it may soon do so: it writes WAL,
-	// or its statement is young. A role that is set for the user by default may not see the user's sessions.
+	// its statement is young, or it is not tracked. A role that is set for the user by default may not see
+	// the user's sessions.
 	stateSQL = `SET ROLE NONE; SELECT pg_catalog.bool_or(wait_event = 'SyncRep'), pg_catalog.bool_or(wait_event ~* '^(wal|commit|twophase)'` +
-		` OR state = 'active' AND state_change > pg_catalog.clock_timestamp() - interval '%d ms')` +
+		` OR state = 'active' AND state_change > pg_catalog.clock_timestamp() - interval '%d ms' OR ` + TrackedSQL + ` IS NOT TRUE)` +
 		` FROM pg_catalog.pg_stat_activity WHERE pid = %d`
 )
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/heliosdb/helios/internal/safecancel"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -125,13 +126,13 @@ func QueryUncommitted(ctx context.Context, conn *pool.Conn, minLSN wal.LSN, xids
 
 // QueryNotWaiting returns those of xids that certainly do not wait for a synchronous standby on the
 // primary of conn. These are all if synchronous_standby_names is empty (SyncRepWaitForLSN in syncrep.c).
-// Otherwise they are those whose process has another wait event, or none. A user sees state and wait
-// event only for its own roles, unless it has pg_read_all_stats (pg_stat_get_activity in pgstatfuncs.c).
+// Otherwise they are those whose process is tracked, and has another wait event or none. A user sees state and
+// wait event only for its own roles, unless it has pg_read_all_stats (pg_stat_get_activity in pgstatfuncs.c).
 func QueryNotWaiting(ctx context.Context, conn *pool.Conn, xids []uint64) ([]uint64, error) {
 	const query = `SELECT CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN` +
 		` (SELECT COALESCE(pg_catalog.string_agg(id, ','), '') FROM pg_catalog.unnest(pg_catalog.string_to_array($1, ',')) id` +
 		` WHERE pg_catalog.current_setting('synchronous_standby_names') = '' OR id::pg_catalog.xid8::pg_catalog.xid IN` +
-		` (SELECT backend_xid FROM pg_catalog.pg_stat_get_activity(NULL) WHERE state IS NOT NULL AND wait_event IS DISTINCT FROM 'SyncRep')) END`
+		` (SELECT backend_xid FROM pg_catalog.pg_stat_get_activity(NULL) WHERE ` + safecancel.TrackedSQL + ` AND wait_event IS DISTINCT FROM 'SyncRep')) END`
 	return queryXIDs(ctx, conn, query, xids)
 }
 
