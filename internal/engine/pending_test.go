@@ -115,6 +115,29 @@ func TestManyWritersAskLessOftenAndTheirTailIsSettledAsSoon(t *testing.T) {
 	})
 }
 
+func TestOnlyAWriterWithoutAPauseGetsTheLongerTimer(t *testing.T) {
+	for pause, late := range map[time.Duration]bool{0: true, 1400 * time.Microsecond: false} {
+		play(t, 2, rare, func(s *stage) {
+			s.setLatency(200 * time.Microsecond)
+			shared := s.ledger().Shared()
+			for range 20 {
+				s.pass(pause)
+				s.exec(s.Context(), s.db, insert)
+				s.exec(s.Context(), s.db, insert)
+			}
+			if !shared.HasUnlocated() {
+				s.exec(s.Context(), s.db, insert)
+			}
+			if s.pass(settleAfter + askInterval); shared.HasUnlocated() != late {
+				s.Errorf("pauses of %v: 3 ms after the last write, unlocated = %t, want %t", pause, !late, late)
+			}
+			if s.pass(longestPending - settleAfter); shared.HasUnlocated() {
+				s.Errorf("pauses of %v: 11 ms after the last write, its position is not known", pause)
+			}
+		})
+	}
+}
+
 func TestWritesOfASessionAlwaysAskForTheirPosition(t *testing.T) {
 	play(t, 2, rare, func(s *stage) {
 		s.burst(2)

@@ -33,6 +33,7 @@ type pending struct {
 	left     atomic.Uint32                   // timeline that the cluster has left while writes were pending; 0 if there is none; reset by lostPending
 	settling atomic.Bool                     // whether untilSettled is running
 	due      *time.Timer                     // wakes untilSettled
+	steady   atomic.Bool                     // whether the last question has followed the one before within steadyWithin, and pending writes between them
 	dueLate  atomic.Bool                     // whether due was set to longestPending, because the primary was busy
 }
 
@@ -51,7 +52,13 @@ func (l *Ledger) asksPosition(s *session.State, interval time.Duration) bool {
 	if s == &l.shared && last != 0 && now-last < int64(interval) {
 		return false
 	}
-	return l.pending.askedAt.CompareAndSwap(last, now) || s != &l.shared
+	if !l.pending.askedAt.CompareAndSwap(last, now) {
+		return s != &l.shared
+	}
+	if steady := now-last < int64(steadyWithin) && l.pending.open(&l.shared); steady != l.pending.steady.Load() {
+		l.pending.steady.Store(steady)
+	}
+	return true
 }
 
 // WriteAsksPosition is like asksPosition, for a write. The more statements run on the primary, the less
@@ -205,6 +212,8 @@ func (l *Ledger) postponeSettling(q Question) {
 	case l.busy():
 		l.pending.due.Reset(longestPending)
 		l.pending.dueLate.Store(true)
+	case l.pending.steady.Load():
+		l.pending.due.Reset(longestPending)
 	default:
 		l.pending.due.Reset(settleAfter)
 	}
@@ -221,9 +230,12 @@ const (
 	// settleAfter is the time without an answer after which the driver asks for the position of the pending writes.
 	settleAfter = 2 * askInterval
 
-	// longestPending replaces settleAfter while the primary is busy. The shorter timer costs busy writers
-	// 3 % more processor time, even if it is always postponed.
+	// longestPending replaces settleAfter while the primary is busy, or writes follow each other without a pause.
+	// The shorter timer costs a single writer a tenth of its throughput, even if it is always postponed.
 	longestPending = 10 * askInterval
+
+	// steadyWithin is the longest time between two questions of writes without a pause.
+	steadyWithin = askInterval * 3 / 2
 
 	// settlePause is the time before the next question for the position of the pending writes if there was no
 	// answer. It doubles with each failure, up to longestSettlePause.
