@@ -61,7 +61,7 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
 	}
 	q.treatAsWrite = q.stmt.Learned()
-	// The names in DDL are not looked up, and no names are without replicas.
+	// The catalog does not look up the names in a text with DDL. Without replicas, it looks up none.
 	q.hidesSet = q.stmt.Footprint.Sets || q.stmt.Invalidates && q.stmt.Count > 1 || q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0
 	if dc.tx != nil {
 		if err := dc.tx.add(ctx, q); err != nil {

@@ -33,7 +33,7 @@ type pending struct {
 	left     atomic.Uint32                   // timeline that the cluster has left while writes were pending; 0 if there is none; reset by lostPending
 	settling atomic.Bool                     // whether untilSettled is running
 	due      *time.Timer                     // wakes untilSettled
-	steady   atomic.Bool                     // whether the last question has followed the one before within steadyWithin, and pending writes between them
+	steady   atomic.Bool                     // whether the last two questions were less than steadyWithin apart, with pending writes between them
 	dueLate  atomic.Bool                     // whether due was set to longestPending, because the primary was busy
 }
 
