@@ -51,6 +51,7 @@ func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
 	for _, args := range [][]string{initdb, upgrade} {
 		cmd, err := pgctl.Command(pgtest.Context(t), primary.Dir+".run", args[0], args[1:]...)
 		pgtest.OK(t, err)
+		cmd.Dir = primary.Dir + ".run" // pg_upgrade needs a working directory that it may write to
 		outputOf(t, cmd)
 	}
 	pgtest.OK(t, os.Rename(primary.Dir, kept))
