@@ -5,8 +5,8 @@ import (
 	"database/sql"
 	"fmt"
 
-	"github.com/heliosdb/helios/internal/engine"
-	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 )

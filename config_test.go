@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
 func TestAnEmptyDSNReturnsTheDefaults(t *testing.T) {

@@ -14,11 +14,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/engine"
-	"github.com/heliosdb/helios/internal/front"
-	"github.com/heliosdb/helios/internal/ledger"
-	"github.com/heliosdb/helios/internal/nodes"
-	"github.com/heliosdb/helios/internal/patroni"
+	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/patroni"
 	"github.com/heliosdb/helios/pool"
 )
 

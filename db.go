@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/heliosdb/helios/internal/engine"
-	"github.com/heliosdb/helios/internal/fault"
-	"github.com/heliosdb/helios/internal/ledger"
-	"github.com/heliosdb/helios/internal/listen"
-	"github.com/heliosdb/helios/internal/nodes"
-	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/listen"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
 )
 

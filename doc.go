@@ -10,7 +10,7 @@
 //
 // A connection of database/sql ([Conn]) has no socket. It borrows a physical connection for each
 // statement. The [Cluster] of a *sql.DB probes the nodes, and has a pool of physical connections
-// for each. This package is the public face: statements are executed by internal/engine.
+// for each. This package is the public face: statements are executed by internal/driver/engine.
 //
 // # Invariants
 //

@@ -1,7 +1,7 @@
 package helios
 
 import (
-	"github.com/heliosdb/helios/internal/fault"
+	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/router"
 )
 

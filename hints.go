@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/heliosdb/helios/internal/engine"
-	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
 )
 

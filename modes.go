@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
 // Consistency determines which commits a read must see. It is [Eventual], [PerSession],

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/session"
+	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/wal"
 )
 

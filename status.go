@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/heliosdb/helios/internal/front"
-	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
-	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/bench/pgcanned"
 )
 
 // The last two options connect to a cluster in memory. A program does not need them, and gives its

@@ -21,7 +21,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosotel"
-	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/bench/pgcanned"
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
 // SendBatch sends all statements of b in one flush and one transaction. It uses a replica if all of

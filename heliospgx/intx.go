@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
 // InTx runs f in a transaction of p and commits it. If f returns an error or panics, InTx rolls the

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/heliosdb/helios/internal/engine"
+	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
 // PrimaryPool returns a real pgxpool.Pool for libraries that need one, such as river. All of its

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/lab/fronts"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
 

@@ -22,9 +22,9 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/topology"

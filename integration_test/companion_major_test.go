@@ -7,9 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // twoVersions returns the programs of the oldest and the newest PostgreSQL among that of the tests and

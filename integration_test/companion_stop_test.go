@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // An operator stops the primary's PostgreSQL cleanly, and not through the companions. Writes

@@ -27,8 +27,8 @@ import (
 	"github.com/heliosdb/helios/heliosotel"
 	"github.com/heliosdb/helios/heliosprom"
 	"github.com/heliosdb/helios/internal/lab/companions"
-	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
 

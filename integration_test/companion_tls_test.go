@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/companion/certs"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // certificates creates a certificate authority and a client certificate. It returns the authority's

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover/consensus"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/server/client"
 )
 

@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // mountVolume mounts a new file system on dir until the end of the test. Like one of mkfs, it belongs to

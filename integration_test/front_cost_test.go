@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 )
 
 // BenchmarkBehindPgBouncer reports the throughput of helios as a multiple of that of pgx under database/sql, both behind

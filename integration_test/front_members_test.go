@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 )
 
 // The driver looks for new servers every 20 probes.

@@ -5,10 +5,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	paths "github.com/heliosdb/helios/internal/front"
-	"github.com/heliosdb/helios/internal/lab/fronts"
+	paths "github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/nodes"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 	"github.com/heliosdb/helios/pool"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 )
 
 // needsSession matches the sessionStatements that create or end state of a server session, or use

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 )
 
 // With sleep_after, an idle program has no connection, also behind a balancer. It sees its writes afterwards.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliospgx"
-	"github.com/heliosdb/helios/internal/lab/fronts"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
 )
 
 // checkStatements lets clients of two programs write and read their own tables in every way. Their

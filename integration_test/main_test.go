@@ -6,9 +6,9 @@ import (
 	"os"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/guard"
+	"github.com/heliosdb/helios/internal/companion/guard"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // major is the major version of the servers, such as 15. Tests use it where an older server behaves

@@ -222,7 +222,7 @@ func (p *player) create(t *testing.T, ctx context.Context, a *author) *scene {
 var errNoEffect = errors.New("the write does not change the result of the read")
 
 // refuseCollision fails if the driver keeps one position for a new relation and a shared one. See
-// slots in internal/session/tables.go.
+// slots in internal/driver/session/tables.go.
 const refuseCollision = `SELECT 1 / (count(*) = 0)::int FROM pg_class shared, pg_class new
 	WHERE shared.oid IN ('bystander'::regclass, 'noise'::regclass, 'constants'::regclass) AND new.oid > shared.oid
 	AND new.xmin = pg_current_xact_id()::xid AND (new.oid::int8 - shared.oid::int8) % 4093 = 0`

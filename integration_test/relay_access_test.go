@@ -16,9 +16,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/wal/relay"
 )
 

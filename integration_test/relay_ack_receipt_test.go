@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/walfile"
+	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )

@@ -5,8 +5,8 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/wal/relay"
 )
 

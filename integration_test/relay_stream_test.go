@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // One standby is behind one relay, and another standby is behind two relays with LZ4 between them.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // The primary restarts under load in every way that PostgreSQL has. No interrupted call is executed

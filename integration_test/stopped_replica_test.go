@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // Open transactions look like commits that the primary hides. When the replica has stopped, only the

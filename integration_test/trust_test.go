@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // A server does not match the TLS settings or the password in the DSN. The driver does not use this

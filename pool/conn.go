@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/internal/driver/front"
 )
 
 // Conn is one connection to a node. Between Acquire and Release one goroutine at a time uses it:

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/internal/driver/front"
 )
 
 // This file adapts the protocol to a pooler in transaction mode. After each Sync outside a transaction, the

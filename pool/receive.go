@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/internal/driver/front"
 )
 
 // This file handles the messages of the server, one at a time.

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/heliosdb/helios/internal/safecancel"
+	"github.com/heliosdb/helios/internal/driver/safecancel"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

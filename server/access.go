@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/server/api"
 )
 

@@ -1,6 +1,6 @@
 package server
 
-import "github.com/heliosdb/helios/internal/pgctl"
+import "github.com/heliosdb/helios/internal/companion/pgctl"
 
 // isBackup reports whether a data directory is a restored backup. A witness has the directory "".
 func isBackup(dataDir string) bool { return dataDir != "" && pgctl.IsBackup(dataDir) }

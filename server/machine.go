@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/heliosdb/helios/internal/space"
+	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/space"
+	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/wal/relay"
 )

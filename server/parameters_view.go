@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/nodeconfig"
 	"github.com/heliosdb/helios/server/internal/pgconfig"

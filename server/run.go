@@ -16,10 +16,10 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/failover/consensus"
-	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/companion/certs"
+	"github.com/heliosdb/helios/internal/companion/guard"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/dsn"
-	"github.com/heliosdb/helios/internal/guard"
-	"github.com/heliosdb/helios/internal/pgctl"
 	"github.com/heliosdb/helios/server/agent"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"

@@ -11,8 +11,8 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/bench"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/bench/walbench"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/walbench"
 )
 
 // runBench runs the command with --json and returns its report.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/companion/certs"
 )
 
 // certCommand groups the commands for certificates.

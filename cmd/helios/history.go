@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/pglog"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/server/api"
 )
 

@@ -25,8 +25,8 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/cmd/helios/internal/demo"
 	"github.com/heliosdb/helios/cmd/helios/internal/waltools"
-	"github.com/heliosdb/helios/internal/guard"
-	"github.com/heliosdb/helios/internal/lab/walbench"
+	"github.com/heliosdb/helios/internal/bench/walbench"
+	"github.com/heliosdb/helios/internal/companion/guard"
 	"github.com/heliosdb/helios/server/zstd"
 )
 

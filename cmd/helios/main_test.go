@@ -14,9 +14,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/guard"
+	"github.com/heliosdb/helios/internal/bench/walbench"
+	"github.com/heliosdb/helios/internal/companion/guard"
 	"github.com/heliosdb/helios/internal/lab/companions"
-	"github.com/heliosdb/helios/internal/lab/walbench"
 	"github.com/heliosdb/helios/server/zstd"
 )
 

@@ -13,7 +13,7 @@ import (
 	"syscall"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/systemd"
+	"github.com/heliosdb/helios/cmd/helios/internal/systemd"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 )

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/heliosdb/helios/internal/guard"
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/guard"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // takeOver adopts a server that the companion did not create, running or stopped, as the first

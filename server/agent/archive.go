@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/walarchive"
+	"github.com/heliosdb/helios/server/internal/walarchive"
 	"github.com/heliosdb/helios/topology"
 )
 

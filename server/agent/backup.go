@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/replication"
-	"github.com/heliosdb/helios/internal/standin"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/internal/standin"
 	"github.com/heliosdb/helios/wal"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/heliosdb/helios/internal/space"
+	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/topology"
 )

@@ -3,8 +3,8 @@ package agent
 import (
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // After a standby followed a promotion, its control file shows the new timeline only from the next

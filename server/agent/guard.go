@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/guard"
+	"github.com/heliosdb/helios/internal/companion/guard"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // ErrHalt makes the agent shut PostgreSQL down, if it is the cause with which the context of [Agent.Run] ends.

@@ -3,7 +3,7 @@ package agent
 import (
 	"context"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // A Preview is what an agent would do with an existing server.

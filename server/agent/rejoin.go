@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/wal"
 )
 

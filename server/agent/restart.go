@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/pglog"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // The primary was restarted with a higher limit than its standby has. PostgreSQL then pauses the replay on the

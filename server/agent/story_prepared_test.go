@@ -3,8 +3,8 @@ package agent
 import (
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // Only the first primary allows prepared transactions by its own configuration. Its standby gets the limit

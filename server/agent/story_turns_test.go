@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
-	"github.com/heliosdb/helios/internal/walfile"
+	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/wal"
 )
 

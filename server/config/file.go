@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/confline"
+	"github.com/heliosdb/helios/internal/companion/confline"
 )
 
 // entry is one line of a file.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/failover/consensus"
-	"github.com/heliosdb/helios/internal/confline"
+	"github.com/heliosdb/helios/internal/companion/confline"
 	"github.com/heliosdb/helios/internal/spelling"
 	"github.com/heliosdb/helios/internal/textfile"
 )

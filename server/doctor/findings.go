@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/pglog"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // parameters finds nodes that override parameters of the cluster, and other parameters that differ

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"

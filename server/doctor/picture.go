@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/certs"
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/certs"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pierrec/lz4/v4"
 
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/wal"
 )
 

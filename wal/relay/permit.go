@@ -3,7 +3,7 @@ package relay
 import (
 	"slices"
 
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
 )
 
 // permitted returns the error for a subscriber that Config.Permit refuses, or nil.

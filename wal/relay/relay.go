@@ -13,9 +13,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/internal/wait"
-	"github.com/heliosdb/helios/internal/walfile"
 	"github.com/heliosdb/helios/wal"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/heliosdb/helios/internal/walfile"
+	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/wal"
 )
 

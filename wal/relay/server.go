@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net"
 
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
 )
 
 // newServer returns the server that handles the login of subscribers.

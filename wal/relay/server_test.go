@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
 )
 
 func TestAuthenticationMethod(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/internal/wait"
-	"github.com/heliosdb/helios/internal/walfile"
 	"github.com/heliosdb/helios/wal"
 )
 

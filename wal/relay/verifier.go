@@ -4,7 +4,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/replication"
+	"github.com/heliosdb/helios/internal/relay/replication"
 )
 
 // A Verifier checks the password of one of [Config.Users] by SCRAM-SHA-256. It does not

@@ -15,8 +15,8 @@ import (
 	"gorm.io/plugin/dbresolver"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/bench/shop"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/shop"
 )
 
 // conns is the number of connections of each rival to each node. It is the default of helios.

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/internal/bench/shop"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/shop"
 )
 
 // rounds is how often the throughput of each rival is measured. The rivals take turns.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/bench/shop"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/shop"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // PgBouncer does not look at statements, so it has a database for each node. It pools by

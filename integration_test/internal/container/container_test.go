@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // requireDocker skips the test unless HELIOS_TEST_POSTGRES=docker is set, because the test takes

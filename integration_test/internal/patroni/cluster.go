@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/pgctl"
 )
 
 // LoopWait is Patroni's default time between two checks of a node. With each check, the primary

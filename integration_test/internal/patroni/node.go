@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // A Node is a Patroni and its PostgreSQL server.

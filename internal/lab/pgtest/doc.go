@@ -15,7 +15,7 @@
 // # Where the servers run
 //
 // $HELIOS_TEST_POSTGRES selects the provider. "local" runs PostgreSQL's programs on this machine
-// (see internal/pgctl). "docker" runs containers; the program must import
+// (see internal/companion/pgctl). "docker" runs containers; the program must import
 // integration_test/internal/container. "auto", the default, is local if PostgreSQL is installed and
 // docker otherwise.
 //

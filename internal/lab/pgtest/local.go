@@ -13,7 +13,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // localProvider runs servers from the PostgreSQL programs on this machine.

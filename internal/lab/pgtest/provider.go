@@ -7,7 +7,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // ErrUnavailable means that there is no PostgreSQL to run clusters with.

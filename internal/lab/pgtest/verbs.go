@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // Kill kills all processes of a node at once, like a crash of its machine. A proxy in front of it

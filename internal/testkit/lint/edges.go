@@ -68,7 +68,7 @@ func Edges() []Edge { //nolint:funlen // a table
 			From: application,
 			Never: []string{
 				"github.com/hashicorp/...", "github.com/pierrec/...", "github.com/prometheus/...", "github.com/caio/...", "go.opentelemetry.io/...", "./lag/stats/...",
-				"./server/...", "./failover/...", "./wal/relay/...", "./internal/pgctl/...",
+				"./server/...", "./failover/...", "./wal/relay/...", "./internal/companion/pgctl/...",
 			},
 			Why: "an application that opens a database must not compile the companion server, its consensus, compression or metrics",
 		},
@@ -86,9 +86,17 @@ func Edges() []Edge { //nolint:funlen // a table
 		},
 		{
 			From:   []string{"./..."},
-			Except: []string{"./internal/lab/...", "./internal/testkit/...", "./cmd/...", "./integration_test/..."},
-			Never:  []string{"./internal/lab/..."},
-			Why:    "internal/lab is for tests, benchmarks and the demo: the driver and the companion must not depend on it",
+			Except: []string{"./internal/lab/...", "./internal/bench/...", "./internal/testkit/...", "./cmd/...", "./integration_test/..."},
+			Never:  []string{"./internal/lab/...", "./internal/bench/..."},
+			Why:    "internal/lab and internal/bench are for tests, benchmarks and the demo: the driver and the companion must not depend on them",
+		},
+		{
+			From: []string{"./internal/driver/..."}, Never: []string{"./internal/companion/...", "./internal/relay/..."},
+			Why: "applications compile internal/driver: what it shares with the companion belongs directly in internal",
+		},
+		{
+			From: []string{"./internal/companion/...", "./internal/relay/..."}, Never: []string{"./internal/driver/..."}, Direct: true,
+			Why: "what the companion shares with the driver belongs directly in internal",
 		},
 		{
 			From:  append([]string{"./heliosotel", "./httpsession"}, driver...),
@@ -114,12 +122,12 @@ func Edges() []Edge { //nolint:funlen // a table
 		},
 		{
 			From:  []string{"./heliosotel", "./heliosprom"},
-			Never: []string{"./server/...", "./failover/...", "./wal/relay/...", "./internal/pgctl/..."},
+			Never: []string{"./server/...", "./failover/...", "./wal/relay/...", "./internal/companion/pgctl/..."},
 			Why:   "applications compile these packages together with the driver: they must not add the companion server",
 		},
 		{
 			From:  []string{"./server/api", "./server/client"},
-			Never: []string{"github.com/hashicorp/...", "./failover/consensus/...", "./server", "./server/agent/...", "./internal/pgctl/...", "./server/internal/..."},
+			Never: []string{"github.com/hashicorp/...", "./failover/consensus/...", "./server", "./server/agent/...", "./internal/companion/pgctl/...", "./server/internal/..."},
 			Why:   "the API and its client describe a cluster; the code that runs one is behind api.Cluster, so that tools do not compile it",
 		},
 		{
@@ -143,7 +151,7 @@ func Edges() []Edge { //nolint:funlen // a table
 			Why: "lag/stats only calculates too, but with a library for quantiles that the driver does not need",
 		},
 		{
-			From: []string{"./topology/watch"}, Only: []string{"./topology", "./internal/front", "./internal/wait", "github.com/jackc/pgx/v5/...", "golang.org/x/sync/..."},
+			From: []string{"./topology/watch"}, Only: []string{"./topology", "./internal/driver/front", "./internal/wait", "github.com/jackc/pgx/v5/...", "golang.org/x/sync/..."},
 			Why: "watch reports what it sees to a topology.Board: the packages above it act on that",
 		},
 		{
@@ -155,17 +163,17 @@ func Edges() []Edge { //nolint:funlen // a table
 			Why: "internal/dsn only reads and writes text: the root package decides what the parameters mean",
 		},
 		{
-			From: []string{"./internal/fault", "./internal/session", "./internal/snapshot"}, Never: []string{"./internal/nodes"},
+			From: []string{"./internal/driver/fault", "./internal/driver/session", "./internal/driver/snapshot"}, Never: []string{"./internal/driver/nodes"},
 			Why: "errors and the positions of a session are values: they know no servers",
 		},
 		{
-			From: []string{"./internal/nodes"}, Never: []string{"./internal/session", "./internal/catalog"},
+			From: []string{"./internal/driver/nodes"}, Never: []string{"./internal/driver/session", "./internal/driver/catalog"},
 			Why: "the state of the servers does not depend on sessions or statements: the packages above it connect them",
 		},
 		{
 			From:  []string{"./pool"},
 			Never: []string{".", "./router/...", "./topology/watch/...", "./lag/...", "./server/..."},
-			Only:  []string{"./wal", "./internal/front", "./internal/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
+			Only:  []string{"./wal", "./internal/driver/front", "./internal/driver/safecancel", "./internal/wait", "github.com/jackc/pgx/v5/...", "github.com/sony/gobreaker/v2", "golang.org/x/sync/...", "golang.org/x/sys/..."},
 			Why:   "a pool manages connections to one node: the packages above it classify and route statements",
 		},
 		{

@@ -21,7 +21,7 @@ func TheRunbookExplainsWarnings(t *Tree) []Finding {
 	logged := map[string]bool{}
 	var findings []Finding
 	for _, f := range t.Go() {
-		if f.Test() || strings.HasPrefix(f.Path, "internal/testkit/") || strings.HasPrefix(f.Path, "internal/lab/") || strings.HasPrefix(f.Path, "integration_test/") {
+		if f.Test() || f.In("internal/testkit", "internal/lab", "internal/bench", "integration_test") {
 			continue
 		}
 		for _, decl := range f.Syntax.Decls {

@@ -40,6 +40,11 @@ type File struct {
 // Test reports whether the file is compiled only for tests.
 func (f *File) Test() bool { return strings.HasSuffix(f.Path, "_test.go") }
 
+// In reports whether the file is below one of the directories.
+func (f *File) In(dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(f.Path, dir+"/") })
+}
+
 // Imports reports whether the file imports the package at importPath.
 func (f *File) Imports(importPath string) bool {
 	return f.Syntax != nil && slices.ContainsFunc(f.Syntax.Imports, func(i *ast.ImportSpec) bool {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/heliosdb/helios/internal/front"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/wal"
 )
 

@@ -122,7 +122,7 @@ func has(t types.Type, method string) bool {
 }
 
 // mayBeRenamed reports whether users cannot see the Go type with this short name, such as
-// cmd/helios.answer or internal/certs.Certificate.
+// cmd/helios.answer or internal/companion/certs.Certificate.
 func mayBeRenamed(name string) bool {
 	dot := strings.LastIndex(name, ".")
 	return dot < 0 || isInternal(name[:dot]) || strings.HasPrefix(name, "cmd/") || !ast.IsExported(name[dot+1:])

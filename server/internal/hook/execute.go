@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/heliosdb/helios/internal/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
 
 // execute runs the program until it ends or ctx ends, and then kills its process group. An error has the

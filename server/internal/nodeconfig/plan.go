@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 

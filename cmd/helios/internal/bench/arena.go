@@ -13,9 +13,9 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/lab/pgcanned"
+	"github.com/heliosdb/helios/internal/bench/pgcanned"
+	"github.com/heliosdb/helios/internal/bench/rivals"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/rivals"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/bench/sidebyside"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/sidebyside"
 )
 
 // Command compares the driver with pgx, measures its throughput with many replicas, and

@@ -15,8 +15,8 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/bench/shop"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/shop"
 )
 
 const aboutBenchOffload = `bench offload: runs a small shop on a primary and a replica that it starts on this machine,

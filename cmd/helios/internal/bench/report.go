@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/lab/sidebyside"
+	"github.com/heliosdb/helios/internal/bench/sidebyside"
 )
 
 // Report is the result of a benchmark.

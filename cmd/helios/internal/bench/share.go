@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/lab/rivals"
+	"github.com/heliosdb/helios/internal/bench/rivals"
 	"github.com/heliosdb/helios/internal/wait"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/bench/walbench"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/lab/walbench"
 )
 
 // mostSubscribers is the maximum for --subscribers. Each subscriber uses a walsender of a

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
-	"github.com/heliosdb/helios/internal/lab/rivals"
-	"github.com/heliosdb/helios/internal/lab/sidebyside"
+	"github.com/heliosdb/helios/internal/bench/rivals"
+	"github.com/heliosdb/helios/internal/bench/sidebyside"
 )
 
 // workload is an operation and the drivers that are compared.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/wal"
 )
 

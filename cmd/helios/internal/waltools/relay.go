@@ -22,7 +22,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/certs"
+	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/zstd"

@@ -1,0 +1,295 @@
+package pgctl
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+)
+
+// A Renewal is what a restored backup gets in place of the identity of its source.
+type Renewal struct {
+	Settings   map[string]string // as for Configure; they must name a socket directory, unless the Config does
+	Statements []string          // run in the database postgres; they must be repeatable, and contain no line break
+	// Edits change the text of files in the data directory, by name. They must be repeatable.
+	Edits map[string]func(text string) string
+	// Progress is called during a long recovery, with the last line of the server's log. It may be nil.
+	Progress func(line string)
+}
+
+// Renewed describes the result of [Instance.Renew]. The texts are "" if they are not known.
+type Renewed struct {
+	LastCommit    string // time of the last transaction that the recovery has replayed
+	Subscriptions string // names of the subscriptions that were disabled
+}
+
+// recovered is the content of renewalFile once the data is complete and the server is shut down.
+const recovered = "recovered\n"
+
+// Renew makes a restored backup the stopped primary of a new cluster. It completes the recovery, during
+// which the server accepts no connections. It removes the settings that [Instance.Backup] names and all
+// replication slots, disables subscriptions, and gives the data a new system identifier.
+//
+// Renew may be repeated after an error or a crash at any point. [IsBackup] is true until it has succeeded.
+func (i *Instance) Renew(ctx context.Context, r Renewal) (Renewed, error) {
+	if _, err := i.Adopt(ctx); err != nil {
+		return Renewed{}, err
+	}
+	if found := i.Backup().Problems; len(found) > 0 {
+		return Renewed{}, i.failed(fmt.Errorf("%s; %s", found[0].What, found[0].Hint))
+	}
+	i.control.Lock()
+	defer i.control.Unlock()
+	done, err := i.renew(ctx, r)
+	return done, i.failed(err)
+}
+
+func (i *Instance) renew(ctx context.Context, r Renewal) (done Renewed, err error) {
+	mark := filepath.Join(i.cfg.Dir, renewalFile)
+	stage, _ := os.ReadFile(mark) // the file is missing at the first attempt
+	// Since the last attempt, an operator may have started the server or restored it again.
+	if string(stage) != recovered || i.Running() || hasEntry(i.cfg.Dir, backupLabel) {
+		if err := i.writeDurably(renewalFile, ""); err != nil {
+			return done, err
+		}
+		if done, err = i.completeData(ctx, r); err != nil {
+			return done, err
+		}
+		if err := i.writeDurably(renewalFile, recovered); err != nil {
+			return done, err
+		}
+	}
+	if err := i.renewSystemID(ctx); err != nil {
+		return done, err
+	}
+	for name, edit := range r.Edits {
+		if err := i.editFile(filepath.Join(i.cfg.Dir, name), edit); err != nil {
+			return done, err
+		}
+	}
+	// The server has no earlier configuration to which Withdraw could return it.
+	if err := errors.Join(ignoreGone(os.Remove(i.cfg.Original)), i.resetSettingsTo(r.Settings)); err != nil {
+		return done, err
+	}
+	return done, errors.Join(ignoreGone(os.Remove(filepath.Join(i.cfg.Dir, usedLabel))), os.Remove(mark), syncDir(i.cfg.Dir))
+}
+
+// completeData recovers the backup and runs the statements. The server is then shut down cleanly.
+func (i *Instance) completeData(ctx context.Context, r Renewal) (done Renewed, err error) {
+	if p := i.current(); p != nil { // the recovery continues from its last restartpoint
+		if err := p.Stop(ctx, Fast.signal()); err != nil {
+			return done, err
+		}
+	}
+	// A standby would wait for more WAL for ever. The signal is renamed first, because it wins over the other.
+	if err := ignoreGone(os.Rename(filepath.Join(i.cfg.Dir, standbySignal), filepath.Join(i.cfg.Dir, recoverySignal))); err != nil {
+		return done, err
+	}
+	if err := errors.Join(i.dropSource(), emptyDir(filepath.Join(i.cfg.Dir, "pg_replslot"))); err != nil {
+		return done, err
+	}
+	if done.LastCommit, err = i.recoverBackup(ctx, r); err != nil {
+		return done, err
+	}
+	if err := i.dropLines(recoverySettings); err != nil {
+		return done, err
+	}
+	// A subscription would take the changes that are meant for the source from the publisher's slot. ALTER
+	// SUBSCRIPTION would need a session in each database; it changes the same column.
+	statements := append([]string{`DO $$ DECLARE names text; BEGIN ` +
+		`WITH s AS (UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname) SELECT string_agg(subname, ', ') INTO names FROM s; ` +
+		`IF names IS NOT NULL THEN RAISE WARNING 'disabled subscriptions: %', names; END IF; END $$`}, r.Statements...)
+	args := append([]string{"--single", "-D", i.cfg.Dir}, settingArgs(map[string]string{
+		"exit_on_error": "on", "search_path": "pg_catalog", "default_transaction_read_only": "off", "log_destination": "stderr",
+		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_error_statement": "panic", "log_min_messages": "warning",
+	})...)
+	said, err := i.runTool(ctx, "", i.Binaries().Program("postgres"), strings.NewReader(strings.Join(statements, "\n")+"\n"), append(args, "postgres")...)
+	done.Subscriptions = lastMatch(disabledLine, said)
+	return done, err
+}
+
+var (
+	disabledLine   = regexp.MustCompile(`disabled subscriptions: (.*)`)
+	lastCommitLine = regexp.MustCompile(`last completed transaction was at log time (.*)`) // PerformWalRecovery in xlogrecovery.c
+)
+
+func lastMatch(pattern *regexp.Regexp, text string) string {
+	all := pattern.FindAllStringSubmatch(text, -1)
+	if len(all) == 0 {
+		return ""
+	}
+	return all[len(all)-1][1]
+}
+
+// settingArgs returns settings as arguments of the postgres program.
+func settingArgs(settings map[string]string) (args []string) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		args = append(args, "-c", name+"="+settings[name])
+	}
+	return args
+}
+
+func (i *Instance) recoverySockets(r Renewal) string {
+	return cmp.Or(i.cfg.SocketDir, r.Settings["unix_socket_directories"])
+}
+
+// recoveryCommand returns the server that recovers a backup. Single-user mode is not suitable: it makes no
+// restartpoints, so pg_wal would grow to the size of all WAL.
+func (i *Instance) recoveryCommand(r Renewal) *exec.Cmd {
+	settings := i.cfg.baseSettings()
+	maps.Copy(settings, map[string]string{
+		"listen_addresses": "", "unix_socket_directories": i.recoverySockets(r),
+		"recovery_target_action": "promote",
+		// Without hot standby the server needs none of the limits of its source (CheckRequiredParameterValues in
+		// xlogrecovery.c), and is ready only after the recovery. No subscription or scheduler may start then.
+		"hot_standby": "off", "max_worker_processes": "0", "autovacuum": "off",
+		"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C", "log_min_messages": "warning",
+	})
+	if readBackupConfig(i.cfg.Dir).values()["restore_command"] == "" {
+		settings["restore_command"] = "exit 1" // an archive recovery needs one, and then reads pg_wal
+	}
+	cmd := exec.Command(i.Binaries().Program("postgres"), append([]string{"-D", i.cfg.Dir}, settingArgs(settings)...)...) //nolint:noctx // it is stopped in order
+	i.user.Prepare(cmd)
+	return cmd
+}
+
+// recoverBackup runs the server until its recovery has ended, and stops it. The server ends with this
+// process. The result is the time of the last transaction, if the log has it.
+func (i *Instance) recoverBackup(ctx context.Context, r Renewal) (lastCommit string, err error) {
+	if i.cfg.SocketDir != "" {
+		err = i.user.Mkdir(i.cfg.SocketDir)
+	}
+	if err := errors.Join(err, i.cleanUp(i.recoverySockets(r))); err != nil {
+		return "", err
+	}
+	log, err := os.OpenFile(i.cfg.Log, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
+	if err != nil {
+		return "", err
+	}
+	defer log.Close() //nolint:errcheck // nothing was written to it
+	from, err := log.Seek(0, io.SeekEnd)
+	if err != nil {
+		return "", err
+	}
+	cmd := i.recoveryCommand(r)
+	cmd.Stdout, cmd.Stderr = log, log
+	p, err := postmaster.Start(cmd, Immediate.signal())
+	if err != nil {
+		return "", err
+	}
+	err = i.awaitRecovery(ctx, p, func() {
+		if r.Progress != nil {
+			r.Progress(lastLines(endOfLog(log, from), 1))
+		}
+	})
+	if err == nil {
+		err = p.Stop(ctx, Fast.signal())
+	}
+	if p.Alive() {
+		err = errors.Join(err, p.Kill())
+	}
+	text := endOfLog(log, from)
+	if errors.Is(err, postmaster.ErrStopped) {
+		err = i.explainRecovery(text)
+	}
+	// Later starts must not take their command line from this one.
+	return lastMatch(lastCommitLine, text), errors.Join(err, ignoreGone(os.Remove(filepath.Join(i.cfg.Dir, "postmaster.opts"))))
+}
+
+// progressInterval is the time between two calls of Renewal.Progress.
+const progressInterval = 10 * time.Second
+
+// awaitRecovery waits until p is ready. The error is [postmaster.ErrStopped] if p ends first.
+func (i *Instance) awaitRecovery(ctx context.Context, p *postmaster.Process, progress func()) error {
+	look, report := time.NewTicker(20*time.Millisecond), time.NewTicker(progressInterval)
+	defer look.Stop()
+	defer report.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-p.Done():
+			return postmaster.ErrStopped
+		case <-report.C:
+			progress()
+		case <-look.C:
+			if lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir); ok && err == nil && lock.PID == p.PID() && lock.Status == "ready" {
+				return nil
+			}
+		}
+	}
+}
+
+// endOfLog returns the last 64 kB of a log, but nothing before the offset from.
+func endOfLog(log *os.File, from int64) string {
+	const most = 64 << 10
+	if info, err := log.Stat(); err == nil {
+		from = max(from, info.Size()-most)
+	}
+	text, _ := io.ReadAll(io.NewSectionReader(log, from, most)) // the text only explains a result
+	return string(bytes.TrimSpace(text))
+}
+
+func lastLines(text string, n int) string {
+	lines := strings.Split(text, "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "\n")
+}
+
+// explainRecovery returns the error for a recovery that has failed with this log. The messages are those
+// of xlogrecovery.c, and of xlog.c before PostgreSQL 15.
+func (i *Instance) explainRecovery(log string) error {
+	target, what := readBackupConfig(i.cfg.Dir).target(), "the recovery of the backup has failed; correct the cause, and start again"
+	switch {
+	case strings.Contains(log, "recovery ended before configured recovery target was reached"):
+		what = fmt.Sprintf("the recovery has not reached %s: the WAL ends before it, with its last commit at %s; "+
+			"if the archive has more, repair restore_command and start again; otherwise restore the backup with an earlier target, or none",
+			target, cmp.Or(lastMatch(lastCommitLine, log), "an unknown time"))
+	case strings.Contains(log, "requested recovery stop point is before consistent recovery point"):
+		what = fmt.Sprintf("%s is before the end of the backup, or before WAL that was replayed already; restore an earlier backup", target)
+	}
+	return fmt.Errorf("%s; %s ends with:\n%s", what, i.cfg.Log, lastLines(log, 12))
+}
+
+// resetSettingsTo forgets all that was read from the data directory, and writes these settings.
+func (i *Instance) resetSettingsTo(settings map[string]string) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.settings, i.required, i.args, i.loaded = i.cfg.baseSettings(), nil, nil, true
+	maps.Copy(i.settings, i.cfg.Settings)
+	maps.Copy(i.settings, settings)
+	return errors.Join(i.writeSettingsLocked(), syncFiles(i.cfg.Dir, settingsFile, gateFile, "postgresql.conf"))
+}
+
+// syncFiles flushes files of a directory to disk.
+func syncFiles(dir string, names ...string) (err error) {
+	for _, name := range names {
+		err = errors.Join(err, syncDir(filepath.Join(dir, name)))
+	}
+	return err
+}
+
+// writeDurably writes a file in the data directory, and flushes it.
+func (i *Instance) writeDurably(name, text string) error {
+	return errors.Join(i.user.Replace(filepath.Join(i.cfg.Dir, name), strings.NewReader(text), 0o600, true), syncDir(i.cfg.Dir))
+}
+
+// emptyDir removes the content of a directory.
+func emptyDir(dir string) error {
+	names, err := entries(dir)
+	for _, name := range names {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+	}
+	return err
+}

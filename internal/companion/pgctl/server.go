@@ -1,0 +1,311 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"syscall"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/wal"
+
+	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+)
+
+// StopMode selects how a stopping server handles its sessions.
+type StopMode uint8
+
+const (
+	// Smart waits until all clients have disconnected.
+	Smart StopMode = iota
+	// Fast ends the sessions, writes a checkpoint, and sends all WAL to the standbys.
+	Fast
+	// Immediate kills all processes. The next start performs recovery.
+	Immediate
+)
+
+// signal returns the postmaster's signal for m.
+func (m StopMode) signal() syscall.Signal {
+	switch m {
+	case Smart:
+		return syscall.SIGTERM
+	case Fast:
+		return syscall.SIGINT
+	case Immediate:
+		return syscall.SIGQUIT
+	}
+	panic(fmt.Sprintf("pgctl: stop mode %d", m))
+}
+
+// ErrStarting means that a detached server had not finished starting within the time
+// limit. The start continues; see [Instance.AwaitReady].
+var ErrStarting = errors.New("is still starting")
+
+// Start starts the server and returns when it accepts connections. If the server exits,
+// the error includes the end of its log. If ctx ends first, the server is killed. Only a
+// detached server continues to start, because its recovery is needed in any case. The error
+// is then [ErrStarting].
+func (i *Instance) Start(ctx context.Context) error {
+	i.control.Lock()
+	defer i.control.Unlock()
+	if err := i.awaitIdle(ctx); err != nil {
+		return i.failed(err)
+	}
+	if err := errors.Join(i.finishReplacement(), i.checkPrograms()); err != nil {
+		return i.failed(err)
+	}
+	if i.cfg.Detached && !hasEntry(i.cfg.Dir, versionFile) {
+		return i.failed(fmt.Errorf("there is no server in %s", i.cfg.Dir))
+	}
+	if err := i.requirePrimarys(ctx); err != nil {
+		return i.failed(err)
+	}
+	if i.beforeStart != nil {
+		i.beforeStart(ctx)
+	}
+	from, err := i.launch()
+	if err != nil {
+		return i.failed(err)
+	}
+	if err = i.awaitReady(ctx); err == nil {
+		return nil
+	}
+	if i.cfg.Detached && i.Running() {
+		return i.failed(fmt.Errorf("%w: %w", ErrStarting, err))
+	}
+	return errors.Join(err, i.kill(), i.logTail(from))
+}
+
+// AwaitReady waits until a running server accepts connections.
+func (i *Instance) AwaitReady(ctx context.Context) error {
+	if _, err := i.runningServer(); err != nil {
+		return err
+	}
+	return i.awaitReady(ctx)
+}
+
+// Status returns the postmaster's state in postmaster.pid: starting, ready, stopping, or
+// standby for a replica that accepts no connections yet. It returns "" if the server does
+// not run.
+func (i *Instance) Status() string {
+	lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir)
+	if err != nil || !ok || lock.PID == 0 || lock.PID != i.PID() {
+		return ""
+	}
+	return lock.Status
+}
+
+// launch starts the postmaster. It returns the offset in the log at which the output of this start
+// begins.
+func (i *Instance) launch() (from int64, err error) {
+	if i.cfg.SocketDir != "" {
+		if err := i.user.Mkdir(i.cfg.SocketDir); err != nil {
+			return 0, err
+		}
+	}
+	i.protectLog()
+	log, err := os.OpenFile(i.cfg.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	defer log.Close() //nolint:errcheck // nothing was written to it
+	from, err = log.Seek(0, io.SeekEnd)
+	if err != nil {
+		return 0, err
+	}
+	if i.isBroken() {
+		return 0, ErrBroken
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if err := i.writeSettingsLocked(); err != nil {
+		return 0, err
+	}
+	args, err := i.argsLocked()
+	if err != nil {
+		return 0, err
+	}
+	held, err := i.heldArgsLocked()
+	if err != nil {
+		return 0, err
+	}
+	cmd := exec.Command(i.Binaries().Program("postgres"), append(args, held...)...) //nolint:noctx // the server outlives the call
+	i.user.Prepare(cmd)
+	cmd.Stdout, cmd.Stderr = log, log
+	i.server, err = i.startServerLocked(cmd)
+	return from, err
+}
+
+// protectLog makes the server's log readable for its owner only, because the log contains
+// statements with their values. PostgreSQL's own collector does the same (log_file_mode).
+// protectLog changes only the mode 0644, with which earlier releases created the log. Any
+// other mode is the operator's choice.
+func (i *Instance) protectLog() {
+	if info, err := os.Stat(i.cfg.Log); err == nil && info.Mode().Perm() == 0o644 {
+		os.Chmod(i.cfg.Log, 0o600) //nolint:errcheck // a file of another user is that user's responsibility
+	}
+}
+
+// startServerLocked starts cmd, either detached or as a child that ends with this process.
+func (i *Instance) startServerLocked(cmd *exec.Cmd) (*postmaster.Process, error) {
+	if i.cfg.Detached {
+		if err := i.cleanUp(i.settings["unix_socket_directories"]); err != nil {
+			return nil, err
+		}
+		return postmaster.StartDetached(cmd)
+	}
+	return postmaster.Start(cmd, Immediate.signal())
+}
+
+// awaitReady first polls postmaster.pid, which is cheap, and then checks the result with
+// a connection. A server that refuses the connection with an SQL error is up.
+func (i *Instance) awaitReady(ctx context.Context) error {
+	err := i.poll(ctx, func() (bool, error) { return i.reportsReady(), nil })
+	if err != nil {
+		return err
+	}
+	conn, err := i.ConnectSafely(ctx)
+	if _, refused := errors.AsType[*pgconn.PgError](err); refused {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return i.failed(conn.Close(ctx))
+}
+
+// reportsReady reports whether the postmaster has written the state "ready" to postmaster.pid.
+func (i *Instance) reportsReady() bool { return i.Status() == "ready" }
+
+// logTail returns an error with the last lines of the log: at most twelve, and none from before the
+// given offset.
+func (i *Instance) logTail(from int64) error {
+	log, err := os.Open(i.cfg.Log)
+	if err != nil {
+		return err
+	}
+	defer log.Close() //nolint:errcheck // only read
+	return fmt.Errorf("the server's log ends with:\n%s", lastLines(endOfLog(log, from), 12))
+}
+
+// Stop stops the server and returns when it has ended. It succeeds if the server does not
+// run. If ctx ends first, the shutdown continues. A frozen server does not react; call
+// Thaw first.
+func (i *Instance) Stop(ctx context.Context, mode StopMode) error {
+	i.control.Lock()
+	defer i.control.Unlock()
+	p := i.current()
+	if p == nil {
+		return nil
+	}
+	return i.failed(p.Stop(ctx, mode.signal()))
+}
+
+// FastStop is Stop in the mode Fast. It returns the end of the server's WAL: after the
+// shutdown checkpoint, or for a replica after the received WAL. The error is
+// [ErrNotClean] if the server did not shut down cleanly.
+func (i *Instance) FastStop(ctx context.Context) (wal.Position, error) {
+	if err := i.Stop(ctx, Fast); err != nil {
+		return wal.Position{}, err
+	}
+	c, err := i.ControlData(ctx)
+	if err != nil {
+		return wal.Position{}, err
+	}
+	if !c.State.Clean() {
+		return wal.Position{}, i.failed(fmt.Errorf("%w: its state is %q", ErrNotClean, c.State))
+	}
+	return i.WALEnd(ctx)
+}
+
+// Close ends the server. It tries an immediate stop, which takes a few milliseconds and
+// leaves nothing in the kernel, and then Kill. It succeeds if the server does not run.
+func (i *Instance) Close() error {
+	if !i.Running() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(context.Background(), postmaster.SettleTimeout, errors.New("does not stop"))
+	defer cancel()
+	if err := errors.Join(i.Thaw(), i.Stop(ctx, Immediate)); err == nil {
+		return nil
+	}
+	return i.Kill()
+}
+
+// Kill kills all processes of the server at the same moment, frozen or not, like a crash
+// of the machine. When it returns they are gone and the port is free. It does not wait
+// for a concurrent Start or Stop: the Start fails, and the Stop returns.
+func (i *Instance) Kill() error { return i.failed(i.kill()) }
+
+func (i *Instance) kill() error {
+	p := i.current()
+	if p == nil {
+		return nil
+	}
+	return p.Kill()
+}
+
+// Freeze stops all processes of the server with SIGSTOP, like a machine that hangs. Its
+// sockets stay open.
+func (i *Instance) Freeze() error {
+	p, err := i.runningServer()
+	if err != nil {
+		return err
+	}
+	return i.failed(p.Freeze())
+}
+
+// Thaw continues a frozen server.
+func (i *Instance) Thaw() error {
+	p, err := i.runningServer()
+	if err != nil {
+		return err
+	}
+	return i.failed(p.Thaw())
+}
+
+// Running reports whether the postmaster exists. This includes a frozen one.
+func (i *Instance) Running() bool {
+	p := i.current()
+	return p != nil && p.Alive()
+}
+
+// PID returns the postmaster's process ID, or 0 if it does not run.
+func (i *Instance) PID() int {
+	if p := i.current(); p != nil && p.Alive() {
+		return p.PID()
+	}
+	return 0
+}
+
+// Done returns a channel that is closed within milliseconds after the end of the
+// postmaster that was started or adopted last. If there was none, the channel is already
+// closed. If that postmaster was released, the channel stays open.
+func (i *Instance) Done() <-chan struct{} {
+	if p := i.current(); p != nil {
+		return p.Done()
+	}
+	never := make(chan struct{})
+	close(never)
+	return never
+}
+
+// current returns the postmaster that was started or adopted last, or nil if there was none.
+func (i *Instance) current() *postmaster.Process {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.server
+}
+
+// runningServer returns the running postmaster.
+func (i *Instance) runningServer() (*postmaster.Process, error) {
+	p := i.current()
+	if p == nil || !p.Alive() {
+		return nil, i.failed(postmaster.ErrStopped)
+	}
+	return p, nil
+}

@@ -1,0 +1,136 @@
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// withNewerVersion returns a server without data that also knows the programs of a newer major version.
+func withNewerVersion(t *testing.T) (i *Instance, newer Binaries) {
+	t.Helper()
+	cfg := newInstance(t, "n1").cfg
+	if cfg.Binaries.Major() >= 19 {
+		t.Skip("there is no newer version of PostgreSQL")
+	}
+	out, err := exec.CommandContext(t.Context(), "../../../scripts/get-postgres", fmt.Sprint(max(17, cfg.Binaries.Major()+1))).Output()
+	if err != nil && os.Getenv("CI") != "true" {
+		t.Skip("scripts/get-postgres:", err)
+	}
+	ok(t, err)
+	newer, err = BinariesIn(strings.TrimSpace(string(out)))
+	ok(t, err)
+	cfg.Binaries, err = BinariesIn(cfg.Binaries.Dir + ":" + newer.Dir)
+	ok(t, err)
+	cfg.Detached = true
+	return detachedFrom(t, cfg), newer
+}
+
+func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
+	i, newer := withNewerVersion(t)
+	ctx := t.Context()
+	initialise(ctx, t, i)
+	ok(t, errors.Join(i.Configure(map[string]string{"wal_level": "logical"}), i.Start(ctx)))
+	refused := func(want string) {
+		t.Helper()
+		if _, err := i.CheckUpgrade(ctx, newer.Major()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("CheckUpgrade = %v, want an error with %q", err, want)
+		}
+	}
+	for _, tt := range []struct{ do, undo, want string }{
+		{"SELECT pg_create_logical_replication_slot('feed', 'pgoutput')", "SELECT pg_drop_replication_slot('feed')", "slots feed would be lost"},
+		{"CREATE TABLE odd (f regproc)", "DROP TABLE odd", "public.odd.f"},
+	} {
+		run(ctx, t, i, tt.do)
+		refused(tt.want)
+		run(ctx, t, i, tt.undo)
+	}
+	for _, tt := range []struct{ file, line, want string }{
+		{"postgresql.conf", "stats_temp_directory = 'gone_in_15'", `unrecognized configuration parameter "stats_temp_directory"`},
+		{"pg_hba.conf", "host all all 10.0.0.0/99 trust", "pg_hba.conf: 1;"},
+	} {
+		path := filepath.Join(i.Dir(), tt.file)
+		text, err := os.ReadFile(path)
+		ok(t, errors.Join(err, WriteFile(path, tt.line+"\n"+string(text))))
+		refused(tt.want)
+		ok(t, WriteFile(path, string(text)))
+	}
+	ok(t, errors.Join(i.Configure(map[string]string{"archive_mode": "on", "restore_command": "false"}), i.Reload(ctx)))
+	await(ctx, t, i, "SELECT count(*)::text FROM pg_settings WHERE pending_restart", "1")
+	if f, err := i.askRunning(ctx); err != nil || len(f.Archive) != 2 {
+		t.Errorf("uses of an archive: %q, %v; want restore_command, and the archiving that begins at the next start", f.Archive, err)
+	}
+	if exists(filepath.Join(i.cfg.State, "upgrade-check")) {
+		t.Error("a check has left its server")
+	}
+}
+
+// The server has options that initdb does not have by default, a tablespace, pg_wal on another volume, and its
+// configuration elsewhere. It crashes before the upgrade.
+func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
+	i, newer := withNewerVersion(t)
+	ctx, older := t.Context(), i.Binaries()
+	log, space, conf := i.Dir()+"-wal", i.Dir()+"-ts", i.Dir()+"-postgresql.conf"
+	ok(t, errors.Join(MakeDir(i.Dir()), MakeDir(log), MakeDir(space)))
+	_, err := i.tool(ctx, "", "initdb", "-D", i.Dir(), "-U", Superuser, "--locale=C", "-E", "LATIN1", "--data-checksums", "--wal-segsize=2", "--waldir", log, "--no-sync")
+	ok(t, errors.Join(err, os.Rename(filepath.Join(i.Dir(), "postgresql.conf"), conf)))
+	ok(t, WriteFile(filepath.Join(i.Dir(), optsFile), fmt.Sprintf(`postgres "-D" "%s" "-c" "config_file=%s" "-c" "work_mem=5MB"`, i.Dir(), conf)))
+	// restart starts the files with a new Instance, and expects a version and a number of rows.
+	restart := func(ctx context.Context, b Binaries, rows int) {
+		t.Helper()
+		i = detachedFrom(t, i.cfg)
+		ok(t, errors.Join(i.AbandonUpgrade(ctx), i.Start(ctx)))
+		got := ask(ctx, t, i, `SELECT string_agg(current_setting(name), ' ') || ' ' || (SELECT count(*) FROM t)
+			FROM unnest('{server_version_num,server_encoding,data_checksums,wal_segment_size,config_file,work_mem}'::text[]) name`)
+		if want := fmt.Sprintf("%d LATIN1 on 2MB %s 5MB %d", b.Version, conf, rows); got != want || linksOf(i.Dir())[walLink] != resolved(log) {
+			t.Fatalf("the server has %q and the links %v, want %q and %s", got, linksOf(i.Dir()), want, log)
+		}
+	}
+	expectOnly := func(b Binaries) {
+		t.Helper()
+		names, err := entries(space)
+		left, _ := filepath.Glob(i.Dir() + "*.*-*")
+		if err != nil || len(names) != 1 || !isVersionDir(names[0], b.Major()) || len(left) > 0 {
+			t.Fatalf("the tablespace has %q, %v, and %q are left; want only files of version %d", names, err, left, b.Major())
+		}
+	}
+	ok(t, i.Start(ctx))
+	run(ctx, t, i, "CREATE TABLESPACE ts LOCATION '"+space+"'")
+	run(ctx, t, i, "CREATE TABLE t TABLESPACE ts AS SELECT 1")
+	ok(t, errors.Join(i.Kill(), i.Upgrade(ctx, newer.Major())))
+	restart(ctx, newer, 1)
+	run(ctx, t, i, "INSERT INTO t VALUES (2)")
+	if len(i.keptInside()) == 0 {
+		t.Error("pg_rewind may run, and would change the former data in the tablespace")
+	}
+
+	ok(t, i.Stop(ctx, Fast))
+	_, err = i.RestoreFormer(ctx, false)
+	ok(t, err)
+	restart(ctx, older, 1)
+	expectOnly(older)
+
+	ok(t, errors.Join(i.Stop(ctx, Fast), i.SetAside(ctx))) // as on a replica
+	if left, err := entries(log); i.Major() != 0 || len(left) > 0 || err != nil {
+		t.Fatalf("after SetAside, there is data of version %d, and the WAL %q, %v", i.Major(), left, err)
+	}
+	_, err = i.RestoreFormer(ctx, false)
+	ok(t, errors.Join(err, i.Upgrade(ctx, newer.Major())))
+	restart(ctx, newer, 1)
+	ok(t, i.DropFormer())
+	expectOnly(newer)
+}
+
+func TestTheComplaintOfPgUpgradeHasItsReportButNoPassword(t *testing.T) {
+	work := t.TempDir()
+	ok(t, os.WriteFile(filepath.Join(work, "utility.log"), []byte("ALTER ROLE app PASSWORD 'secret';\nERROR:  no space\n"), 0o600))
+	got := upgradeComplaint("Checking   ok\nRestoring roles\nSee utility.log\n", work, work)
+	if want := "Restoring roles See utility.log [utility.log: ALTER ROLE app PASSWORD … ERROR: no space]"; got != want {
+		t.Errorf("upgradeComplaint = %q, want %q", got, want)
+	}
+}

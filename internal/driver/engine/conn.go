@@ -1,0 +1,188 @@
+package engine
+
+import (
+	"context"
+	"database/sql/driver"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/pool"
+)
+
+// A Conn is a connection of database/sql or heliospgx. helios.Conn says when it keeps a physical connection.
+// One goroutine at a time uses it. In the code, dc is a *Conn and conn is a *pool.Conn.
+type Conn struct {
+	cluster     *Cluster
+	number      uint64 // sequence number in the cluster; chooses the shard of counters
+	seed        uint64 // state of the balancer's random numbers for this Conn
+	hints       nodes.Hints
+	args        []any // buffer for the arguments of the current statement
+	execRun     run   // the run of ExecContext; each call reuses it
+	ownsCluster bool  // whether Close also closes the cluster
+	counted     bool  // whether the cluster counts the Conn as taken, see usage
+
+	// Memory for later statements and transactions, so that they rarely allocate.
+	freeCursor  *cursor // a released cursor; nil if there is none
+	freeTx      *tx     // an ended transaction; nil if there is none
+	rowsAlloc   allocator[rows]
+	handleAlloc allocator[txHandle]
+
+	tx       *tx            // the open transaction of database/sql; nil if there is none
+	held     *pool.Conn     // the physical connection that the Conn keeps between statements; nil if there is none
+	heldNode *nodes.Node    // the node of the held connection
+	heldFor  offload.Reason // why the first statement on it did not run on a replica
+	busy     bool           // whether a statement on the held connection is running, or its rows are still being read
+	ownBlock bool           // whether a transaction that is open on the held connection is left from the last call, and must be rolled back
+	alters   bool           // whether the schema was changed in a transaction that the application opened with BEGIN
+
+	loan  loan            // the use of the held connection through pgx
+	taken context.Context //nolint:containedctx // the context with which the application has taken the Conn; nil if it is not known
+
+	// State on the physical connection that the Conn keeps, see hold.go.
+	pinned           bool   // whether the Conn keeps the connection even without a transaction
+	hasLocks         bool   // whether there may be advisory locks
+	hasState         bool   // whether there may be state that lasts until the Conn is released
+	sessionStatement string // name of the first statement that only affects later ones, such as SET; "" if there is none
+	ownPath          bool   // whether names may mean other objects than on a new connection
+	denied           bool   // whether a statement has failed as if the role of the connection had ended
+	lost             bool   // whether the connection has failed, so that its state is lost
+}
+
+// Cluster returns the cluster of dc.
+func (dc *Conn) Cluster() *Cluster { return dc.cluster }
+
+// OwnCluster makes Close also close the cluster.
+func (dc *Conn) OwnCluster() { dc.ownsCluster = true }
+
+// Prepare returns a statement that executes sql. It sends nothing.
+func (dc *Conn) Prepare(sql string) driver.Stmt { return &stmt{dc: dc, sql: sql} }
+
+// ExecContext implements driver.ExecerContext.
+func (dc *Conn) ExecContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Result, error) {
+	r := &dc.execRun
+	*r = run{dc: dc}
+	if err := dc.newQueryByName(ctx, &r.q, sql, dc.values(args)); err != nil {
+		return nil, err
+	}
+	affected, err := r.executeToEnd(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.resultLost:
+		return uncounted{fault.Unknown(r.place.node.Name(), errResultLost)}, nil
+	}
+	return driver.RowsAffected(affected), nil
+}
+
+// uncounted is the result of a committed statement whose number of rows is not known.
+type uncounted struct{ err error }
+
+// LastInsertId implements driver.Result. PostgreSQL has no such ID.
+func (uncounted) LastInsertId() (int64, error) { return driver.RowsAffected(0).LastInsertId() }
+
+// RowsAffected implements driver.Result.
+func (u uncounted) RowsAffected() (int64, error) { return 0, u.err }
+
+// QueryContext implements driver.QueryerContext.
+func (dc *Conn) QueryContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Rows, error) {
+	c := dc.newCursor(ctx)
+	c.run.q.forRows = true
+	if err := dc.newQueryByName(ctx, &c.run.q, sql, dc.values(args)); err != nil {
+		c.release()
+		return nil, err
+	}
+	event, err := c.run.execute(ctx)
+	if err != nil {
+		c.release()
+		return nil, err
+	}
+	c.begin(event)
+	return dc.newRows(c), nil
+}
+
+// Ping implements driver.Pinger. It reaches the primary or the node that the context names. With
+// target_session_attrs=standby it reaches a replica.
+func (dc *Conn) Ping(ctx context.Context) error {
+	_, err := dc.ExecContext(With(ctx, OnPrimary), pingText, nil)
+	return err
+}
+
+// pingText is an empty statement. The server answers it without executing anything.
+const pingText = "-- ping"
+
+// ResetSession implements driver.SessionResetter. database/sql calls it before it uses the Conn
+// again. IsValid has already released everything. Only ResetSession returns driver.ErrBadConn: if
+// another method returned it, database/sql would repeat the call.
+func (dc *Conn) ResetSession(ctx context.Context) error {
+	dc.lost, dc.taken = false, ctx
+	if dc.cluster.nodes.Closed() || !dc.enter() {
+		return driver.ErrBadConn
+	}
+	return nil
+}
+
+// IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
+// so IsValid releases what the Conn holds.
+func (dc *Conn) IsValid() bool {
+	if dc.sessionStatement != "" {
+		dc.warnOfLostState()
+	}
+	dc.releaseAll()
+	dc.leave()
+	return !dc.cluster.nodes.Closed()
+}
+
+// Close implements driver.Conn.
+func (dc *Conn) Close() error {
+	dc.releaseAll()
+	dc.leave()
+	if dc.ownsCluster {
+		dc.cluster.Close()
+	}
+	return nil
+}
+
+// An allocator hands out new values of a small type, and allocates several of them at once. Each value is
+// handed out only once. The zero allocator is ready for use.
+type allocator[T any] []T
+
+// allocatedAtOnce is the number of values that are allocated together.
+const allocatedAtOnce = 16
+
+// next returns a pointer to a new zero value.
+func (s *allocator[T]) next() *T {
+	if len(*s) == 0 {
+		*s = make([]T, allocatedAtOnce)
+	}
+	v := &(*s)[0]
+	*s = (*s)[1:]
+	return v
+}
+
+// enter counts dc as taken. It returns false if the cluster is being closed.
+func (dc *Conn) enter() bool {
+	u := &dc.cluster.usage
+	if !dc.counted {
+		dc.counted = true
+		u.shards[dc.number%uint64(len(u.shards))].count.Add(1)
+	}
+	if u.closing.Load() { // after the count, so that either CloseWhenUnused sees dc, or dc sees the flag
+		dc.leave()
+		return false
+	}
+	return true
+}
+
+// leave is the counterpart of enter.
+func (dc *Conn) leave() {
+	if !dc.counted {
+		return
+	}
+	u := &dc.cluster.usage
+	dc.counted = false
+	u.shards[dc.number%uint64(len(u.shards))].count.Add(-1)
+	if u.closing.Load() {
+		dc.cluster.closeIfUnused()
+	}
+}

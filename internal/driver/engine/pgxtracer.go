@@ -1,0 +1,159 @@
+package engine
+
+import (
+	"context"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/router"
+)
+
+// A pgxTracer tells the witness of a connection what pgx executes, and notes the names of prepared statements. It
+// stops what cannot work behind a pooler. It passes all calls on to the application's tracer. Package multitracer of pgx would link pgxpool into every program.
+type pgxTracer struct {
+	next pgx.QueryTracer // may be nil
+}
+
+// traced returns a pgxTracer that calls next, which may be nil.
+func traced(next pgx.QueryTracer) pgx.QueryTracer {
+	if _, already := next.(pgxTracer); already {
+		return next
+	}
+	return pgxTracer{next}
+}
+
+// beginCall tells the witness of conn, if there is one, that pgx executes texts.
+func beginCall(ctx context.Context, conn *pgx.Conn, texts ...string) {
+	if w := WitnessOf(conn); w != nil {
+		w.begin(ctx, texts...)
+	}
+}
+
+// checkPooler returns a context that has ended if a pooler is in the way of one of the texts.
+func checkPooler(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
+	p := front.Guarding(conn)
+	if !p.Shares {
+		return ctx
+	}
+	for _, sql := range texts {
+		if stmt := router.Classify(sql); stmt.Is(router.NeedsSession) {
+			return p.Stop(ctx, stmt.Reason)
+		}
+	}
+	return ctx
+}
+
+// endCall is the counterpart of beginCall.
+func endCall(conn *pgx.Conn) {
+	if w := WitnessOf(conn); w != nil {
+		w.end()
+	}
+}
+
+// TraceQueryStart implements pgx.QueryTracer.
+func (t pgxTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	beginCall(ctx, conn, data.SQL)
+	if t.next != nil {
+		ctx = t.next.TraceQueryStart(ctx, conn, data)
+	}
+	return checkPooler(ctx, conn, data.SQL)
+}
+
+// TraceQueryEnd implements pgx.QueryTracer.
+func (t pgxTracer) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryEndData) {
+	endCall(conn)
+	if t.next != nil {
+		t.next.TraceQueryEnd(ctx, conn, data)
+	}
+}
+
+// TraceBatchStart implements pgx.BatchTracer.
+func (t pgxTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
+	texts := make([]string, len(data.Batch.QueuedQueries))
+	for i, q := range data.Batch.QueuedQueries {
+		texts[i] = q.SQL
+	}
+	beginCall(ctx, conn, texts...)
+	if next, ok := t.next.(pgx.BatchTracer); ok {
+		ctx = next.TraceBatchStart(ctx, conn, data)
+	}
+	return checkPooler(ctx, conn, texts...)
+}
+
+// TraceBatchQuery implements pgx.BatchTracer.
+func (t pgxTracer) TraceBatchQuery(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchQueryData) {
+	if next, ok := t.next.(pgx.BatchTracer); ok {
+		next.TraceBatchQuery(ctx, conn, data)
+	}
+}
+
+// TraceBatchEnd implements pgx.BatchTracer.
+func (t pgxTracer) TraceBatchEnd(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchEndData) {
+	endCall(conn)
+	if next, ok := t.next.(pgx.BatchTracer); ok {
+		next.TraceBatchEnd(ctx, conn, data)
+	}
+}
+
+// TraceCopyFromStart implements pgx.CopyFromTracer.
+func (t pgxTracer) TraceCopyFromStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceCopyFromStartData) context.Context {
+	beginCall(ctx, conn)
+	if next, ok := t.next.(pgx.CopyFromTracer); ok {
+		return next.TraceCopyFromStart(ctx, conn, data)
+	}
+	return ctx
+}
+
+// TraceCopyFromEnd implements pgx.CopyFromTracer.
+func (t pgxTracer) TraceCopyFromEnd(ctx context.Context, conn *pgx.Conn, data pgx.TraceCopyFromEndData) {
+	endCall(conn)
+	if next, ok := t.next.(pgx.CopyFromTracer); ok {
+		next.TraceCopyFromEnd(ctx, conn, data)
+	}
+}
+
+// prepareKey is the key of the pgx.TracePrepareStartData in the context of a Prepare.
+type prepareKey struct{}
+
+// TracePrepareStart implements pgx.PrepareTracer.
+func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data pgx.TracePrepareStartData) context.Context {
+	if data.Name != "" && data.Name != data.SQL && !strings.HasPrefix(data.Name, "stmtcache_") { // the prefix of pgx's own cache
+		ctx = context.WithValue(ctx, prepareKey{}, data)
+	}
+	if next, ok := t.next.(pgx.PrepareTracer); ok {
+		ctx = next.TracePrepareStart(ctx, conn, data)
+	}
+	if p := front.Guarding(conn); p.Unnamed && data.Name != "" {
+		return p.Stop(ctx, "Prepare with a name")
+	}
+	return ctx
+}
+
+// TracePrepareEnd implements pgx.PrepareTracer.
+func (t pgxTracer) TracePrepareEnd(ctx context.Context, conn *pgx.Conn, data pgx.TracePrepareEndData) {
+	if start, ok := ctx.Value(prepareKey{}).(pgx.TracePrepareStartData); ok && data.Err == nil {
+		if names, ok := conn.PgConn().CustomData()[namesKey].(map[string]string); ok {
+			names[start.Name] = start.SQL
+		}
+	}
+	if next, ok := t.next.(pgx.PrepareTracer); ok {
+		next.TracePrepareEnd(ctx, conn, data)
+	}
+}
+
+// TraceConnectStart implements pgx.ConnectTracer.
+func (t pgxTracer) TraceConnectStart(ctx context.Context, data pgx.TraceConnectStartData) context.Context {
+	if next, ok := t.next.(pgx.ConnectTracer); ok {
+		return next.TraceConnectStart(ctx, data)
+	}
+	return ctx
+}
+
+// TraceConnectEnd implements pgx.ConnectTracer.
+func (t pgxTracer) TraceConnectEnd(ctx context.Context, data pgx.TraceConnectEndData) {
+	if next, ok := t.next.(pgx.ConnectTracer); ok {
+		next.TraceConnectEnd(ctx, data)
+	}
+}

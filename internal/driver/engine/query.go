@@ -1,0 +1,318 @@
+package engine
+
+import (
+	"context"
+	"database/sql/driver"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/router"
+)
+
+// query is a statement of the application, with its arguments and routing options.
+type query struct {
+	stmt         *router.Statement // the text and its class
+	args         []any
+	mode         pgx.QueryExecMode
+	formatsByOID pgx.QueryResultFormatsByOID // result formats that the caller has chosen; nil for the driver's choice
+	batch        *batch                      // the statements of a batch, which stmt describes together; nil for a single statement
+	formats      pgx.QueryResultFormats      // result formats by column that the caller has chosen; only used if raw is true
+	raw          bool                        // whether the caller decodes the rows with pgx, see raw.go
+	forRows      bool                        // whether a cursor reads the result of this single statement
+	options      Options                     // routing options of the context and of the arguments
+	session      *session.State              // the session whose writes the statement must see
+	level        Level
+	catchUp      time.Duration // how long a read waits for a replica that is behind
+	seed         *uint64       // state of the balancer's random numbers
+
+	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
+	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
+	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica
+	namesLevel   bool // whether that transaction names its isolation level, so that the default does not matter
+	onReplica    bool // whether that transaction runs on a replica, or has no node yet
+	writingTx    bool // whether the statement is part of a transaction that cannot run on a replica
+	tracked      bool // whether later reads of the session must see what this statement has read
+}
+
+// newQuery fills the empty q. The routing options come from the transaction, from helios.Option arguments
+// and from the context, in this order of precedence. pgx's own leading arguments set mode and result
+// formats.
+func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) error {
+	c := dc.cluster
+	q.args = args
+	q.mode, q.level, q.session, q.seed = c.execMode, c.config.Level, c.ledger.Shared(), &dc.seed
+	q.catchUp = c.config.CatchUp
+	if w := OptionsOf(ctx); w != nil || dc.tx != nil && dc.tx.options != nil || !plainArguments(args) {
+		var err error
+		if sql, err = dc.applyOptions(ctx, q, w, sql); err != nil {
+			return err
+		}
+	}
+	heldPath := dc.ownPath && dc.held != nil
+	ownPath := heldPath || c.config.PrepareConn != nil // the function may set search_path for each caller
+	if q.stmt = c.catalog.Classify(sql, ownPath); q.stmt.HasUnknown() && (!heldPath || dc.tx != nil && dc.tx.onReplica) {
+		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
+	}
+	q.treatAsWrite = q.stmt.Learned()
+	// The catalog does not look up the names in a text with DDL. Without replicas, it looks up none.
+	q.hidesSet = q.stmt.Footprint.Sets || q.stmt.Invalidates && q.stmt.Count > 1 || q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0
+	if dc.tx != nil {
+		if err := dc.tx.add(ctx, q); err != nil {
+			return err
+		}
+	}
+	// The shared session does not track reads: each would have to wait for the data that any other has seen.
+	q.tracked = q.hasSession() && c.config.LSN != ledger.Off && q.readsInSession()
+	return nil
+}
+
+// plainArguments reports whether args certainly contains no helios.Option and no option of pgx. pgx
+// accepts its options only as leading arguments.
+func plainArguments(args []any) bool {
+	return len(args) == 0 || isCommonValue(args[0]) && !slices.ContainsFunc(args[1:], isOption)
+}
+
+// isCommonValue reports whether arg has one of the most frequent types. That is a faster way to rule
+// out an option of pgx than the search for a QueryRewriter.
+func isCommonValue(arg any) bool {
+	switch arg.(type) {
+	case int, int64, string:
+		return true
+	default:
+		return false
+	}
+}
+
+// applyOptions applies all options to q, and returns the text to execute. The options of the context
+// are in w, which may be nil.
+func (dc *Conn) applyOptions(ctx context.Context, q *query, w *Options, sql string) (string, error) {
+	if w != nil {
+		q.options = *w
+	}
+	if slices.ContainsFunc(q.args, isOption) {
+		if err := q.takeOptions(); err != nil {
+			return "", err
+		}
+	}
+	if dc.tx != nil {
+		q.options.follow(dc.tx.options)
+	}
+	q.session = dc.cluster.sessionOf(&q.options)
+	if q.options.Level != nil {
+		q.level = *q.options.Level
+	}
+	if q.options.CatchUp != nil {
+		q.catchUp = *q.options.CatchUp
+	}
+	return q.takePgxOptions(ctx, sql)
+}
+
+// values returns the values of named. They are in a buffer of dc, which the next statement reuses.
+func (dc *Conn) values(named []driver.NamedValue) []any {
+	dc.args = dc.args[:0]
+	for i := range named {
+		dc.args = append(dc.args, named[i].Value)
+	}
+	return dc.args
+}
+
+// takeOptions removes the Options from the arguments, and applies them. It does not change the slice,
+// which may belong to the application.
+func (q *query) takeOptions() error {
+	w := q.options // a copy, because passing &q.options to the functions would move q to the heap
+	var rest []any
+	for _, arg := range q.args {
+		o, ok := arg.(option)
+		switch {
+		case !ok:
+			rest = append(rest, arg)
+		case o.change() == nil:
+			return errEmptyOption
+		default:
+			o.change()(&w)
+		}
+	}
+	q.options, q.args = w, rest
+	return nil
+}
+
+// takePgxOptions removes the options that pgx accepts as leading arguments, and applies them. It
+// returns the text to execute.
+//
+// For database/sql it ignores pgx.QueryResultFormats, as pgx/stdlib does, because many types cannot
+// be converted from the binary format to text.
+func (q *query) takePgxOptions(ctx context.Context, sql string) (string, error) {
+	var rewriter pgx.QueryRewriter
+	for len(q.args) > 0 && !isCommonValue(q.args[0]) {
+		switch option := q.args[0].(type) {
+		case pgx.QueryResultFormats:
+			if q.raw {
+				q.formats = option
+			}
+		case pgx.QueryResultFormatsByOID:
+			q.formatsByOID = option
+		case pgx.QueryExecMode:
+			if option < pgx.QueryExecModeCacheStatement || option > pgx.QueryExecModeSimpleProtocol {
+				return "", fmt.Errorf("helios: unknown QueryExecMode: %v", option)
+			}
+			q.mode = option
+		case pgx.QueryRewriter:
+			rewriter = option
+		default:
+			return q.rewrite(ctx, sql, rewriter)
+		}
+		q.args = q.args[1:]
+	}
+	return q.rewrite(ctx, sql, rewriter)
+}
+
+// rewrite applies a pgx.QueryRewriter, such as pgx.NamedArgs. The rewriter gets no connection,
+// because the driver chooses the node by the rewritten text.
+func (q *query) rewrite(ctx context.Context, sql string, rewriter pgx.QueryRewriter) (string, error) {
+	if rewriter == nil {
+		return sql, nil
+	}
+	sql, args, err := rewriter.RewriteQuery(ctx, nil, sql, q.args)
+	if err != nil {
+		return "", fmt.Errorf("helios: rewrite query failed: %w", err)
+	}
+	q.args = args
+	return sql, nil
+}
+
+// readsInSession reports whether q is a read of data that must be consistent with its session.
+func (q *query) readsInSession() bool {
+	return (q.level.Kind == LevelSession || q.level.Kind == LevelStrong) &&
+		q.options.Node == "" && q.repeatable() && q.stmt.Count > 0 && !q.stmt.Is(router.PrecedesSnapshot)
+}
+
+// hint returns the routing hint. A hint of the context or an Option takes precedence over a
+// leading comment.
+func (q *query) hint() router.Hint {
+	if q.options.Hint != router.HintNone {
+		return q.options.Hint
+	}
+	return q.stmt.Hint
+}
+
+// placed is called when q is about to be sent. The catalog may have changed since the driver has read
+// it. So on the primary, a statement that only reads according to the catalog is sent as a write, unless
+// its transaction is read-only.
+func (q *query) placed(onReplica bool) {
+	if q.stmt.ByCatalog && !onReplica && !q.readOnlyTx {
+		q.treatAsWrite, q.tracked = true, false
+	}
+}
+
+// writes reports whether the statement may change data or state of the primary.
+func (q *query) writes() bool {
+	return (q.stmt.Class >= router.Write || q.treatAsWrite) && !q.onReplica
+}
+
+// onlyReads reports whether neither q nor its transaction writes. Only such statements have a
+// consistency level.
+func (q *query) onlyReads() bool { return !q.writes() && !q.writingTx }
+
+// atomic reports whether the statement writes, and commits either all changes at its end or none.
+// A read counts as a write if a standby has refused its text.
+func (q *query) atomic() bool {
+	return q.writes() && q.stmt.Class <= router.Write && q.stmt.Count <= 1
+}
+
+// setsLocal reports whether synchronous_commit or client_min_messages may have another value after the statement.
+func (q *query) setsLocal() bool { return q.stmt.SetsLocal || q.hidesSet }
+
+// mayBeginWrite reports whether the statement may write. The parameter onHold is true while companions
+// delay writes. In this time transactions that may write must not begin, so mayBeginWrite also returns
+// true for their reads.
+func (q *query) mayBeginWrite(onHold bool) bool { return q.writes() || onHold && q.writingTx }
+
+// repeatable reports whether the statement may be sent again although it may have been executed.
+// Only reads may. A text that a standby has refused before does not count as a read.
+func (q *query) repeatable() bool { return q.stmt.Class < router.Write && !q.treatAsWrite }
+
+// isShow reports whether the statement is a SHOW outside a transaction that may write. Such a SHOW
+// writes nothing. It runs on the primary because the application wants the settings there.
+func (q *query) isShow() bool { return q.stmt.Verb == "SHOW" && q.stmt.Count == 1 && !q.writingTx }
+
+// beginsOnReplica reports whether the statement can be the first one on a replica in a read-only
+// transaction. Only reads can, and settings for the transaction, such as SET LOCAL. Other statements
+// run on the primary: an advisory lock on a replica, for example, has no effect on the primary. With
+// a hint for replicas, every statement can.
+func (q *query) beginsOnReplica() bool {
+	return q.readOnlyTx && (q.hint() == router.HintReplica ||
+		(q.stmt.Class == router.Read || q.stmt.EndsWithTx) && !q.treatAsWrite && !q.stmt.HasUnknown())
+}
+
+// wrongOnReplica reports whether a statement in a read-only transaction on a replica is about the
+// primary. The replica would execute it without an error, but with a wrong result. wrongOnReplica
+// returns false if the caller has asked for a replica, because the replica's own result is then
+// wanted.
+func (q *query) wrongOnReplica(c *Cluster) bool {
+	return q.onReplica && (q.stmt.PerServer || q.stmt.Verb == "LOCK" || q.stmt.HasUnknown()) &&
+		q.options.Node == "" && q.hint() != router.HintReplica && !c.config.ReplicasOnly
+}
+
+// hasSession reports whether q belongs to a session of the application, and not to that of the whole
+// *sql.DB.
+func (q *query) hasSession() bool { return q.options.Session != nil || q.options.ID != "" }
+
+// reportsLoss reports whether q may be the statement that returns ErrWriteLost, after a failover
+// has lost something that its session has seen. Only one statement returns the error.
+//
+// In a session of the application, writes report a loss. Otherwise an UPDATE of a lost row would
+// succeed without changing anything. Reads report it at the levels session and strong. Empty
+// statements, such as a ping, do not.
+//
+// In the session of the whole *sql.DB only reads report a loss, see ledger.Required. All callers
+// share this session, so a write could fail although its caller has lost nothing.
+func (q *query) reportsLoss() bool {
+	return q.hasSession() && q.stmt.Count > 0 && (!q.onlyReads() || q.level.Kind == LevelSession || q.level.Kind == LevelStrong)
+}
+
+// resultFormats returns the result formats that the caller has chosen, or that pgx chooses for raw
+// rows; nil for the driver's choice.
+func (q *query) resultFormats(fields []pgconn.FieldDescription, types *pgtype.Map) []int16 {
+	if q.formatsByOID == nil && !q.raw {
+		return nil
+	}
+	formats := make([]int16, len(fields))
+	for i := range fields {
+		switch {
+		case q.formatsByOID != nil:
+			formats[i] = q.formatsByOID[fields[i].DataTypeOID]
+		case len(q.formats) == 1: // one format for all columns, as in the Bind message
+			formats[i] = q.formats[0]
+		case i < len(q.formats):
+			formats[i] = q.formats[i]
+		case q.formats == nil:
+			formats[i] = types.FormatCodeForOID(fields[i].DataTypeOID)
+		}
+	}
+	return formats
+}
+
+// usesDefaultFormats reports whether the driver chooses the result formats.
+func (q *query) usesDefaultFormats() bool { return q.formatsByOID == nil && !q.oneShot() }
+
+// oneShot reports whether the statement is parsed for this execution only, with parameters as
+// text, like in pgx.QueryExecModeExec. This mode also replaces pgx's simple protocol. Statements
+// without a plan, such as DDL and SET, are rarely repeated, so the driver does not keep them
+// prepared either. The others return binary results, which do not depend on DateStyle and
+// extra_float_digits.
+func (q *query) oneShot() bool {
+	return q.mode == pgx.QueryExecModeExec || q.mode == pgx.QueryExecModeSimpleProtocol ||
+		len(q.args) == 0 && q.stmt.Class >= router.Utility && !q.stmt.Is(router.HasPlan)
+}
+
+// unnamed reports whether the server may forget the prepared statement after its execution.
+func (q *query) unnamed() bool {
+	return q.mode == pgx.QueryExecModeDescribeExec || q.mode == pgx.QueryExecModeCacheDescribe
+}

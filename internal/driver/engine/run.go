@@ -1,0 +1,265 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/lostcall"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/internal/driver/share"
+	"github.com/heliosdb/helios/internal/driver/strong"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/wal"
+)
+
+// run is the execution of one query, from the choice of the node until the last answer has been
+// read. It may take several attempts.
+type run struct {
+	dc            *Conn
+	q             query
+	place         place           // the node, from decide
+	conn          *pool.Conn      // the physical connection
+	prepared      *pool.Prepared  // the prepared statement; nil for a text with several statements
+	released      bool            // whether the connection was given back
+	sentAt        int64           // Unix time in ns before sending; 0 if the balancer does not measure
+	tenure        uint64          // of the node, before the statement was sent
+	asked         ledger.Question // about the WAL position, sent with this call
+	deferredOn    wal.Timeline    // set if this write does not ask for its WAL position: the timeline of the primary
+	touchedBefore bool            // whether earlier statements had changed the session state on conn
+	inBlock       bool            // whether a transaction block was open before this statement
+	trace         *trace          // for WithTracer and the log; nil if neither needs it
+	watchdog      *nodes.Watchdog // watches conn if the node is down; nil if the node is up
+	shared        *sharedRead     // nil unless the read has tried to join a group
+
+	tag        string            // the command tag, for heliospgx and the tracers; set by finish
+	committed  bool              // whether the statement has committed although its answer was lost
+	resultLost bool              // whether its rows and their number were lost, too
+	absentFrom *lostcall.History // set after a lost attempt: the statement may be repeated only on a primary with this history
+	recorded   bool              // whether announce has recorded the outcome
+	result     error             // the outcome, if recorded is true
+	openIn     []*session.State  // sessions whose reads use the primary until this write has ended
+	hiddenXIDs []uint64          // transactions for which the last attempt failed with errHidden
+}
+
+// execute sends q and waits for the first event for the application: a row, a result or the end.
+// It repeats a failed attempt if that is safe. After an error, r has no connection.
+func (r *run) execute(ctx context.Context) (pool.Event, error) {
+	r.trace = r.dc.cluster.newTrace(r.q.stmt.SQL, len(r.q.args))
+	if r.trace != nil && r.q.batch != nil {
+		r.trace.Batch = r.q.batch
+	}
+	event, err := r.untilFirstEvent(ctx)
+	if r.committed && err == nil && !r.resultLost && r.conn.Recall() {
+		event, err = r.conn.Next(ctx)
+	}
+	if err != nil {
+		r.trace.end(ctx, err)
+	}
+	return event, err
+}
+
+// untilFirstEvent is execute() without the tracer.
+func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
+	dc := r.dc
+	switch {
+	case dc.lost:
+		return pool.EventEnd, fault.Unsent("", fault.ErrSessionLost)
+	case dc.tx != nil && dc.tx.failed:
+		return pool.EventEnd, errAborted()
+	case dc.held != nil:
+		return r.executeHeld(ctx)
+	case r.q.level.Kind == LevelStrong && dc.cluster.offloads(&r.q):
+		return r.executeOffloaded(ctx)
+	default:
+		return r.tryNodes(ctx, &tries{})
+	}
+}
+
+// tryNodes chooses a node and sends the statement, until an attempt succeeds or must not be repeated.
+func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err error) {
+	dc := r.dc
+	for {
+		if err := dc.cluster.chooser.locate(ctx, &r.q, t, &r.place); err != nil {
+			return pool.EventEnd, err
+		}
+		if n := r.place.node; r.absentFrom != nil && !r.absentFrom.Matches(n, dc.cluster.nodes.Routes()) {
+			dc.cluster.ledger.MayHaveWritten(n, r.q.session)
+			return pool.EventEnd, fault.Unknown(n.Name(), lostcall.ErrOtherHistory)
+		}
+		if r.place.replica && r.q.stmt.Count > 1 && r.q.batch == nil && r.place.minLSN != 0 && r.place.node.Path().Shares() {
+			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
+			continue
+		}
+		r.q.placed(r.place.replica)
+		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r) {
+			outcome := s.try(ctx, r)
+			if outcome == share.Answered {
+				return pool.EventEnd, nil
+			}
+			if t.alone = true; outcome != share.Declined {
+				continue // the cluster may have changed meanwhile
+			}
+		}
+		if t.strong != nil {
+			event, err = r.attemptStrong(ctx, t)
+		} else {
+			event, err = r.attempt(ctx, t)
+		}
+		if err == nil {
+			if r.shared != nil {
+				r.shared.read.Alone.Answered()
+			}
+			dc.hold(r)
+			return event, nil
+		}
+		err = r.retry(ctx, t, err)
+		switch {
+		case err == nil && r.committed:
+			dc.lost = r.q.stmt.Is(router.TouchesState) // its session state ended with the connection
+			return pool.EventEnd, nil
+		case err == nil:
+			continue
+		case t.strong != nil && primaryMayHelp(ctx, err):
+			t.strong = nil
+			continue
+		}
+		if _, ok := err.(*argumentError); dc.tx != nil && dc.held == nil && !ok { //nolint:errorlint // retry returns it unwrapped
+			dc.tx.failed = true // as in PostgreSQL, where an error ends the transaction
+		}
+		return pool.EventEnd, err
+	}
+}
+
+// executeToEnd executes q, ignores its rows, and returns the number of affected rows.
+func (r *run) executeToEnd(ctx context.Context) (affected int64, err error) {
+	event, err := r.execute(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for err == nil && event != pool.EventEnd {
+		event, err = r.conn.Next(ctx)
+	}
+	affected = r.conn.Result().Affected
+	return affected, r.finish(ctx, err)
+}
+
+// attempt sends the statement once, to r.place, and waits for its first event. If the server has
+// answered with an error, attempt returns it as a bare *pgconn.PgError.
+func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
+	t.attempts++
+	n := r.place.node
+	conn, err := r.acquirePrepared(ctx, t)
+	if err != nil {
+		return pool.EventEnd, err
+	}
+	if r.writesOnHold() {
+		n.End(0)
+		n.GiveBack(conn, &r.dc.hints)
+		r.conn = nil
+		return pool.EventEnd, fault.Unsent(n.Name(), errHeldWrite)
+	}
+	r.conn, r.released, r.sentAt = conn, false, 0
+	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
+	if schema := r.dc.cluster.catalog.Version(); conn.Schema != schema {
+		conn.ForgetStatements()
+		conn.Schema = schema
+	}
+	if r.place.shownBy != 0 && r.place.shownBy == n.Tenure() { // after acquire, because a new connection ends the tenure
+		r.place.minLSN--
+	}
+	if r.place.replica && r.place.minLSN > n.Replayed() {
+		r.place.mustProve = true // a connection was made after decide, which voids the replay position that the node had proved
+	}
+	if r.place.checkVisible = !r.place.replica && r.dc.cluster.mustCheckVisible(&r.q); r.place.checkVisible && !r.q.repeatable() {
+		if err := r.checkVisible(ctx); err != nil {
+			r.release()
+			return pool.EventEnd, err
+		}
+		r.place.checkVisible = false
+	}
+	if r.dc.cluster.config.Balance == router.Latency {
+		r.sentAt = time.Now().UnixNano()
+	}
+	if tx := r.dc.tx; tx != nil {
+		f := tx.openingFrame(r)
+		return r.send(ctx, &f)
+	}
+	f := r.autocommit()
+	return r.send(ctx, &f)
+}
+
+// acquire takes a connection to the node in r.place.
+func (r *run) acquire(ctx context.Context, t *tries) (*pool.Conn, error) {
+	if t.strong != nil {
+		return r.acquireForStrongRead(ctx)
+	}
+	return r.place.node.Acquire(ctx, &r.dc.hints)
+}
+
+// acquireForStrongRead takes a connection to a replica. It waits only for strong.ConnWait.
+func (r *run) acquireForStrongRead(ctx context.Context) (*pool.Conn, error) {
+	n := r.place.node
+	ctx, cancel := context.WithTimeout(ctx, strong.ConnWait)
+	defer cancel()
+	conn, err := n.Acquire(ctx, &r.dc.hints)
+	if err != nil {
+		return nil, strong.ErrUnconfirmed
+	}
+	return conn, nil
+}
+
+// errHeldWrite is the error of an attempt that writesOnHold has stopped.
+var errHeldWrite = fmt.Errorf("%w: %w", fault.ErrNoPrimary, errWritesOnHold)
+
+// writesOnHold reports whether q must wait because companions have put writes on hold. This may
+// have happened after decide, while q waited for a connection.
+func (r *run) writesOnHold() bool {
+	return r.dc.cluster.nodes.View().Told.Hold && r.q.mayBeginWrite(true) && r.q.options.Node == ""
+}
+
+// release gives the connection back to the pool, unless dc keeps it.
+func (r *run) release() {
+	if r.released {
+		return
+	}
+	r.released = true
+	r.watchdog.End()
+	if r.shared != nil {
+		r.shared.read.Alone.Stop(r.place.node, r.conn)
+	}
+	var took time.Duration
+	if r.sentAt != 0 {
+		took = time.Duration(time.Now().UnixNano() - r.sentAt)
+	}
+	r.place.node.End(took)
+	dc := r.dc
+	if dc.held == r.conn {
+		dc.busy = false
+		dc.unpin(r.conn.Result())
+		return
+	}
+	r.place.node.GiveBack(r.conn, &dc.hints)
+}
+
+// executeOffloaded executes a strong read on a replica if possible, and otherwise on the primary.
+func (r *run) executeOffloaded(ctx context.Context) (event pool.Event, err error) {
+	r.dc.cluster.strong.Offload(ctx, func(state *strong.State) bool {
+		event, err = r.tryNodes(ctx, &tries{strong: state})
+		return err == nil && !r.place.replica
+	})
+	return event, err
+}
+
+// attemptStrong is like attempt, for a strong read on a replica.
+func (r *run) attemptStrong(ctx context.Context, t *tries) (event pool.Event, err error) {
+	err = r.dc.cluster.strong.Confirm(ctx, r.place.node, t.strong, func() (err error) {
+		event, err = r.attempt(ctx, t)
+		return err
+	})
+	return event, err
+}

@@ -1,0 +1,423 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/lostcall"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+)
+
+// A frame lists the driver's own queries that are sent before and after a statement, in the same
+// flush. They cost no round trip. See [pool.Call], which has a field for each.
+type frame struct {
+	check        bool        // before: the replica must prove its position
+	checkApart   bool        // the proof has its own Sync
+	primaryLSN   bool        // before: ask the primary for its WAL position, which then covers the session's earlier writes
+	begin        string      // before: the BEGIN; "" for none
+	snapshotLSN  bool        // after: ask for the upper bound of the WAL that the statement's snapshot can include
+	identify     bool        // after: ask for the transaction ID
+	durability   bool        // after: ask whether the COMMIT will wait for its flush
+	end          pool.Helper // after: the COMMIT; HelperNone for none
+	commitLSN    bool        // after: ask for the position of the commit
+	separateSync bool        // the statement has its own Sync, which commits it
+}
+
+// autocommit returns the frame of a statement outside a transaction.
+//
+// A write that can run in a transaction block is sent as BEGIN, statement, COMMIT and the query
+// for the position of the commit, with one Sync. One Sync is enough, because the COMMIT ends the
+// transaction when it is executed. The server writes its answers at every Sync, so each further
+// Sync would cost time. The position must be queried after the COMMIT: a position from
+// within the transaction is before the commit record.
+//
+// A statement that cannot run in a block has its own Sync. Most writes without a session ask for no
+// position, see package ledger.
+func (r *run) autocommit() frame {
+	q := &r.q
+	r.deferredOn = 0
+	if r.place.replica {
+		return frame{check: r.place.mustProve, checkApart: r.place.mustProve && r.checkApart(), snapshotLSN: q.tracked}
+	}
+	if !q.writes() {
+		return frame{primaryLSN: r.place.unlocated != 0 || r.place.checkVisible, snapshotLSN: q.tracked}
+	}
+	config := r.dc.cluster.config
+	eager, all := config.LSN == ledger.Eager, config.ResolveAll
+	routes := r.dc.cluster.nodes.Routes()
+	switch {
+	case r.place.node != routes.Primary:
+		return frame{}
+	case q.stmt.ByCatalog && q.atomic() && config.LSN != ledger.Off:
+		return frame{begin: "BEGIN", identify: true, durability: true, end: pool.HelperCommit, commitLSN: true}
+	case q.batch != nil && q.mode == pgx.QueryExecModeSimpleProtocol && q.stmt.Count > 1 && !q.stmt.TxControl:
+		// pgx sends one text, which is a transaction block (exec_simple_query in postgres.c).
+		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
+	case !eager && !all:
+		return frame{}
+	}
+	if eager && !q.stmt.Invalidates && !r.dc.cluster.ledger.WriteAsksPosition(q.session) && !q.setsLocal() {
+		r.deferredOn, eager = routes.View.Timeline, false
+		if !all {
+			return frame{}
+		}
+	}
+	switch {
+	case (q.atomic() || all && r.fitsBlock()) && q.stmt.Verb != "LOCK":
+		// LOCK gets no BEGIN, because it must fail outside a transaction block of the application. In a
+		// block of the driver it would succeed and lock nothing.
+		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
+	case !eager, q.stmt.Is(router.CopiesWithClient), q.stmt.Is(router.EndsWithSession):
+		return frame{}
+	case q.stmt.TxControl:
+		// A query for the position could become the first query in a transaction of the application. The
+		// transaction would then keep the snapshot of that moment.
+		return frame{}
+	default:
+		return frame{commitLSN: true, separateSync: true}
+	}
+}
+
+// fitsBlock reports whether a write that is not atomic() does the same between BEGIN and COMMIT, as most DDL
+// and most batches do.
+func (r *run) fitsBlock() bool {
+	const unfit = router.MayCommitEarly | router.CopiesWithClient | router.EndsWithSession
+	q := &r.q
+	if q.batch == nil || q.stmt.TxControl {
+		return q.stmt.Count == 1 && !q.stmt.TxControl && !q.stmt.Is(unfit)
+	}
+	return q.stmt.Class <= router.Write || !slices.ContainsFunc(q.batch.texts, func(sql string) bool {
+		stmt := r.dc.cluster.catalog.Classify(sql, true)
+		return stmt.Is(unfit) && !stmt.Is(router.OnlySets)
+	})
+}
+
+// keepsResults reports whether the application gets the results only when the call has ended. Until then, a write
+// is not recorded for later reads, and a replica may still refuse a later statement or a function.
+func (r *run) keepsResults() bool {
+	if r.place.replica {
+		return r.dc.tx == nil && (r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write)
+	}
+	return r.q.writes() && !r.inOpenTx()
+}
+
+// heldFrame returns the frame of a statement on the connection that dc keeps.
+func (r *run) heldFrame() frame {
+	dc := r.dc
+	switch {
+	case dc.tx != nil && !dc.tx.begun:
+		return dc.tx.openingFrame(r)
+	case r.conn.TxStatus() != 'I':
+		return frame{identify: dc.tx != nil && dc.tx.asksIdentity(&r.q), snapshotLSN: r.q.tracked}
+	default:
+		return r.autocommit()
+	}
+}
+
+// send prepares the statement, sends it in the frame f, and waits for its first event.
+func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
+	conn, q := r.conn, &r.q
+	if conn.Pooled() && q.stmt.Is(router.NeedsSession) {
+		return pool.EventEnd, &argumentError{conn.Path().Pooler.Refuse(q.stmt.Reason)}
+	}
+	r.watchdog = r.place.node.Watch(conn)
+	if r.trace != nil {
+		r.trace.connected(ctx, conn, q)
+	}
+	switch {
+	case q.batch != nil:
+		if err := r.prepareBatch(ctx, f); err != nil {
+			return pool.EventEnd, err
+		}
+	case q.stmt.Count == 1:
+		if err := r.prepare(ctx, f); err != nil {
+			if _, refused := err.(*pgconn.PgError); refused { //nolint:errorlint // the server's answer is not wrapped
+				r.trace.sent(&r.place)
+			}
+			return pool.EventEnd, err
+		}
+	case len(q.args) > 0:
+		return pool.EventEnd, &argumentError{fmt.Errorf("a text with %d statements takes no arguments", q.stmt.Count)}
+	}
+	r.markState()
+	r.trace.sent(&r.place)
+	if f.commitLSN || f.primaryLSN {
+		r.asked = r.dc.cluster.ledger.Ask()
+	}
+	r.tenure = r.place.node.Tenure()
+	call := r.place.node.NewCall(conn)
+	call.Check, call.CheckApart = f.check, f.checkApart
+	call.ReadLSN, call.Begin = f.primaryLSN, f.begin
+	call.Look, call.Identify = f.snapshotLSN, f.identify
+	call.CommitApart = f.end != pool.HelperNone && r.dc.cluster.config.ResolveAll
+	call.Assign = call.CommitApart && q.stmt.Is(router.MayNotify)
+	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
+	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.
+	call.Locks = q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock) && r.dc.tx == nil && conn.TxStatus() == 'I'
+	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
+	call.Shown = r.place.checkVisible || f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested()
+	call.Relaxed = q.hidesSet || // a deferred trigger runs after the question for the durability
+		f.separateSync && q.stmt.SetsLocal || (f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed ||
+		q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared() // the session must see commits that the functions have seen before their flush
+	call.Confirm = q.writes() && r.mustConfirmCommit()
+	switch {
+	case q.batch != nil:
+		call.Batch = q.batch.bound
+	case q.stmt.Count > 1:
+		call.Text = q.stmt.SQL
+	default:
+		call.Main = r.prepared
+	}
+	if conn.Pooled() && !r.place.replica && q.options.Node == "" && !r.inBlock && !r.dc.cluster.config.ReplicasOnly {
+		r.requirePrimary(call)
+	}
+	if err := conn.Send(ctx); err != nil {
+		return pool.EventEnd, err
+	}
+	return r.firstEvent(ctx)
+}
+
+// requirePrimary makes the call fail on a standby, to which a pooler may pass it.
+func (r *run) requirePrimary(call *pool.Call) {
+	switch stmt := r.q.stmt; {
+	case stmt.Count == 1 && stmt.Is(router.ChangesRows): // a standby refuses it anyway
+	case call.Text == "":
+		call.OnPrimary, call.CheckApart = true, r.dc.tx != nil || stmt.Class > router.Write
+	case !r.q.writes() && r.dc.tx == nil: // a standby refuses the writes of other texts
+		call.Text = pool.OnlyOnPrimary + call.Text
+	}
+}
+
+// markState records what the statement may change on the connection and in the transaction. It is
+// called before the statement is sent, because the answer may not arrive.
+func (r *run) markState() {
+	stmt := r.q.stmt
+	r.touchedBefore, r.inBlock = r.conn.Touched(), r.conn.TxStatus() != 'I'
+	if stmt.Is(router.TouchesState) {
+		r.conn.Dirty()
+		if stmt.Is(router.Opaque) {
+			r.conn.DirtyOpaque()
+		}
+		if stmt.Is(router.OutlastsDiscard) {
+			r.conn.DirtyLasting()
+		}
+	}
+	r.dc.ownPath = r.dc.ownPath && r.dc.held != nil || stmt.Is(router.MayChangeNames)
+	if stmt.Deallocates {
+		r.conn.DirtyStatements()
+	}
+	if tx := r.dc.tx; tx != nil {
+		if tx.identity.XID == 0 {
+			tx.identity = pool.Identity{} // that the transaction had no ID says nothing about this statement
+		}
+		tx.beforeSend(&r.q)
+		tx.notifies = tx.notifies || stmt.Is(router.MayNotify)
+	}
+}
+
+// prepare prepares the statement on the connection, if necessary, and binds its arguments. If a
+// replica must prove its position and has not prepared the statement yet, one flush contains both
+// requests: Parse and the question for the position. prepare then removes the question from f.
+func (r *run) prepare(ctx context.Context, f *frame) (err error) {
+	q := &r.q
+	switch {
+	case q.oneShot():
+		r.prepared = pool.OneShot(q.stmt.SQL)
+	case f.check && !r.conn.Known(q.stmt.SQL):
+		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), r.provedFresh)
+		if err == nil && !r.conn.Pooled() {
+			f.check, r.place.mustProve = false, false
+		}
+	default:
+		r.prepared, err = r.conn.Prepare(ctx, q.stmt.SQL, q.unnamed())
+	}
+	switch {
+	case err == nil:
+		if r.shared != nil {
+			r.shared.read.Alone.Start(r.conn)
+		}
+		return r.encode(func() error { return r.conn.Bind(r.prepared, q.args, r.resultFormats(r.prepared)) })
+	case errors.Is(err, pool.ErrUnwanted):
+		return errBehind
+	default:
+		return err
+	}
+}
+
+// encode calls f, which encodes the arguments. If the application's code for an argument panics, encode
+// gives the connection back, because the application may recover.
+func (r *run) encode(f func() error) error {
+	done := false
+	defer func() {
+		if !done {
+			r.release()
+		}
+	}()
+	err := f()
+	done = true
+	if err != nil {
+		return &argumentError{err}
+	}
+	return nil
+}
+
+// An argumentError means that the arguments do not fit the statement. Nothing was sent, and
+// another node would not help.
+type argumentError struct{ err error }
+
+func (e *argumentError) Error() string { return "helios: " + e.err.Error() }
+func (e *argumentError) Unwrap() error { return e.err }
+
+// mustConfirmCommit reports whether the call of a write must check that the commit has waited for
+// its standbys. Normally the server sends a warning if the commit has not waited. But
+// client_min_messages=error suppresses this warning.
+func (r *run) mustConfirmCommit() bool {
+	stmt := r.q.stmt
+	switch {
+	case r.conn.Warns() && !r.touchedBefore && !r.q.setsLocal():
+		return false
+	case r.dc.tx != nil || r.place.replica || stmt.Is(router.CopiesWithClient) || stmt.Is(router.EndsWithSession):
+		return false
+	case stmt.TxControl:
+		return stmt.Is(router.EndsWithCommit)
+	default:
+		return !r.inBlock
+	}
+}
+
+// firstEvent waits for the first event of the statement. It returns errBehind or errHidden if the
+// node has not proved that the result is new enough for the session.
+func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
+	call := r.conn.Result()
+	proved := call.Check && call.CheckApart && !r.conn.Pooled()
+	if proved {
+		if err := r.conn.AwaitPosition(ctx); err != nil {
+			return pool.EventEnd, err
+		}
+		if call.HasPosition && !r.provedFresh(call) {
+			// Do not wait for the statement: it may need a lock that replay holds.
+			return pool.EventEnd, errBehind
+		}
+	}
+	event, err := r.conn.Next(ctx)
+	if err == nil && r.place.checkVisible {
+		err = r.isVisible(call)
+	}
+	if err != nil {
+		return event, err
+	}
+	switch {
+	case call.HasPosition && proved:
+	case call.HasPosition && r.place.minLSN != 0:
+		if !r.provedFresh(call) {
+			return event, errBehind
+		}
+	case r.place.mustProve && (call.Err == nil || event != pool.EventEnd):
+		return event, errBehind
+	}
+	if lostcall.Failed(call) && (event == pool.EventEnd || r.conn.Idle() && r.resultsAreVoid(call.Err)) {
+		return pool.EventEnd, call.Err
+	}
+	return event, nil
+}
+
+// resultsAreVoid reports whether the application gets the error of a call at once, and not the results before it.
+// That is so for a single write, and if another node may execute the call.
+func (r *run) resultsAreVoid(refused *pgconn.PgError) bool {
+	switch {
+	case r.place.replica:
+		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused)
+	case r.q.batch != nil:
+		return refused.Code == fault.CodeReadOnly && !r.q.stmt.TxControl && !r.q.stmt.Is(router.MayCommitEarly)
+	default:
+		return r.q.atomic()
+	}
+}
+
+// errBehind means that a replica has not replayed enough, so that its answer cannot be used.
+var errBehind = errors.New("replica is behind")
+
+// provedFresh reports whether the node has proved that it has replayed r.place.minLSN. A node that
+// has left recovery was promoted. Its position is on a newer timeline and proves nothing.
+func (r *run) provedFresh(call *pool.Call) bool {
+	n := r.place.node
+	if !call.HasPosition {
+		return false
+	}
+	if !call.Recovering {
+		n.Probe()
+		return false
+	}
+	if !n.Vouches(r.conn, call) || r.conn.OneSnapshot() && !call.CheckApart {
+		return false // or the read's snapshot was taken before the position was read
+	}
+	return n.Proved(call.Position, r.place.minLSN)
+}
+
+// checkApart reports whether the query for the replica's position needs its own Sync. There are
+// two reasons:
+//
+// At isolation level repeatable read, a transaction takes one snapshot, with its first query. Without
+// its own Sync, the query for the position would be that first query, and the statement would read
+// older data than the answer promises. The driver assumes the isolation level that the prober has
+// seen. The answer contains the actual level, so that provedFresh notices a wrong assumption.
+//
+// If the replica may be behind, the answer must come at once: the statement itself may wait for a
+// lock that replay holds. Behind a pooler, there is no early answer.
+func (r *run) checkApart() bool {
+	return r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt ||
+		!r.conn.Pooled() && (r.q.stmt.Count != 1 || r.q.oneShot() || !r.place.node.KeepsUp())
+}
+
+// commitsNothing reports whether the statement certainly commits no write, so that it can be cancelled
+// at any moment.
+func (r *run) commitsNothing() bool {
+	return !r.q.stmt.TxControl && (!r.q.writes() || r.dc.tx != nil || r.conn.TxStatus() != 'I')
+}
+
+// A rawPlan has the formats that pgx has chosen for the columns of a prepared statement.
+type rawPlan struct {
+	formats []int16
+	fields  []pgconn.FieldDescription
+}
+
+// pgxFormats reports whether pgx chooses the result formats.
+func (q *query) pgxFormats() bool { return q.raw && q.formats == nil && q.formatsByOID == nil }
+
+// resultFormats returns the result formats for an execution of p. A nil result means the driver's
+// choice.
+func (r *run) resultFormats(p *pool.Prepared) []int16 {
+	if !r.q.raw && r.q.formatsByOID == nil {
+		return nil
+	}
+	return r.chosenFormats(p)
+}
+
+// chosenFormats returns the result formats that the caller or pgx has chosen for an execution of p. It
+// remembers the choice of pgx.
+func (r *run) chosenFormats(p *pool.Prepared) []int16 {
+	if !r.q.pgxFormats() {
+		return r.q.resultFormats(p.Fields, r.conn.TypeMap())
+	}
+	return rawPlanOf(p, &r.q, r.conn.TypeMap()).formats
+}
+
+// rawPlanOf returns the choice of pgx for p. The types are those of its connection.
+func rawPlanOf(p *pool.Prepared, q *query, types *pgtype.Map) *rawPlan {
+	plan, ok := p.Plan.(*rawPlan)
+	if !ok {
+		formats := q.resultFormats(p.Fields, types)
+		plan = &rawPlan{formats, withFormats(p.Fields, formats)}
+		p.Plan = plan
+	}
+	return plan
+}

@@ -1,0 +1,185 @@
+package engine
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/heliosdb/helios/internal/driver/share"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+)
+
+// sharing lets the reads of a cluster share round trips, see package share.
+type sharing struct {
+	*share.Sharer           // nil if reads do not share round trips
+	unused        sync.Pool // of *sharedRead
+}
+
+// worthTrying reports whether r should try to join a group, before its first attempt.
+func (s *sharing) worthTrying(r *run) bool {
+	return s.Sharer != nil && s.Crowded(r.place.node) && mayShare(r)
+}
+
+// mayShare reports whether r certainly only reads, and needs nothing that a group does not send.
+func mayShare(r *run) bool {
+	q, p := &r.q, &r.place
+	pure := q.stmt.Class == router.Read && q.stmt.Count == 1 && !q.stmt.ByCatalog && !q.stmt.HasUnknown() &&
+		!q.treatAsWrite && q.stmt.Is(router.HasPlan) && !q.stmt.Is(router.TouchesState)
+	plain := q.forRows && r.dc.tx == nil && q.options.Node == "" &&
+		q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
+	return pure && plain && (p.replica || p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q))
+}
+
+// try executes r in a group. Unless the outcome is Answered, the ordinary attempts must follow.
+func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
+	a, ok := s.unused.Get().(*sharedRead)
+	if !ok {
+		a = &sharedRead{data: []byte{}, cells: [][]byte{}}
+		a.read.Caller = a
+	}
+	a.run, a.ctx, a.raw = r, ctx, r.q.raw
+	read, n, c := &a.read, r.place.node, r.dc.cluster
+	read.SQL, read.MinLSN, read.MustProve, read.Look = r.q.stmt.SQL, r.place.minLSN, r.place.mustProve, r.q.tracked
+	read.ShownBy, read.OnPrimary = r.place.shownBy, !r.place.replica
+	outcome := s.counted(ctx, r, read)
+	if outcome == share.Left {
+		return outcome
+	}
+	if r.shared, a.answered = a, outcome == share.Answered; !a.answered {
+		return outcome
+	}
+	if r.q.tracked {
+		c.ledger.Read(n, read.Tenure, r.q.session, &read.Sight)
+	}
+	n.Executed(r.dc.number, false)
+	c.countRead(r.dc.number, &r.q, &r.place)
+	if r.q.raw || r.trace != nil {
+		r.tag = string(read.Tag)
+		r.trace.completed(r.tag)
+		r.trace.end(ctx, nil)
+	}
+	return outcome
+}
+
+// counted calls Do, and counts the read for the balancer.
+func (s *sharing) counted(ctx context.Context, r *run, read *share.Read) share.Outcome {
+	var took time.Duration
+	r.place.node.Begin()
+	defer func() { r.place.node.End(took) }()
+	outcome := s.Do(ctx, r.place.node, read)
+	if outcome == share.Answered && r.dc.cluster.config.Balance == router.Latency {
+		took = read.Took
+	}
+	return outcome
+}
+
+// recycle keeps a for another read.
+func (s *sharing) recycle(a *sharedRead) {
+	clear(a.values)
+	clear(a.cells)
+	a.run, a.ctx, a.columns, a.fields = nil, nil, nil, nil
+	a.values, a.cells, a.data, a.rows, a.at = a.values[:0], a.cells[:0], a.data[:0], 0, 0
+	s.unused.Put(a)
+}
+
+// A sharedRead is a read on a crowded node. If a group has answered it, it has all rows, and needs no
+// connection any more. It implements share.Caller.
+type sharedRead struct {
+	read     share.Read
+	run      *run            // only for Bind
+	ctx      context.Context //nolint:containedctx // only for Bind, which passes it to the tracer
+	raw      bool            // whether the rows are for heliospgx
+	answered bool
+	rows, at int // number of rows, and index of the next one
+
+	// For database/sql, the leader decodes the rows with the types of the connection.
+	columns *columns
+	values  []driver.Value
+
+	// For heliospgx, the application decodes them, while other goroutines use the connection.
+	fields []pgconn.FieldDescription
+	types  *pgtype.Map // nil before its first use
+	cells  [][]byte    // parts of data
+	data   []byte
+}
+
+// errOwnTypes means that only the type map of the connection can decode a column.
+var errOwnTypes = errors.New("the application may have registered the type of a column")
+
+// Bind implements share.Caller.
+func (a *sharedRead) Bind(conn *pool.Conn, p *pool.Prepared, b *pool.Bound) error {
+	r := a.run
+	var formats []int16
+	if a.raw {
+		if !a.borrowTypes(conn.TypeMap(), p.Fields) {
+			return errOwnTypes
+		}
+		plan := rawPlanOf(p, &r.q, conn.TypeMap())
+		formats, a.fields = plan.formats, plan.fields
+	} else {
+		a.columns = columnsOf(p, conn.TypeMap())
+	}
+	if r.trace != nil {
+		r.trace.connected(a.ctx, conn, &r.q)
+	}
+	if err := b.Encode(conn, p, r.q.args, formats); err != nil {
+		return err
+	}
+	r.trace.sent(&r.place)
+	return nil
+}
+
+// borrowTypes makes a.types decode fields like the types of the connection, and reports whether that is
+// possible. A type map is not safe for concurrent use, and neither are codecs such as pgtype.EnumCodec.
+func (a *sharedRead) borrowTypes(of *pgtype.Map, fields []pgconn.FieldDescription) bool {
+	if a.types == nil {
+		a.types = pgtype.NewMap()
+	}
+	if a.run.dc.cluster.config.AfterConnect == nil { // other changes of the types end with the reset of the connection
+		return true
+	}
+	a.types.TryWrapScanPlanFuncs = of.TryWrapScanPlanFuncs
+	for i := range fields {
+		oid := fields[i].DataTypeOID
+		theirs, _ := of.TypeForOID(oid)
+		if ours, known := a.types.TypeForOID(oid); !known || ours != theirs || oid == pgtype.RecordOID || oid == pgtype.RecordArrayOID {
+			return false
+		}
+	}
+	return true
+}
+
+// Row implements share.Caller.
+func (a *sharedRead) Row(row [][]byte) error {
+	a.rows++
+	if !a.raw {
+		start := len(a.values)
+		a.values = append(a.values, make([]driver.Value, len(row))...)
+		return a.columns.next(row, a.values[start:])
+	}
+	for _, cell := range row {
+		if cell != nil {
+			a.data = append(a.data, cell...)
+			cell = a.data[len(a.data)-len(cell) : len(a.data) : len(a.data)]
+		}
+		a.cells = append(a.cells, cell)
+	}
+	return nil
+}
+
+// nextOf returns the next row of all, which is a.values or a.cells. It returns false after the last row.
+func nextOf[T any](a *sharedRead, all []T) ([]T, bool) {
+	if a.at == a.rows {
+		return nil, false
+	}
+	width := len(all) / a.rows
+	a.at++
+	return all[(a.at-1)*width : a.at*width : a.at*width], true
+}

@@ -1,0 +1,377 @@
+package engine
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
+)
+
+// A tx is a transaction of database/sql. Its BEGIN is sent with the first statement, and COMMIT is
+// sent together with the query for the position of the commit. A transaction with n statements
+// therefore takes n+1 round trips.
+type tx struct {
+	dc      *Conn
+	ctx     context.Context //nolint:containedctx // the context of BeginTx, for Commit and the tracer
+	session *session.State  // the session whose later reads must see the writes of the transaction
+	options *Options        // routing options of the context of BeginTx; nil if there are none
+	begin   string          // the BEGIN with its options
+	begun   bool            // whether the BEGIN was sent
+	failed  bool            // whether the transaction has failed, so that only ROLLBACK is possible
+
+	// Where it runs.
+	declaredReadOnly bool      // whether the application has begun it as read-only
+	mayUseReplica    bool      // whether it is read-only and not serializable
+	namesLevel       bool      // whether mayUseReplica is true and its BEGIN has an isolation level
+	onReplica        bool      // whether the driver has chosen a replica for it
+	settings         []setting // statements such as SET LOCAL, before the first read
+	reads            int       // number of statements that are not settings
+
+	// What its statements may have done.
+	wrote          bool // changed data
+	invalidates    bool // made prepared statements invalid, as DDL does
+	notifies       bool // sent a notification
+	setsLocal      bool // changed synchronous_commit for the transaction
+	hidesSet       bool // left a trigger that does so during the commit
+	setsSession    bool // changed a setting of the server session
+	stateOnReplica bool // changed a setting on a replica; the setting is lost after the COMMIT
+
+	footprint router.Footprint // of all statements so far; valid once touched is set
+	touched   bool
+
+	identity     pool.Identity // the transaction ID and a position after its last write; zero if they are not known
+	unidentified bool          // whether a statement may have written after that position
+}
+
+// rollbackTimeout limits a ROLLBACK. Closing the connection has the same effect.
+const rollbackTimeout = 5 * time.Second
+
+var errRollbackTimeout = fmt.Errorf("no answer to ROLLBACK within %v", rollbackTimeout)
+
+// errAborted returns PostgreSQL's error for a statement in a failed transaction.
+func errAborted() error {
+	return &pgconn.PgError{
+		Severity: "ERROR", Code: "25P02",
+		Message: "current transaction is aborted, commands ignored until end of transaction block",
+	}
+}
+
+// errInTx means that there already is a transaction, from BeginTx or from an executed BEGIN.
+var errInTx = errors.New("helios: a transaction is already open on this connection")
+
+// BeginTx implements driver.ConnBeginTx. A read-only transaction runs on a replica that has
+// replayed what the session must see. It runs on the primary if its first statement requires that,
+// or if it is serializable, because standbys refuse that level.
+func (dc *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	level := sql.IsolationLevel(opts.Isolation)
+	isolation, err := isolationClause(level)
+	if err != nil {
+		return nil, err
+	}
+	t := dc.newTx()
+	if isolation != "" {
+		t.begin += isolation
+	}
+	if opts.ReadOnly {
+		t.declareReadOnly(level == sql.LevelSerializable)
+	}
+	return dc.open(ctx, t)
+}
+
+// newTx returns a transaction without options. It reuses an ended one if there is one.
+func (dc *Conn) newTx() *tx {
+	t := dc.freeTx
+	if t == nil {
+		t = new(tx)
+	}
+	dc.freeTx = nil
+	t.begin = "BEGIN"
+	return t
+}
+
+// declareReadOnly makes t a read-only transaction. It can run on a replica unless it is serializable,
+// because standbys refuse that level. t.begin must have no other option than the isolation level.
+func (t *tx) declareReadOnly(serializable bool) {
+	t.namesLevel = !serializable && t.begin != "BEGIN"
+	t.begin += " READ ONLY"
+	t.declaredReadOnly = true
+	t.mayUseReplica = !serializable
+}
+
+// open makes t the transaction of dc. It sends nothing.
+func (dc *Conn) open(ctx context.Context, t *tx) (Tx, error) {
+	switch {
+	case dc.tx != nil:
+		return nil, errInTx
+	case dc.lost:
+		return nil, fault.Unsent("", fault.ErrSessionLost)
+	case ctx.Err() != nil:
+		return nil, fault.Interrupted(ctx, context.Cause(ctx))
+	case dc.busy:
+		return nil, errBusy
+	case dc.held != nil:
+		if err := dc.settle(ctx); err != nil {
+			return nil, err
+		}
+		if dc.held.TxStatus() != 'I' {
+			dc.resumeLoan()
+			return nil, errInTx
+		}
+	}
+	t.dc, t.ctx, t.options = dc, ctx, OptionsOf(ctx)
+	dc.tx = t
+	if dc.loan.active { // the application may execute the first statement through pgx
+		if _, err := dc.lend(ctx); err != nil {
+			t.tryRollback()
+			return nil, err
+		}
+	}
+	h := dc.handleAlloc.next()
+	h.tx = t
+	return h, nil
+}
+
+// isolationClause returns the options of BEGIN for an isolation level.
+func isolationClause(level sql.IsolationLevel) (string, error) {
+	switch level {
+	case sql.LevelDefault:
+		return "", nil
+	case sql.LevelReadUncommitted:
+		return " ISOLATION LEVEL READ UNCOMMITTED", nil
+	case sql.LevelReadCommitted:
+		return " ISOLATION LEVEL READ COMMITTED", nil
+	case sql.LevelRepeatableRead, sql.LevelSnapshot:
+		return " ISOLATION LEVEL REPEATABLE READ", nil
+	case sql.LevelSerializable:
+		return " ISOLATION LEVEL SERIALIZABLE", nil
+	case sql.LevelWriteCommitted, sql.LevelLinearizable:
+		return "", fmt.Errorf("helios: PostgreSQL has no isolation level %q", level)
+	default:
+		return "", fmt.Errorf("helios: PostgreSQL has no isolation level %q", level)
+	}
+}
+
+// add makes q part of the transaction. Some statements return a wrong result on a replica, without
+// an error. If the transaction runs on a replica, add returns an error for such a statement.
+func (t *tx) add(ctx context.Context, q *query) error {
+	dc := t.dc
+	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
+	if t.onReplica && dc.held != nil && !dc.busy && dc.held.TxStatus() == 'T' {
+		switch {
+		case t.reads > 0 || q.beginsOnReplica() || q.options.Node != "" || dc.cluster.config.ReplicasOnly:
+		default:
+			if err := t.restartOnPrimary(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	q.onReplica = t.mayUseReplica && (dc.held == nil || t.runsOnReplica(dc.heldNode))
+	if t.onReplica && dc.held != nil && q.wrongOnReplica(dc.cluster) {
+		if q.stmt.HasUnknown() {
+			return fault.Unsent(dc.heldNode.Name(), errors.New("the read-only transaction runs on a replica, and the catalog has not told what the names in the statement mean: repeat the transaction, or begin it with helios.Primary(ctx)"))
+		}
+		return fault.Unsent(dc.heldNode.Name(), fmt.Errorf("the read-only transaction runs on a replica, and the statement belongs on the primary (%s): begin the transaction with helios.Primary(ctx)", q.stmt.Reason))
+	}
+	if t.mayUseReplica {
+		t.record(q)
+	}
+	return nil
+}
+
+// A setting is a statement such as SET LOCAL or SAVEPOINT. It reads no data.
+type setting struct {
+	sql  string
+	args []any
+}
+
+// record counts q if it reads data. If q is a setting before the first read, record keeps it for
+// restartOnPrimary.
+func (t *tx) record(q *query) {
+	switch {
+	case !q.stmt.Is(router.OnlySets|router.Savepoint) || q.batch != nil:
+		t.reads++
+	case t.reads == 0:
+		t.settings = append(t.settings, setting{q.stmt.SQL, slices.Clone(q.args)})
+	}
+}
+
+// restartOnPrimary moves the transaction to the primary and repeats its settings there. The
+// transaction must not have read anything yet.
+func (t *tx) restartOnPrimary(ctx context.Context) error {
+	dc, settings := t.dc, t.settings
+	t.rollback()
+	var w Options
+	if t.options != nil {
+		w = *t.options
+	}
+	w.Hint = router.HintPrimary
+	*t = tx{dc: dc, ctx: t.ctx, begin: t.begin, declaredReadOnly: t.declaredReadOnly, mayUseReplica: t.mayUseReplica, options: &w}
+	for _, set := range settings {
+		r := run{dc: dc}
+		if err := dc.newQuery(ctx, &r.q, set.sql, nil); err != nil {
+			return err
+		}
+		r.q.args = set.args
+		if _, err := r.executeToEnd(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runsOnReplica reports whether n, the node of the transaction, is a replica.
+func (t *tx) runsOnReplica(n *nodes.Node) bool {
+	if v := nodes.In(t.dc.cluster.nodes.View(), n.Name()); v != nil {
+		return v.Role == topology.RoleReplica
+	}
+	return t.onReplica // n was removed from the cluster
+}
+
+// openingFrame returns the frame of the first statement. The transaction takes its snapshot with
+// the first query after the BEGIN. A replica must therefore prove its position before the BEGIN,
+// with a separate Sync.
+func (t *tx) openingFrame(r *run) frame {
+	t.onReplica = r.place.replica
+	r.q.onReplica = t.mayUseReplica && t.runsOnReplica(r.place.node)
+	locates := t.mayUseReplica && r.place.unlocated != 0 // otherwise all later transactions would stay on the primary too
+	return frame{check: r.place.mustProve, checkApart: true, primaryLSN: r.place.checkVisible || locates, begin: t.begin, identify: t.asksIdentity(&r.q), snapshotLSN: r.q.tracked}
+}
+
+// asksIdentity reports whether the driver asks for the transaction ID after the statement. The
+// question takes the snapshot of the transaction. The driver therefore does not ask after reads, or
+// after the statements that applications send before the snapshot, such as LOCK and SET.
+func (t *tx) asksIdentity(q *query) bool {
+	return !t.mayUseReplica && q.writes() && (q.stmt.Count == 1 || q.batch != nil) && !q.stmt.TxControl && !q.stmt.Is(router.CopiesWithClient) && !t.dc.cluster.config.ResolveOff &&
+		(t.identity.XID != 0 || !q.stmt.Is(router.PrecedesSnapshot))
+}
+
+// beforeSend records what the statement may do, before it is sent.
+func (t *tx) beforeSend(q *query) {
+	t.begun = true
+	t.wrote = t.wrote || q.writes()
+	t.setsLocal, t.hidesSet = t.setsLocal || q.setsLocal(), t.hidesSet || q.hidesSet
+	t.setsSession = t.setsSession || q.stmt.SetsLocal && q.stmt.UsesState && !q.stmt.EndsWithTx
+	t.invalidates = t.invalidates || q.stmt.Invalidates && q.stmt.Class != router.Session
+	if t.asksIdentity(q) {
+		t.identity = pool.Identity{} // the known position may be before the WAL of this statement
+	} else {
+		t.unidentified = t.unidentified || q.writes() && !q.stmt.Is(router.Savepoint|router.PrecedesSnapshot)
+	}
+	t.session = q.session
+	t.addFootprint(q)
+}
+
+// addFootprint adds the tables that q writes to those of the transaction. A read shows what others have written.
+func (t *tx) addFootprint(q *query) {
+	f := q.stmt.Footprint
+	switch {
+	case q.stmt.Count == 0, q.stmt.Is(router.Savepoint | router.OnlySets):
+	case !t.touched:
+		t.touched, t.footprint = true, f
+	default:
+		t.footprint.Writes, t.footprint.Reveals = t.footprint.Writes.Union(f.Writes), t.footprint.Reveals || f.Reveals
+	}
+}
+
+// newTrace returns the trace of the end of the transaction. It returns nil if there is nothing to
+// end on the server, or if neither a tracer nor the log needs the trace.
+func (t *tx) newTrace(sql string) *trace {
+	if !t.begun || t.dc.held == nil {
+		return nil
+	}
+	trace := t.dc.cluster.newTrace(sql, 0)
+	if trace == nil {
+		return nil
+	}
+	trace.connected(t.ctx, t.dc.held, &query{})
+	trace.completed(sql)
+	trace.sent(&place{node: t.dc.heldNode, reason: "the transaction runs there"})
+	return trace
+}
+
+// tryRollback is Rollback without the tracer.
+func (t *tx) tryRollback() {
+	defer t.end()
+	t.leaveReplica()
+	if (t.begun || t.failed) && t.dc.held != nil {
+		t.rollback()
+	}
+}
+
+// rollback rolls the transaction back on the server and gives the connection back. If a statement
+// was interrupted and dc does not keep the connection, the pool does the rest in the background: it
+// cancels the statement and rolls back.
+func (t *tx) rollback() {
+	dc := t.dc
+	defer t.releaseConn()
+	if !dc.pinned && !dc.held.Idle() {
+		return
+	}
+	ctx := context.Background()
+	if dc.settle(ctx) != nil || dc.held.TxStatus() == 'I' {
+		return
+	}
+	dc.held.Limit(rollbackTimeout, errRollbackTimeout)
+	err := dc.sendRollback(ctx)
+	dc.held.Unlimit()
+	if err != nil {
+		dc.held.Abort(err)
+	}
+}
+
+// leaveReplica makes sure that dc does not keep the connection after a transaction on a replica,
+// even if there is state on the connection. Later statements may have to run on another node.
+// If all statements run on replicas, a lent connection stays.
+func (t *tx) leaveReplica() {
+	if dc := t.dc; t.onReplica && (!dc.loan.open || !dc.cluster.config.ReplicasOnly) {
+		dc.pinned = false
+	}
+}
+
+// end closes the transaction. dc remains usable, even if the connection was lost. But if other
+// state of dc was lost with the connection, the next statement fails.
+func (t *tx) end() {
+	if t.dc.pgxBusy() { // no COMMIT or ROLLBACK could be sent
+		t.dc.loseSession(errBusy) //nolint:errcheck // the next statement returns it
+	}
+	t.dc.tx = nil
+	t.dc.endCall()
+	t.dc.resumeLoan()
+	if !t.dc.pinned {
+		t.dc.lost = t.stateOnReplica
+	}
+}
+
+// loseConn gives up the connection of the transaction after it has failed.
+func (t *tx) loseConn(why error) {
+	if t.dc.pinned {
+		t.dc.loseSession(why) //nolint:errcheck // the next statement returns it
+		return
+	}
+	t.releaseConn()
+}
+
+// releaseConn gives the connection of the transaction back, unless dc keeps it.
+func (t *tx) releaseConn() {
+	dc := t.dc
+	dc.busy = false
+	if dc.pinned || dc.held == nil {
+		return
+	}
+	if dc.loan.open {
+		dc.revokeLoan()
+	}
+	dc.giveBackHeld()
+}

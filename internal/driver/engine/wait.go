@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/wal"
+)
+
+// locate chooses a node for q and stores it in p. If there is none, it waits until there is one, failover_wait has
+// passed, or ctx ends.
+func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) error {
+	for {
+		r := c.nodes.Routes()
+		if !c.nodes.IsKnown(r) {
+			if err := c.nodes.AwaitKnown(ctx, r); err != nil {
+				return err
+			}
+			continue
+		}
+		err := c.decide(r, q, t, p)
+		if err == nil {
+			return nil
+		}
+		if t.canWait(q, err) {
+			c.catchUp(ctx, r, q, t, p.minLSN, err)
+			continue
+		}
+		if errors.Is(err, ledger.ErrUnknownPosition) {
+			if t.located = c.ledger.Locate(ctx, q.session, ledger.LongestTurn); t.located {
+				continue // the read can use a replica
+			}
+		}
+		if !c.worthWaiting(q, err) {
+			return withNodes(err, r)
+		}
+		if errors.Is(err, errStillBehind) && q.level.Kind != LevelBounded {
+			t.sees = wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN} // the read need not see later writes of other sessions
+		}
+		news, away := c.nodes.TurnedAway(r, &t.Patience)
+		if away != nil {
+			return away
+		}
+		if err := c.nodes.Wait(ctx, &t.Patience, news, err); err != nil {
+			return withNodes(err, r)
+		}
+		t.behind, t.tried = 0, t.tried[:0]
+	}
+}
+
+// withNodes adds the states of all nodes to an error that means that no replica is suitable.
+func withNodes(err error, r *nodes.Routes) error {
+	if !errors.Is(err, errNoneSuitable) && !errors.Is(err, errOffTimeline) {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, r.Describe())
+}
+
+// worthWaiting reports whether q should wait after the error err, because a node may become
+// suitable within failover_wait. With replica_fallback=error, a read waits in two cases: until a
+// replica has caught up, or until a primary has returned the position of earlier writes. The read
+// does not wait if there is no replica, or if the application must first close the results
+// of a write.
+func (c *chooser) worthWaiting(q *query, err error) bool {
+	if errors.Is(err, fault.ErrNoReplica) && c.config.NoFallback {
+		return errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition) && !q.session.HasOpenWrite()
+	}
+	return errors.Is(err, fault.ErrNoPrimary) || errors.Is(err, fault.ErrNoReplica) || errors.Is(err, fault.ErrSplitBrain)
+}
+
+// canWait reports whether q may wait for a replica after decideReplica has returned err.
+func (t *tries) canWait(q *query, err error) bool {
+	return q.catchUp > 0 && !t.impatient && (errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition))
+}
+
+// awaited returns the position that t has waited for. It returns false if t has not waited, or if
+// the cluster has left the timeline of this position.
+func (t *tries) awaited(r *nodes.Routes) (lsn wal.LSN, known bool) {
+	return t.sees.LSN, t.sees.LSN != 0 && t.sees.Timeline == r.View.Timeline
+}
+
+// limitCatchUp fixes the end of the wait for a replica. If the primary may answer after the wait, it gets
+// at least half of the time that ctx has left.
+func (t *tries) limitCatchUp(ctx context.Context, now time.Time, catchUp time.Duration, fallsBack bool) {
+	limit := catchUp
+	if deadline, ok := ctx.Deadline(); ok && fallsBack {
+		limit = max(min(limit, deadline.Sub(now)/2), 0)
+	}
+	t.catchUpBy, t.catchUp = now.Add(limit), catchUp
+	for t.catchUp > limit {
+		t.catchUp /= 2
+	}
+}
+
+// catchUp waits until a replica can answer q, for catch_up at most. The parameter why is the error
+// that decideReplica has returned for q. The parameter lsn is the position that q must see; it is
+// ignored if why is ledger.ErrUnknownPosition. If the wait fails, catchUp sets t.impatient, so that q does
+// not wait again.
+func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tries, lsn wal.LSN, why error) {
+	now := time.Now()
+	if t.catchUpBy.IsZero() {
+		t.limitCatchUp(ctx, now, q.catchUp, c.config.fallsBack())
+	}
+	if errors.Is(why, ledger.ErrUnknownPosition) {
+		t.located = c.ledger.Locate(ctx, q.session, t.catchUpBy.Sub(now))
+		t.impatient = !t.located
+		return
+	}
+	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
+	if !now.Before(t.catchUpBy) || !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp) {
+		t.impatient = true
+	}
+	// Use only a replica that is known to have the position, and ask no replica for a proof.
+	t.behind, t.tried = maxBehind, t.tried[:0]
+}

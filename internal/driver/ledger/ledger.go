@@ -1,0 +1,89 @@
+package ledger
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/catalog"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/router"
+)
+
+// Mode says when the driver learns the WAL position of a write. It has the values of helios.LSNMode.
+type Mode uint8
+
+// The modes.
+const (
+	Eager Mode = iota
+	Lazy
+	Off
+)
+
+// A Config has the settings of a Ledger.
+type Config struct {
+	Mode           Mode
+	PrimaryReads   bool   // whether reads may use the primary while no replica is fresh enough
+	Tables         bool   // whether a read without a session needs only the writes to its tables
+	Database       string // "" if each connection may choose another one
+	SessionTimeout time.Duration
+}
+
+// A Ledger has the sessions of one cluster. It is safe for concurrent use.
+type Ledger struct {
+	cfg      Config
+	nodes    *nodes.Set
+	catalog  *catalog.Catalog
+	named    *session.Table
+	asking   chan struct{} // has an element while learnPosition asks for the position of the shared session
+	baseline session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
+	start    session.State // the state at the start; baseline leaves it out if all replicas had it
+	verdict  verdict
+	lost     atomic.Uint64 // number of returned ErrWriteLost
+
+	_       [64]byte      // writes change the next fields, so they get their own cache lines
+	shared  session.State // for statements without a session of their own
+	pending pending
+	_       [64]byte
+}
+
+// New returns an empty ledger, and makes it the observer of set.
+func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
+	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout), asking: make(chan struct{}, 1)}
+	l.pending.due = time.NewTimer(settleAfter)
+	l.pending.due.Stop()
+	if cfg.Tables {
+		l.shared.TrackTables()
+	}
+	cat.OnChange(l.forgetTables)
+	set.Observe(l)
+	return l
+}
+
+// Close ends the exchange with other ledgers. Call it after the nodes are closed.
+func (l *Ledger) Close() {
+	if l.pending.open(&l.shared) { // no answer will tell the relatives the position of these writes
+		for _, n := range l.nodes.All() {
+			l.relatives(n, func(o *Ledger) { o.shared.MustSee(l.shared.MayBeUnflushed(), true, router.Tables{}) })
+		}
+	}
+	started.remove(l)
+	l.named.Close()
+}
+
+// Shared returns the session of statements that have none of the application.
+func (l *Ledger) Shared() *session.State { return &l.shared }
+
+// Named returns the session with an ID. It makes a new one if there is none.
+func (l *Ledger) Named(id string) *session.State { return l.named.Get(id, time.Now()) }
+
+// Token returns the position of the shared session. If writes are pending, it first asks the primary.
+func (l *Ledger) Token() session.Token {
+	if l.pending.open(&l.shared) {
+		l.settled()
+	}
+	return l.shared.Token()
+}
+
+// Counts returns the numbers of named sessions and of returned ErrWriteLost.
+func (l *Ledger) Counts() (sessions int, writesLost uint64) { return l.named.Len(), l.lost.Load() }

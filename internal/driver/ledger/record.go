@@ -1,0 +1,223 @@
+package ledger
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/internal/driver/snapshot"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Write is a single statement or a transaction that the server has reported as committed.
+type Write struct {
+	Node       *nodes.Node
+	Session    *session.State
+	Call       *pool.Call // the answer to the commit
+	Commit     pool.CommitMode
+	Asked      Question     // for the position in Call
+	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
+	Footprint  router.Footprint
+}
+
+// Acknowledged records the position of a write in its session, and returns the result for the application.
+func (l *Ledger) Acknowledged(w *Write) error {
+	tables := w.Footprint.Writes
+	if tables.Generation == 0 {
+		l.doubtCatalogs(w.Node)
+	}
+	if w.Footprint.Reveals || !l.catalog.Trusts(tables) {
+		return l.record(w, router.Tables{})
+	}
+	err := l.record(w, tables)
+	if !l.catalog.Trusts(tables) { // the catalog has noticed a change meanwhile
+		l.forgetTables()
+	}
+	return err
+}
+
+// doubtCatalogs is called after code of unknown effect on n, which may have changed the schema.
+func (l *Ledger) doubtCatalogs(n *nodes.Node) {
+	l.catalog.Doubt()
+	l.relatives(n, func(o *Ledger) { o.catalog.Doubt() })
+}
+
+// forgetTables makes all writes so far count for every table. Their tables may have been wrong.
+func (l *Ledger) forgetTables() {
+	l.shared.ForgetTables()
+	if n := l.nodes.Routes().Primary; n != nil {
+		l.relatives(n, func(o *Ledger) { o.shared.ForgetTables() })
+	}
+}
+
+// record does the work of Acknowledged, for a write that affects the given tables.
+func (l *Ledger) record(w *Write, tables router.Tables) error {
+	switch n, unflushed := w.Node, mayBeUnflushed(w.Commit); {
+	case w.Call.Warned:
+		l.MayHaveWritten(n, w.Session)
+		return fault.Unknown(n.Name(), errNotReplicated)
+	case w.Call.CommitLSN != 0:
+		l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
+		return l.position(n, w.Session, w.Call, 0, w.Asked, tables)
+	case w.DeferredOn != 0:
+		l.verdict.wrote(w.Commit, session.Token{})
+		l.addPending(w.DeferredOn, unflushed, tables)
+		l.tellWrite(n, session.Token{}, unflushed, tables)
+	case l.cfg.Mode != Off:
+		l.wroteAtUnknownLSN(n, w.Session, w.Commit, tables)
+	default:
+		l.tellWrite(n, session.Token{}, true, tables) // other handles may have another lsn
+	}
+	return nil
+}
+
+// BeginWrite is called if the application gets results of a write on n before the write has ended. Until TakeBack is called for
+// each of the returned sessions, their reads use the primary.
+func (l *Ledger) BeginWrite(n *nodes.Node, s *session.State) []*session.State {
+	all := slices.Compact([]*session.State{&l.shared, s})
+	l.relatives(n, func(o *Ledger) { all = append(all, &o.shared) })
+	for _, s := range all {
+		s.BeginWrite()
+	}
+	return all
+}
+
+// errNotReplicated is the meaning of the warning that PostgreSQL sends if a commit stops waiting
+// for its standbys.
+var errNotReplicated = errors.New("the transaction committed locally, but may not have been replicated to the standby")
+
+// SchemaChanged notes that a statement on n may have made prepared statements invalid. The position
+// of the statement's commit is in call.
+func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
+	t := session.Token{SystemID: l.nodes.View().SystemID, Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	changed := func(o *Ledger) {
+		o.catalog.SchemaChanged(t)
+		o.baseline.Advance(t)
+	}
+	changed(l)
+	l.relatives(n, changed)
+}
+
+// Committed adds the position of a commit of unknown effect to what the session must see. It returns ErrWriteLost if the
+// commit is on a timeline that the cluster has left.
+func (l *Ledger) Committed(n *nodes.Node, s *session.State, call *pool.Call, asked Question) error {
+	l.doubtCatalogs(n)
+	return l.position(n, s, call, 0, asked, router.Tables{})
+}
+
+// Located is like Committed, for a read on the primary that has asked for the position, to cover older
+// writes of the session. The parameter earlier is the number of the newest of these writes.
+func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question) error {
+	return l.position(n, s, call, earlier, asked, router.Tables{Generation: 1}) // the writes have named their tables
+}
+
+// position does the work of Committed and Located.
+func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question, tables router.Tables) error {
+	view := l.nodes.View()
+	at := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	if at.Timeline != 0 && at.Timeline < view.Timeline && view.History.Holds(at, view.Timeline) != wal.Kept {
+		l.nodes.ProbeAll()
+		if earlier != 0 {
+			return nil
+		}
+		if !l.verdict.keeps(view, at.Timeline) {
+			l.lost.Add(1)
+			return fault.Sent(n.Name(), fmt.Errorf("%w: it was committed on timeline %s, the cluster is on %s", fault.ErrWriteLost, call.CommitTimeline, view.Timeline))
+		}
+		l.wroteAtUnknownLSN(n, s, pool.CommitReplicated, tables)
+		return nil
+	}
+	timeline := call.CommitTimeline
+	if timeline == 0 {
+		timeline = view.Timeline
+	}
+	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
+	l.verdict.answered(asked, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
+	if earlier != 0 {
+		if s.AdvanceUnlocated(token) && s == &l.shared {
+			l.tellWrite(n, token, false, tables)
+		}
+	} else if s.Wrote(token, tables); s != &l.shared {
+		l.shared.Wrote(token, tables)
+	}
+	switch {
+	case earlier == 0:
+		l.tellWrite(n, token, false, tables)
+		l.coverPending(asked, timeline, call.Inserted)
+	case timeline != view.Timeline: // a former primary does not have the writes on the new one
+		l.nodes.ProbeAll()
+	default:
+		l.notePendingTimeline(view) // before located(): the position does not cover writes on the previous timeline
+		s.Located(earlier)
+		if s == &l.shared {
+			l.postponeSettling(asked)
+		}
+	}
+	l.nodes.PrimarySnapshot().Update(call.CommitTimeline, call.Snapshot)
+	l.nodes.SamplePrimary(asked.askedAt, call.CommitLSN)
+	return nil
+}
+
+// Read makes later reads of the session see what a read on n has seen. It records an upper
+// bound of the WAL that this read can have seen. If the timeline of this position is unknown, the
+// next read of the session runs on the primary and gets a position there. tenure is that of n
+// before the read was sent, or 0.
+func (l *Ledger) Read(n *nodes.Node, tenure uint64, s *session.State, sight *pool.Sight) {
+	if recordRead(l.nodes.View(), n.Name(), tenure, s, sight) {
+		n.Showed(tenure, sight.Replayed)
+		l.nodes.PrimarySnapshot().Request()
+	}
+}
+
+// recordRead does the work of Read. It reports whether it has recorded the snapshot of a replica.
+func recordRead(view *topology.View, node string, tenure uint64, s *session.State, sight *pool.Sight) (onReplica bool) {
+	at := wal.Position{Timeline: sight.Timeline, LSN: sight.At}
+	if v := nodes.In(view, node); sight.Recovering && v != nil && v.Role == topology.RoleReplica {
+		at.Timeline = v.Timeline
+		if !v.OnTimeline(view.Timeline) && view.History.Holds(at, view.Timeline) != wal.Kept {
+			at.Timeline = 0 // the replica may follow the newer timeline, or has WAL that the newer timeline lacks
+		}
+	}
+	if at.Timeline == 0 || at.LSN == 0 {
+		s.ReadAtUnknownLSN()
+		return false
+	}
+	s.SawOn(session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN}, tenure)
+	if sight.Recovering {
+		s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
+	}
+	return sight.Recovering
+}
+
+// WroteAtUnknownLSN records a successful write on n whose position is not known. Reads without a
+// session of their own learn of it only if the write had none either.
+func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode) {
+	l.doubtCatalogs(n)
+	l.wroteAtUnknownLSN(n, s, mode, router.Tables{})
+}
+
+func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode, tables router.Tables) {
+	unflushed := mayBeUnflushed(mode)
+	l.verdict.wrote(mode, session.Token{})
+	s.WroteAtUnknownLSN(unflushed, tables)
+	if s == &l.shared {
+		l.tellWrite(n, session.Token{}, unflushed, tables)
+	}
+}
+
+// MayHaveWritten records a write on n with an unknown outcome. Before the application repeats the
+// write, it may look for it without the session, or through another handle.
+func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
+	l.doubtCatalogs(n)
+	s.MayHaveWritten(true)
+	if s != &l.shared {
+		l.shared.ReadAtUnknownLSN()
+	}
+	l.relatives(n, func(o *Ledger) { o.shared.ReadAtUnknownLSN() })
+}

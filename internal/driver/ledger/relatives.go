@@ -1,0 +1,140 @@
+package ledger
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
+)
+
+// started holds the clusters of this process that have executed a statement and are not closed. A
+// program may open several *sql.DB for the same servers, for example one for an ORM and one for a
+// migration tool. It expects to read through one what it has written through another. So each
+// cluster tells its relatives about its writes.
+var started handles
+
+// handles is a set of clusters. It is safe for concurrent use.
+type handles struct {
+	several  atomic.Bool // whether there is more than one cluster; written under mu
+	mu       sync.Mutex  // also held while a cluster publishes its first complete view
+	clusters []*Ledger   // guarded by mu
+}
+
+func (h *handles) add(l *Ledger) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clusters = append(h.clusters, l)
+	h.several.Store(len(h.clusters) > 1)
+}
+
+func (h *handles) remove(l *Ledger) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clusters = slices.DeleteFunc(h.clusters, func(o *Ledger) bool { return o == l })
+	h.several.Store(len(h.clusters) > 1)
+}
+
+// relatives calls f for the other clusters that have the same database on the node n. The system
+// identifier alone would not be enough: a copy of the servers, for example for tests, has the same
+// one, but its positions mean something else. relatives leaves out clusters whose reads cannot use the
+// primary. f must not block.
+func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
+	if !started.several.Load() {
+		return
+	}
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	view := l.nodes.View()
+	for _, o := range started.clusters {
+		r := o.nodes.Routes()
+		known := r.View.Settled || r.View.SystemID != 0 // before its first view, a cluster has no system identifier
+		if o != l && l.mayShareDatabase(o) && o.cfg.PrimaryReads && known && r.View.SystemID == view.SystemID && r.Node(n.Name()) != nil {
+			f(o)
+		}
+	}
+}
+
+// relativesArePending reports whether another cluster has writes whose position it has not told yet.
+func (l *Ledger) relativesArePending() bool {
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	return slices.ContainsFunc(started.clusters, func(o *Ledger) bool {
+		return o != l && l.mayShareDatabase(o) && o.nodes.View().SystemID == l.nodes.View().SystemID && o.pending.open(&o.shared)
+	})
+}
+
+// mayShareDatabase reports whether the statements of l and o may use the same database.
+func (l *Ledger) mayShareDatabase(o *Ledger) bool {
+	return l.cfg.Database == o.cfg.Database || l.cfg.Database == "" || o.cfg.Database == ""
+}
+
+// Started implements nodes.Observer.
+func (l *Ledger) Started() { started.add(l) }
+
+// FirstView implements nodes.Observer. Before the first view is
+// published, relatives may not tell l about their writes. If there may be a relative, the first read without
+// a session asks the primary for a position that covers these writes.
+func (l *Ledger) FirstView(view *topology.View, publish func()) {
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	if len(started.clusters) > 1 && l.cfg.PrimaryReads && slices.ContainsFunc(started.clusters, func(o *Ledger) bool {
+		return o != l && l.mayShareDatabase(o) && o.nodes.View().SystemID == view.SystemID
+	}) {
+		l.shared.ReadAtUnknownLSN()
+	}
+	l.raiseBaseline(view)
+	publish()
+}
+
+// tellWrite makes reads through the relatives see a successful write on n. t is its position; the
+// zero Token if that is not known. Then the next read asks the primary. With lsn=eager, l soon tells the
+// position too, so that reads need a primary only until then. If a failover loses the write, only l reports that.
+func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool, tables router.Tables) {
+	l.relatives(n, func(o *Ledger) {
+		if t.LSN == 0 {
+			o.shared.MustSee(unflushed, l.cfg.Mode != Eager, tables)
+			return
+		}
+		o.shared.SawWrite(t, tables)
+	})
+}
+
+// raiseBaseline makes reads see everything that was committed before the first statement of the
+// *sql.DB, for example the tables that a migration has created before the program was started. view
+// is the first one with a primary after all nodes have answered or failed.
+func (l *Ledger) raiseBaseline(view *topology.View) {
+	if view.Primary < 0 || !l.cfg.PrimaryReads {
+		return
+	}
+	at := endOfCommits(view)
+	l.start.Advance(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: at})
+	if l.nodes.Proof() == front.NoProof {
+		l.shared.ReadAtUnknownLSN()
+	}
+	for i := range view.Nodes {
+		// Usually all replicas have this position already, and reads need no check.
+		if v := &view.Nodes[i]; i != view.Primary && (!nodes.IsUpReplica(v) || v.ReplayLSN < at) {
+			l.baseline.Advance(l.start.Token())
+			return
+		}
+	}
+}
+
+// endOfCommits returns a position after all commits on the primary of view. With synchronous_commit = off, they
+// may be after the flush position. But other WAL can stay unflushed for seconds, and no replica would have it.
+// So the insert position counts only if no replica shows that it has all transactions that have ended.
+func endOfCommits(view *topology.View) wal.LSN {
+	p := &view.Nodes[view.Primary]
+	for i := range view.Nodes {
+		if v := &view.Nodes[i]; nodes.IsUpReplica(v) && v.XMin >= p.XMax && v.ReceiveLSN <= p.CurrentLSN {
+			return p.CurrentLSN
+		}
+	}
+	return max(p.CurrentLSN, p.InsertLSN)
+}

@@ -1,0 +1,266 @@
+package nodes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/safecancel"
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/pool"
+)
+
+// An address is the part of a node that makes and keeps connections.
+type address struct {
+	name    string
+	ordinal int // the index of the node in Hints
+	config  *pgx.ConnConfig
+	pool    *pool.Pool
+	cancels *safecancel.Checker
+
+	login   atomic.Pointer[login]          // the prober's last attempt to connect; never nil
+	needed  atomic.Bool                    // whether a statement waits for a node; the prober then does not pause
+	refusal atomic.Pointer[pgconn.PgError] // the server's error for the prober's last attempt to connect; nil if there was none
+	warned  atomic.Int64                   // Unix time in ns of the last warning that the node accepts no further connection
+}
+
+// dialTimeout is the time limit for one connection attempt, including authentication, if the DSN
+// has no connect_timeout.
+const dialTimeout = 5 * time.Second
+
+// openAddress makes the pool, without connections.
+func (n *Node) openAddress(a Address, ordinal int) {
+	n.name, n.ordinal, n.config = a.Name, ordinal, a.Config
+	n.login.Store(&login{next: make(chan struct{})})
+	// The checker makes connections of its own, because waiting commits may have all those of the pool.
+	n.cancels = &safecancel.Checker{Connect: func(ctx context.Context) (*pgconn.PgConn, error) {
+		config, _, err := n.nextConfig(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return pgconn.ConnectConfig(ctx, &config.Config)
+	}}
+	cfg := n.set.cfg.Pool
+	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dial, n.dialLimit()
+	cfg.Clean = func(ctx context.Context, conn *pool.Conn) error { return n.restore(ctx, conn, n.dialLimit()) }
+	n.pool = pool.New(cfg)
+}
+
+func (n *Node) dialLimit() time.Duration { return cmp.Or(max(n.config.ConnectTimeout, 0), dialTimeout) }
+
+// Endpoint returns the host name, IP address or socket directory, and the port.
+func (n *Node) Endpoint() (host string, port uint16) { return n.config.Host, n.config.Port }
+
+// nextConfig returns the configuration for one attempt to connect to the server of the node.
+func (n *Node) nextConfig(ctx context.Context) (*pgx.ConnConfig, *front.Path, error) {
+	config, err := n.baseConfig(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	return config, n.steer(config), nil
+}
+
+// baseConfig returns the configuration for one attempt to connect to the address, as Config.BeforeConnect changes it.
+func (n *Node) baseConfig(ctx context.Context) (*pgx.ConnConfig, error) {
+	config := n.config.Copy()
+	if before := n.set.cfg.BeforeConnect; before != nil {
+		if err := before(ctx, config); err != nil {
+			return nil, &beforeConnectError{err}
+		}
+	}
+	return config, nil
+}
+
+// dial makes one connection for the pool. It records a failure in the node's fitness.
+func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
+	s := n.set
+	config, path, err := n.nextConfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if s.Routes().ReadablePrimary != n { // otherwise its probes have shown that it is read-only for another reason
+		refuseUnconfirmed(&config.Config)
+	}
+	n.cancels.Install(&config.Config)
+	s.cfg.trace(config)
+	guard(config, path)
+	conn, err := pool.Dial(ctx, pool.DialOptions{
+		Config:            config,
+		Path:              path,
+		Traffic:           n.counts.nextTraffic(),
+		OnStatus:          n.roleReported,
+		AfterConnect:      s.cfg.AfterConnect,
+		BeforeClose:       s.cfg.BeforeClose,
+		StatementCapacity: n.config.StatementCacheCapacity,
+	})
+	if err != nil {
+		if pool.NoRoom(err) {
+			n.full(err)
+		}
+		n.Blame(err)
+		return nil, err
+	}
+	n.fitness.connected(time.Now())
+	s.accepted(n.login.Load())
+	s.snapshot.Forget()
+	return conn, nil
+}
+
+// guard keeps pgx from leaving state behind a pooler. path may be nil.
+func guard(config *pgx.ConnConfig, path *front.Path) {
+	if path != nil {
+		path.Pooler.Guard(config)
+	}
+}
+
+// warnEvery is the shortest time between two warnings about one node.
+const warnEvery = time.Minute
+
+// full notes that n accepts no further connection. Reads avoid the node for a moment, and the
+// operator gets a warning.
+func (n *Node) full(err error) {
+	now := time.Now()
+	n.fitness.full(now)
+	n.counts.failures.Add(1)
+	last := n.warned.Load()
+	if last != 0 && now.UnixNano()-last < int64(warnEvery) || !n.warned.CompareAndSwap(last, now.UnixNano()) {
+		return
+	}
+	n.set.cfg.Log.Warn("node accepts no further connection: lower pool_max_conns or raise the limit in the error",
+		"node", n.name, "open", n.pool.Stats().Open, "pool_max_conns", n.set.cfg.Pool.MaxConns, "error", err)
+}
+
+// roleReported starts a probe of n, because a response has reported another role of n. It must
+// not block, because a statement is running.
+func (n *Node) roleReported(conn *pool.Conn) {
+	if conn.Touched() {
+		return // the session itself may have set default_transaction_read_only
+	}
+	routes := n.set.Routes()
+	isPrimary := routes.Primary == n
+	switch {
+	case isPrimary && (conn.InRecovery() || conn.ReadOnly()):
+		n.Doubt(errors.New("the server reports that it accepts no writes"))
+	case !isPrimary:
+		n.Probe()
+	}
+}
+
+// restore prepares conn for another session. The time limit begins anew while a commit waits for a
+// standby. If the pool replaced such connections, their processes would use up max_connections.
+func (n *Node) restore(ctx context.Context, conn *pool.Conn, limit time.Duration) error {
+	for {
+		limited, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("session not reset within %v", limit))
+		err := conn.Restore(limited, n.set.cfg.AfterConnect)
+		if err == nil && n.set.cfg.AfterRelease != nil {
+			err = conn.Use(limited, n.afterRelease)
+		}
+		cancel()
+		if ctx.Err() != nil || !errors.Is(err, safecancel.ErrCommitting) {
+			return err
+		}
+	}
+}
+
+// afterRelease calls the application's function. An error makes the pool close the connection.
+func (n *Node) afterRelease(_ context.Context, conn *pgx.Conn) error {
+	if !n.set.cfg.AfterRelease(conn) || conn.PgConn().TxStatus() != 'I' {
+		return errors.New("the function of WithAfterRelease has refused the connection")
+	}
+	return nil
+}
+
+// A beforeConnectError is an error of the function of Config.BeforeConnect. It says nothing about the
+// node.
+type beforeConnectError struct{ error }
+
+func (e *beforeConnectError) Error() string { return "WithBeforeConnect: " + e.error.Error() }
+
+func (e *beforeConnectError) Unwrap() error { return e.error }
+
+// Hints remembers the physical connection that one caller has used last on each node. The zero value
+// is ready for use.
+type Hints []pool.Hint
+
+func (h *Hints) of(n *Node) *pool.Hint {
+	if h == nil {
+		return nil
+	}
+	if n.ordinal >= len(*h) {
+		*h = append(*h, make([]pool.Hint, n.ordinal+1-len(*h))...)
+	}
+	return &(*h)[n.ordinal]
+}
+
+// Acquire takes a connection from the pool for a statement. The statement counts as begun before the
+// wait for a connection. Otherwise a node on which many statements wait would look idle to the
+// balancer. After an error, the statement no longer counts.
+func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
+	n.load.Begin()
+	conn, err := n.acquire(ctx, hints.of(n))
+	if err != nil {
+		n.load.End(0)
+	}
+	return conn, err
+}
+
+// Borrow takes a connection for a query of the driver itself, which the balancer does not count.
+func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.acquire(ctx, nil) }
+
+// acquire takes a connection that has the node's present path.
+func (n *Node) acquire(ctx context.Context, hint *pool.Hint) (*pool.Conn, error) {
+	for {
+		conn, err := n.pool.Acquire(ctx, hint)
+		if err != nil || conn.Path() == n.path.Load() {
+			return conn, err
+		}
+		n.pool.Discard(conn)
+	}
+}
+
+// GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection
+// has executed no statement of the application.
+func (n *Node) GiveBack(conn *pool.Conn, hints *Hints) {
+	if err := conn.Result().Err; err != nil && n.Denied(err) {
+		n.GiveBackDenied(conn, hints)
+		return
+	}
+	n.giveBack(conn, hints, hints != nil)
+}
+
+// giveBack does the work of GiveBack. used means that the connection has executed a statement of the application.
+func (n *Node) giveBack(conn *pool.Conn, hints *Hints, used bool) {
+	switch {
+	case conn.Broken():
+		n.pool.Discard(conn)
+	case conn.Clean() && (!used || n.set.cfg.AfterRelease == nil):
+		n.pool.Release(conn, hints.of(n))
+	default:
+		n.pool.ReleaseDirty(conn)
+	}
+}
+
+// Discard is like GiveBack, but closes the connection.
+func (n *Node) Discard(conn *pool.Conn) { n.pool.Discard(conn) }
+
+// Detach is like GiveBack, but takes the connection out of the pool. The caller must close it.
+func (n *Node) Detach(conn *pool.Conn) { n.pool.Detach(conn) }
+
+// Conns returns the state of the pool.
+func (n *Node) Conns() pool.Stats { return n.pool.Stats() }
+
+// drain waits until no statement is running on n.
+func (n *Node) drain(ctx context.Context) error {
+	err := wait.Until(ctx, drainPoll, func() (bool, error) { return n.pool.Stats().Busy == 0, nil })
+	if err != nil {
+		return fmt.Errorf("helios: node %s was removed before its statements ended: %w", n.name, err)
+	}
+	return nil
+}

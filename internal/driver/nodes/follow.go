@@ -1,0 +1,167 @@
+package nodes
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/topology"
+)
+
+// heard updates the fitness of a node and the primary's snapshot with the result of a probe. The
+// board already has this result.
+func (s *Set) heard(o *topology.Observation) {
+	r := s.routes.Load()
+	n, v := r.byName[o.Node], In(s.board.Peek(), o.Node)
+	if n == nil || v == nil {
+		return
+	}
+	n.fitness.probed(o, v, r)
+	if o.Err == nil {
+		n.cancels.Needed.Store(o.Synchronous)
+	}
+	if o.Err == nil && v.Role == topology.RolePrimary {
+		s.snapshot.Probed(o.Timeline, []byte(o.Snapshot))
+	}
+}
+
+// apply makes the routes for a new view and acts on what has changed. The board calls it, but only later if
+// another goroutine is delivering a change. So a caller that needs its own change in the routes calls it too.
+func (s *Set) apply(view *topology.View) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if view.Version <= s.applied {
+		return
+	}
+	s.applied = view.Version
+	before := s.routes.Load()
+	if view.Settled && (!before.View.Settled || s.lastPrimary == nil || s.resumed != s.Sleeps()) {
+		s.observer.FirstView(view, func() { s.rebuildLocked(view) })
+	} else {
+		s.rebuildLocked(view)
+	}
+	after := s.routes.Load()
+	for i := range view.Nodes {
+		if n := s.nodes[view.Nodes[i].Name]; n != nil {
+			s.followNodeLocked(n, nodeNear(before.View, i, n.name), &view.Nodes[i])
+		}
+	}
+	s.followEpochLocked(before.View, view)
+	s.followPrimaryLocked(before, after)
+}
+
+// nodeNear is like In, but looks at index i first. The node is there unless nodes were added or
+// removed.
+func nodeNear(view *topology.View, i int, name string) *topology.Node {
+	if i < len(view.Nodes) && view.Nodes[i].Name == name {
+		return &view.Nodes[i]
+	}
+	return In(view, name)
+}
+
+// followNodeLocked acts on changes of one node.
+func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
+	was := topology.StateUnknown
+	if old != nil {
+		was = old.State
+	}
+	n.down.Store(now.State == topology.StateDown)
+	n.fitness.viewed(old, now, time.Now())
+	if was == now.State {
+		return
+	}
+	s.cfg.Log.Info("node state changed", "node", n.name, "state", now.State.String(), "role", now.Role.String(), "reason", now.Reason)
+	switch now.State {
+	case topology.StateUp:
+		n.pool.Warm()
+	case topology.StateRefused:
+		if was == topology.StateUp && old.StartedAt.Equal(now.StartedAt) && twinIn(s.View().Nodes, now) != nil {
+			n.pool.Retire("") // only the name of the server has changed, so its statements may end normally
+			return
+		}
+		n.pool.Fence(fault.Unsent(n.name, errors.New(now.Reason)))
+	case topology.StateDown:
+		s.running.Go(func() { s.fenceIfStillDown(n) })
+	case topology.StateUnknown:
+	}
+}
+
+// fenceIfStillDown waits for the time of one more probe. If the node is still down,
+// fenceIfStillDown closes the connections to it. Otherwise their statements would wait until TCP
+// gives up. If the node has accepted a connection in the meantime, fenceIfStillDown waits once
+// more.
+func (s *Set) fenceIfStillDown(n *Node) {
+	timer := time.NewTimer(s.cfg.ProbeTimeout)
+	defer timer.Stop()
+	for {
+		since := time.Now()
+		select {
+		case <-timer.C:
+		case <-s.ended.Done():
+			return
+		}
+		v := In(s.board.Peek(), n.name)
+		if v == nil || v.State != topology.StateDown {
+			return
+		}
+		if !n.fitness.connectedSince(since) {
+			n.pool.Fence(fault.Unsent(n.name, fmt.Errorf("node is down: %s", v.Reason)))
+			return
+		}
+		timer.Reset(s.cfg.ProbeTimeout)
+	}
+}
+
+// followPrimaryLocked acts on a change of the primary.
+func (s *Set) followPrimaryLocked(before, after *Routes) {
+	view, held := after.View, before.View.Told.Hold && before.ReadablePrimary == after.Primary
+	if after.Primary == nil || before.Primary == after.Primary || held || s.resumesLocked(after.Primary) {
+		return
+	}
+	s.fenceFormerPrimaryLocked(after)
+	s.cfg.Log.Info("primary changed", "node", after.Primary.name, "timeline", uint32(view.Timeline))
+	s.primaryChanges.Add(1)
+	for i := range view.Nodes { // statements on nodes that are down cannot succeed any more
+		v := &view.Nodes[i]
+		if v.State == topology.StateDown && s.nodes[v.Name] != nil {
+			s.nodes[v.Name].pool.Fence(fault.Unsent(v.Name, fmt.Errorf("node is down and %s took over", after.Primary.name)))
+		}
+	}
+}
+
+// followEpochLocked logs changes that companions have announced.
+func (s *Set) followEpochLocked(old, view *topology.View) {
+	was, is := old.Told, view.Told
+	if was.Epoch != is.Epoch {
+		s.cfg.Log.Info("epoch changed", "epoch", is.Epoch, "primary", is.Primary+is.Stranger)
+	}
+	if was.Hold != is.Hold {
+		s.cfg.Log.Info("companions changed the hold on writes", "wait", is.Hold, "epoch", is.Epoch)
+	}
+}
+
+// fenceFormerPrimaryLocked closes the connections to the former primary when there is a primary of a
+// later epoch. Nothing else would end the statements there. If the former primary is already a
+// standby, it has restarted and has no old connections.
+func (s *Set) fenceFormerPrimaryLocked(after *Routes) {
+	former, epoch := s.lastPrimary, after.View.Told.Epoch
+	if former != nil && former != after.Primary && epoch > s.lastEpoch {
+		v := In(after.View, former.name)
+		if v != nil && (v.State != topology.StateUp || v.Role != topology.RoleReplica) {
+			former.pool.Fence(fault.Unsent(former.name, fmt.Errorf("its epoch has ended: %s is the primary of epoch %d", after.Primary.name, epoch)))
+		}
+	}
+	if former != nil && former != after.Primary {
+		s.raiseFloorLocked()
+	}
+	s.lastPrimary, s.lastEpoch = after.Primary, epoch
+}
+
+// resumesLocked reports whether primary is the one from before the last sleep, and was not found again so far.
+func (s *Set) resumesLocked(primary *Node) bool {
+	sleeps := s.Sleeps()
+	first := sleeps != s.resumed
+	s.resumed = sleeps
+	return first && primary == s.lastPrimary
+}

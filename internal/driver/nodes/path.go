@@ -1,0 +1,243 @@
+package nodes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/topology/watch"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A way is the part of a node that knows how its server is reached. The probe's connection determines that, and
+// all other connections follow it.
+type way struct {
+	entrance *entrance
+	path     atomic.Pointer[front.Path] // nil before the first answer
+	started  atomic.Int64               // start time of the server of the last answer, in Unix microseconds
+	reached  atomic.Pointer[string]     // the address at which that server listens; nil before the first answer
+	astray   atomic.Bool                // whether the address no longer leads to the server of the probe's connection
+	askedAt  atomic.Int64               // when Vouches has last started a probe, as Set.Elapsed
+	plain    atomic.Bool                // whether a pooler has refused the driver's own startup parameters
+
+	mu        sync.Mutex
+	timelines map[int64]wal.Timeline // guarded by mu; behind a pooler: of each replica that probes have reached, by start time
+}
+
+// Path returns how the server is reached; nil before its first answer.
+func (n *Node) Path() *front.Path { return n.path.Load() }
+
+// Address returns the address of the DSN that leads to the node, and the one at which its server listens, if it is known.
+func (n *Node) Address() (entrance, server string) {
+	return n.entrance.address.Name, *cmp.Or(n.reached.Load(), new(string))
+}
+
+func (n *Node) isDown() bool { return n.down.Load() }
+
+// leadsTo reports whether n stands for the server that a search has found.
+func (n *Node) leadsTo(f *find) bool {
+	p := n.path.Load()
+	return p != nil && (n.started.Load() == f.started && !n.isDown() || p.Addr == f.path.Addr && p.Started == f.path.Started)
+}
+
+// triesPerServer is the number of attempts to reach a server through a balancer, for each server behind it. With random
+// choices, all of them fail once in 3,000 times.
+const triesPerServer = 8
+
+// steer makes the connection of config go to the server of n, and returns its path.
+func (n *Node) steer(config *pgx.ConnConfig) *front.Path {
+	p := n.path.Load()
+	if p == nil || config.Host != n.config.Host || config.Port != n.config.Port { // Config.BeforeConnect may choose the host
+		return p
+	}
+	tries := 1
+	if p.Started != 0 {
+		if all := n.entrance.nodes(); len(all) > 1 {
+			tries = triesPerServer * len(all)
+		}
+	}
+	var strays atomic.Int32
+	p.Steer(&config.Config, tries, func() {
+		if int(strays.Add(1)) == tries {
+			n.astray.Store(tries > 1)
+			n.entrance.kick()
+			n.Probe()
+		}
+	})
+	return p
+}
+
+// connectOwn makes a connection for the driver's own use. It sets the parameters, unless a pooler refuses them.
+func (n *Node) connectOwn(ctx context.Context, config *pgx.ConnConfig, parameters map[string]string) (*pgconn.PgConn, error) {
+	if !n.plain.Load() {
+		with := config.Config.Copy()
+		maps.Copy(with.RuntimeParams, parameters)
+		if conn, err := pgconn.ConnectConfig(ctx, with); !front.RefusesParameter(err) {
+			return conn, err
+		}
+		n.plain.Store(true)
+	}
+	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
+	if answer, ok := errors.AsType[*pgconn.PgError](err); ok && front.RefusesParameter(err) {
+		answer.Message += ": a pooler refuses this key of the connection string; use ALTER ROLE … SET instead"
+	}
+	return conn, err
+}
+
+// visit finds out to which server a record of the entrance leads.
+func (n *Node) visit(ctx context.Context, record string, plain bool) (find, error) {
+	config, err := n.baseConfig(ctx)
+	if err != nil {
+		return find{}, err
+	}
+	if plain {
+		front.WithoutTLS(&config.Config)
+	}
+	config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{record}, nil }
+	config.OnNotice, config.OnNotification = nil, nil
+	config.RuntimeParams["application_name"] = watch.ApplicationName
+	trail := front.Follow(&config.Config)
+	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
+	if err != nil {
+		return find{}, err
+	}
+	defer func() {
+		conn.Close(ctx) //nolint:errcheck // it was only queried
+		<-conn.CleanupDone()
+	}()
+	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })() //nolint:errcheck // with a context, pgconn would send a cancel request
+	a, err := front.Ask(context.WithoutCancel(ctx), conn)
+	return find{trail.Path(conn, a, n.set.cfg.Pooler), a.Started}, err
+}
+
+// trailKey is the key of the *front.Trail in the custom data of a probe's connection.
+const trailKey = "helios_trail"
+
+var errAstray = errors.New("the address no longer leads to this server")
+
+// answered notes which server a probe has reached, before the board gets the observation.
+func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
+	n := s.node(o.Node)
+	trail, _ := conn.CustomData()[trailKey].(*front.Trail)
+	if n == nil || trail == nil {
+		return nil
+	}
+	if n.astray.Swap(false) {
+		return errAstray
+	}
+	a := front.Answer{PID: o.PID, Addr: o.ServerAddr}
+	if !o.StartedAt.IsZero() {
+		a.Started = o.StartedAt.UnixMicro()
+	}
+	p := trail.Path(conn, a, s.cfg.Pooler)
+	if o.Timeline == front.Timeline {
+		if p.Proof = front.ByXID; o.XMax == 0 {
+			p.Proof = front.NoProof
+		}
+	}
+	n.started.Store(a.Started)
+	n.reached.Store(&a.Addr)
+	if old := n.path.Load(); old == nil || *old != p {
+		n.take(&p)
+	}
+	if p.Shares() {
+		n.probedBehindPooler(a.Started, o)
+	}
+	if !p.Direct || trail.Records() > 1 && n.entrance.named() {
+		n.entrance.start()
+		n.entrance.searchFirst()
+	}
+	return nil
+}
+
+// take makes p the path of n. Connections with another one are closed when they are acquired.
+func (n *Node) take(p *front.Path) {
+	s := n.set
+	n.fitness.pooled.Store(p.Shares())
+	n.cancels.Blind.Store(p.Pooler.Found)
+	if p.Shares() {
+		s.unseen.Store(true)
+	}
+	if n.path.Swap(p) != nil {
+		s.unseen.Store(true)
+		n.fitness.connected(time.Now())
+		n.pool.Retire("")
+	}
+	if p.Pooler.Found {
+		s.cfg.Log.Info("pooler found", "node", n.name, "pooler", p.Pooler.String())
+	}
+	if p.Proof == front.ByWAL || front.Proof(s.proof.Swap(uint32(p.Proof))) == p.Proof {
+		return
+	}
+	if p.Proof == front.ByXID {
+		s.cfg.Log.Warn("server refuses WAL functions: replicas prove transaction IDs, and lost writes are not noticed", "node", n.name)
+	} else {
+		s.cfg.Log.Warn("server permits no proof of freshness: reads that must see a write use the primary", "node", n.name)
+	}
+}
+
+// probedBehindPooler notes the timeline of the server that a probe has reached.
+func (n *Node) probedBehindPooler(started int64, o *topology.Observation) {
+	id := n.set.View().SystemID
+	n.way.mu.Lock()
+	defer n.way.mu.Unlock()
+	if n.timelines == nil || len(n.timelines) > 2*maxServers {
+		n.timelines = map[int64]wal.Timeline{}
+	}
+	if id == 0 || o.SystemID == 0 || o.SystemID == id {
+		n.timelines[started] = max(n.timelines[started], o.Timeline)
+	}
+}
+
+// Vouches is called with the answer of a replica to the question for its position. It reports whether the position is
+// on the cluster's timeline, and records it. Behind a pooler, a probe must have reached the same server.
+func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
+	if conn.Path() != n.path.Load() {
+		return false
+	}
+	if !conn.Pooled() {
+		n.load.SawReplay(call.Position)
+		return true
+	}
+	n.way.mu.Lock()
+	timeline := n.timelines[call.Started]
+	n.way.mu.Unlock()
+	if timeline == 0 || timeline != n.set.View().Timeline {
+		if now := n.set.Elapsed(); now-n.askedAt.Load() > int64(longestRest) {
+			n.askedAt.Store(now)
+			n.Probe()
+		}
+		return false
+	}
+	return true
+}
+
+// Unseen reports whether reads may reach a server that was not behind its address when the first view was made.
+func (s *Set) Unseen() bool { return s.unseen.Load() }
+
+// Proof returns the proof of freshness that the servers permit.
+func (s *Set) Proof() front.Proof { return front.Proof(s.proof.Load()) }
+
+// Floor returns a position that all reads with a position must see, or 0. Without WAL functions, timelines are not
+// known, and a new primary reuses transaction IDs that a replica of the old one may have. That replica never gets beyond the floor.
+func (s *Set) Floor() wal.LSN { return wal.LSN(s.floor.Load()) }
+
+// raiseFloorLocked is called when another node has become the primary.
+func (s *Set) raiseFloorLocked() {
+	if s.Proof() != front.ByXID {
+		return
+	}
+	for _, v := range s.board.Peek().Nodes {
+		s.floor.Store(max(s.floor.Load(), uint64(front.Position(v.XMax+1))))
+	}
+}

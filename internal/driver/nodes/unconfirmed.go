@@ -1,0 +1,51 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+)
+
+// unconfirmedSQL asks for the two settings with which a companion marks a primary that has recovered WAL
+// that too few standbys have (server/agent/unconfirmed.go).
+const unconfirmedSQL = `SELECT pg_catalog.current_setting('helios.unconfirmed', true), pg_catalog.current_setting('default_transaction_read_only')`
+
+// refuseUnconfirmed changes config, so that no connection is made to such a primary. It may show commits
+// that a failover would lose. Its start has ended all earlier connections.
+//
+// The question costs a round trip only on a read-only server, and on PostgreSQL 13, which does not report
+// default_transaction_read_only.
+func refuseUnconfirmed(config *pgconn.Config) {
+	after := config.AfterConnect
+	config.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		if conn.ParameterStatus("default_transaction_read_only") != "off" {
+			if err := checkConfirmed(ctx, conn); err != nil {
+				return err
+			}
+		}
+		if after == nil {
+			return nil
+		}
+		return after(ctx, conn)
+	}
+}
+
+func checkConfirmed(ctx context.Context, conn *pgconn.PgConn) error {
+	results, err := conn.Exec(ctx, unconfirmedSQL).ReadAll()
+	if _, refused := errors.AsType[*pgconn.PgError](err); refused {
+		return nil // for example a standby, if sessions are serializable by default
+	}
+	if err != nil || len(results) != 1 || len(results[0].Rows) != 1 {
+		return err
+	}
+	if row := results[0].Rows[0]; len(row) != 2 || string(row[0]) != "on" || string(row[1]) != "on" {
+		return nil
+	}
+	return &pgconn.PgError{
+		Severity: "FATAL", Code: fault.CodeCannotConnect,
+		Message: "the primary was restarted, and waits until its synchronous standbys have its WAL: start the standbys",
+	}
+}

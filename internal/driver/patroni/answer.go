@@ -1,0 +1,67 @@
+package patroni
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/heliosdb/helios/internal/driver/front"
+)
+
+const wrongPort = "check that the address is that of restapi.connect_address"
+
+// parseCluster returns the members in an answer to GET /cluster. It leaves out those that have no address yet.
+func parseCluster(body []byte) ([]front.Member, error) {
+	var answer struct {
+		Members []struct {
+			Host string `json:"host"`
+			Port uint16 `json:"port"`
+			Tags struct {
+				NoLoadBalance any `json:"noloadbalance"`
+			} `json:"tags"`
+		} `json:"members"`
+	}
+	if err := json.Unmarshal(body, &answer); err != nil {
+		return nil, fmt.Errorf("the answer is no list of members (%w): %s", err, wrongPort)
+	}
+	if n := len(answer.Members); n > front.MaxMembers {
+		return nil, fmt.Errorf("%d members are more than %d: name the hosts in the connection string instead", n, front.MaxMembers)
+	}
+	var members []front.Member
+	for _, m := range answer.Members {
+		if m.Host == "" {
+			continue
+		}
+		if m.Port == 0 {
+			m.Port = 5432
+		}
+		addr := net.JoinHostPort(m.Host, strconv.Itoa(int(m.Port)))
+		if !slices.ContainsFunc(members, func(o front.Member) bool { return o.Addr == addr }) {
+			members = append(members, front.Member{Addr: addr, NoReads: isTrue(m.Tags.NoLoadBalance), Lag: -1})
+		}
+	}
+	if len(members) == 0 {
+		return nil, errors.New("the answer names no member with a host: check the cluster with patronictl list")
+	}
+	return members, nil
+}
+
+// isTrue reads a tag, which has the type that it had in the YAML file. The words are those of parse_bool in patroni/utils.py.
+func isTrue(tag any) bool {
+	return slices.Contains([]string{"true", "on", "yes", "1"}, strings.ToLower(fmt.Sprint(tag)))
+}
+
+// parseSystemID returns the system identifier in an answer to GET /patroni.
+func parseSystemID(body []byte) (uint64, error) {
+	var answer struct {
+		ID uint64 `json:"database_system_identifier,string"`
+	}
+	if json.Unmarshal(body, &answer) != nil || answer.ID == 0 {
+		return 0, errors.New("the answer has no database_system_identifier: wait until the member has its data, and " + wrongPort)
+	}
+	return answer.ID, nil
+}

@@ -1,0 +1,308 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A group is a number of reads that are sent together. They run in one implicit transaction.
+// statement_timeout still applies to each of them: it ends with each Execute message
+// (https://www.postgresql.org/docs/current/runtime-config-client.html#GUC-STATEMENT-TIMEOUT).
+//
+// Only its leader uses a group, except for the first three fields.
+type group struct {
+	reads    []*Read       // guarded by line.mu until the group is closed; the leader is the first
+	admitted bool          // likewise
+	turn     chan struct{} // capacity 1; gets an element when the group is admitted
+
+	line     *line
+	conn     *pool.Conn
+	limit    time.Duration    // for each round trip
+	prepared []*pool.Prepared // for each of reads
+	sent     []*Read          // the reads whose arguments were encoded
+	batch    []*pool.Bound    // for each of sent
+	outcome  Outcome          // of the reads that are not spoilt
+	sight    pool.Sight
+	tenure   uint64
+	took     time.Duration
+	timed    bool // whether took is set
+}
+
+// newGroup returns an open group of l.
+func newGroup(l *line, leader *Read) *group {
+	g, ok := l.sharer.groups.Get().(*group)
+	if !ok {
+		g = &group{turn: make(chan struct{}, 1)}
+	}
+	g.line, g.reads, g.outcome = l, append(g.reads, leader), Failed
+	return g
+}
+
+// lead executes the group and passes an outcome to each read. ctx is the context of the leader.
+func (g *group) lead(ctx context.Context) {
+	defer g.end() // also after a panic in a callback of the application
+	err := g.acquire(ctx)
+	pace := g.line.close(g)
+	if err != nil {
+		if ctx.Err() != nil {
+			g.outcome = regroup
+		}
+		return
+	}
+	g.limit, g.tenure = pace.limit(), g.line.node.Tenure() // after acquire, because a new connection ends the tenure
+	for _, r := range g.reads {
+		if r.ShownBy == g.tenure {
+			r.MinLSN--
+		}
+	}
+	if err = g.prepare(ctx); err == nil {
+		err = g.exchange(ctx)
+	}
+	if err == nil {
+		g.outcome = Answered
+	} else {
+		g.failed(err)
+	}
+}
+
+// acquire waits until the group is admitted and has a connection.
+func (g *group) acquire(ctx context.Context) (err error) {
+	select {
+	case <-g.turn:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	runtime.Gosched() // callers that are ready to run join first, such as those that the last group has woken
+	g.conn, err = g.line.node.Borrow(ctx)
+	return err
+}
+
+// Reasons for which a group has no answer.
+var (
+	errSlow     = errors.New("a group of reads has exceeded its time limit")
+	errLarge    = errors.New("a read in a group has a large answer")
+	errUnproved = errors.New("the node has not proved its position")
+	errColumns  = errors.New("a read in a group has other columns than when it was prepared")
+	errEmpty    = errors.New("no read of the group can be sent")
+)
+
+// mustProve reports whether the replica must prove its position for r. A new connection voids the position
+// that was known when the replica was chosen.
+func (g *group) mustProve(r *Read) bool { return r.MustProve || r.MinLSN > g.line.node.Replayed() }
+
+// prepare finds the prepared statement of each read. Those that the connection lacks cost one round trip.
+func (g *group) prepare(ctx context.Context) (err error) {
+	conn := g.conn
+	conn.AvoidSerializable = false
+	if schema := g.line.sharer.schema(); conn.Schema != schema {
+		conn.ForgetStatements()
+		conn.Schema = schema
+	}
+	var p *pool.Prepared
+	for i, r := range g.reads {
+		if i == 0 || r.SQL != g.reads[i-1].SQL {
+			if !conn.Known(r.SQL) {
+				return g.prepareMissing(ctx)
+			}
+			if p, err = conn.Prepare(ctx, r.SQL, false); err != nil {
+				return err
+			}
+		}
+		g.prepared = append(g.prepared, p)
+	}
+	return nil
+}
+
+// prepareMissing is prepare() with a round trip. A replica that is behind must not describe a statement,
+// because it may have an older schema.
+func (g *group) prepareMissing(ctx context.Context) error {
+	texts, need := make([]string, len(g.reads)), wal.LSN(0)
+	for i, r := range g.reads {
+		if texts[i] = r.SQL; g.mustProve(r) && !g.conn.Known(r.SQL) {
+			need = max(need, r.MinLSN)
+		}
+	}
+	var wanted func(*pool.Call) bool
+	if need != 0 {
+		wanted = func(call *pool.Call) bool { return call.Recovering && call.Position >= need }
+	}
+	g.conn.Limit(g.limit, errSlow)
+	all, err := g.conn.PrepareAll(ctx, texts, wanted)
+	g.prepared = append(g.prepared[:0], all...)
+	return err
+}
+
+// exchange sends the reads, with one proof before them and one position after them, and reads the answers.
+func (g *group) exchange(ctx context.Context) error {
+	conn, prove, look, primary := g.conn, false, false, false
+	begun := time.Now()
+	for i, r := range g.reads {
+		if r.spoilt = !r.bind(conn, g.prepared[i]); !r.spoilt {
+			g.sent, g.batch = append(g.sent, r), append(g.batch, &r.bound)
+			prove, look, primary = prove || g.mustProve(r), look || r.Look, primary || r.OnPrimary
+		}
+	}
+	if len(g.sent) == 0 {
+		return errEmpty
+	}
+	call := g.line.node.NewCall(conn)
+	call.Batch, call.Check, call.Look, call.CommitsNothing = g.batch, prove, look, true
+	call.OnPrimary = primary && conn.Pooled()
+	call.CheckApart = prove && (conn.OneSnapshot() || !g.line.sharer.nodes.View().Settings.SnapshotPerStmt)
+	conn.Limit(g.limit, errSlow)
+	err := conn.Send(ctx)
+	if err == nil {
+		err = g.receive(ctx, call)
+	}
+	g.took, g.timed = time.Since(begun), err == nil || errors.Is(err, errSlow)
+	if g.sight = call.Sight; err == nil && prove {
+		return g.checkProof(call)
+	}
+	return err
+}
+
+// lastLook is a second time limit, for answers that have arrived while this process was too busy to read them.
+const lastLook = 500 * time.Microsecond
+
+// receive reads the answers to call.
+func (g *group) receive(ctx context.Context, call *pool.Call) error {
+	for at, size, late := 0, 0, false; ; {
+		event, err := g.conn.Next(ctx)
+		switch {
+		case err != nil && !late && errors.Is(err, errSlow):
+			late = true
+			g.conn.Limit(lastLook, errSlow)
+		case err != nil:
+			return err
+		case event != pool.EventEnd && g.batch[at].Prepared.Fields == nil:
+			return errColumns
+		case event == pool.EventRow:
+			if size += rowSize(g.conn.Row()); size > smallSize {
+				g.sent[at].text.owe(owedForHarm)
+				return errLarge
+			}
+			g.sent[at].take(g.conn.Row())
+		case event == pool.EventComplete:
+			g.sent[at].Tag = append(g.sent[at].Tag[:0], call.Tag...)
+			at, size = at+1, 0
+		case call.Err != nil:
+			if call.ErrAt == pool.StageMain && at < len(g.sent) {
+				g.sent[at].text.owe(owedForFailure)
+			}
+			return call.Err
+		case at < len(g.sent):
+			return errEmpty
+		default:
+			return nil
+		}
+	}
+}
+
+// rowSize returns the size of the message with row.
+func rowSize(row [][]byte) int {
+	size := 7 + 4*len(row)
+	for _, column := range row {
+		size += len(column)
+	}
+	return size
+}
+
+// checkProof spoils the answers of the reads that need more than the replica has proved. The others keep theirs.
+func (g *group) checkProof(call *pool.Call) error {
+	n := g.line.node
+	switch {
+	case !call.HasPosition:
+		return errUnproved
+	case !call.Recovering: // it was promoted, so its position is on a newer timeline
+		n.Probe()
+		return errUnproved
+	}
+	if !n.Vouches(g.conn, call) || g.conn.OneSnapshot() && !call.CheckApart {
+		return errUnproved // or the snapshot was taken before the position was read
+	}
+	var highest wal.LSN
+	for _, r := range g.sent {
+		r.spoilt, highest = r.spoilt || r.MinLSN > call.Position, max(highest, r.MinLSN)
+	}
+	if highest <= call.Position { // the other case is recorded by the reads that are executed alone
+		n.Proved(call.Position, highest)
+	}
+	return nil
+}
+
+// failed records what err says about the texts, the connection and the node.
+func (g *group) failed(err error) {
+	refused, _ := errors.AsType[*pgconn.PgError](err)
+	_, lost := errors.AsType[*pool.LostError](err)
+	switch {
+	case lost:
+		g.line.node.Blame(err)
+	case errors.Is(err, errSlow), refused != nil && len(g.sent) == 0:
+		// It is not known which read is the cause: the server sends its answers together. The other texts
+		// are trusted again as soon as their reads have run alone.
+		for _, r := range g.reads {
+			r.text.doubt()
+			r.Alone.suspect = true
+		}
+	case refused == nil:
+	case refused.Code == fault.CodeNoStatement:
+		g.conn.ForgetAll()
+	case refused.Code == fault.CodeUnsupported, refused.Code == fault.CodeProtocol: // a prepared statement may have other columns now
+		g.conn.ForgetStatements()
+	}
+}
+
+// end gives the connection back and wakes the callers.
+func (g *group) end() {
+	l := g.line
+	if g.conn != nil {
+		l.giveBack(g.conn)
+	}
+	l.end(g)
+	for _, r := range g.reads {
+		outcome := g.outcome
+		if r.spoilt {
+			outcome = Failed
+		}
+		r.Sight, r.Tenure, r.Took = g.sight, g.tenure, g.took
+		r.done <- outcome
+	}
+	if len(g.turn) > 0 { // the context of the leader has ended
+		<-g.turn
+	}
+	clear(g.reads)
+	clear(g.prepared)
+	clear(g.sent)
+	clear(g.batch)
+	*g = group{turn: g.turn, reads: g.reads[:0], prepared: g.prepared[:0], sent: g.sent[:0], batch: g.batch[:0]}
+	l.sharer.groups.Put(g)
+	l.measureTrip()
+}
+
+// giveBack returns the connection of a group to the pool. If answers are missing, it first waits for them in
+// the background for a moment. The pool would send a cancel request, for which the server starts a process.
+func (l *line) giveBack(conn *pool.Conn) {
+	if conn.Unlimit(); conn.Idle() || conn.Broken() {
+		l.node.GiveBack(conn, nil)
+		return
+	}
+	conn.Result().CommitsNothing = true
+	conn.Limit(mostSlack, errSlow)
+	set := l.sharer.nodes
+	finish := func() {
+		conn.Drain(set.Context()) //nolint:errcheck // the pool resets or closes the connection
+		conn.Unlimit()
+		l.node.GiveBack(conn, nil)
+	}
+	if !set.Go(finish) {
+		l.node.Discard(conn)
+	}
+}

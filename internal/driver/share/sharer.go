@@ -1,0 +1,221 @@
+package share
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Sharer forms the groups of one cluster.
+type Sharer struct {
+	nodes  *nodes.Set
+	conns  int           // maximum number of connections to a node
+	schema func() uint64 // the version for pool.Conn.Schema
+	lines  sync.Map      // from *nodes.Node to *line
+	groups sync.Pool     // of unused *group
+	texts  texts         // last, because the garbage collector scans a value up to its last pointer
+}
+
+// New returns a sharer for nodes with at most conns connections each. The result of schema changes when
+// prepared statements may have become invalid.
+func New(set *nodes.Set, conns int, schema func() uint64) *Sharer {
+	return &Sharer{nodes: set, conns: max(conns, 1), schema: schema}
+}
+
+// Crowded reports whether n has so many statements that one more would wait for a connection. Behind a
+// pooler, one other statement is enough: each round trip there carries a proof, and wakes one more process.
+// Such a group takes only the reads that are ready, and waits for no other.
+func (s *Sharer) Crowded(n *nodes.Node) bool {
+	running := n.Running()
+	return running >= s.conns || running > 0 && n.Path().Shares()
+}
+
+// A Caller encodes the arguments of a read and keeps its rows. The goroutine of the leader calls it. After an
+// error or a panic, only this read has no answer.
+type Caller interface {
+	// Bind encodes the arguments for p into b. It is not called after Do has returned.
+	Bind(conn *pool.Conn, p *pool.Prepared, b *pool.Bound) error
+	// Row takes a row, which is valid only during the call. It may be called after Do has returned Left.
+	Row(row [][]byte) error
+}
+
+// A Read is one statement that only reads. It can be used again, unless Do has returned Left.
+type Read struct {
+	Caller    Caller
+	SQL       string
+	MinLSN    wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
+	OnPrimary bool    // whether the node was chosen as the primary
+	ShownBy   uint64  // while the node has this tenure, it need not have replayed the last byte of MinLSN; 0 for none
+	MustProve bool    // whether the replica is not known to have MinLSN
+	Look      bool    // whether the caller needs Sight
+
+	// The answer, apart from the rows.
+	Sight  pool.Sight
+	Tenure uint64        // of the node, before the read was sent
+	Tag    []byte        // the command tag
+	Took   time.Duration // the round trip of the group
+
+	Alone Stopwatch // for the execution without a group
+
+	text   text
+	done   chan Outcome // capacity 1
+	bound  pool.Bound   // belongs to the leader
+	spoilt bool         // belongs to the leader; whether the answer cannot be used
+
+	mu   sync.Mutex // held during Caller.Bind
+	left bool       // guarded by mu; whether Do has returned Left
+}
+
+// An Outcome is the result of Do.
+type Outcome uint8
+
+const (
+	// Declined means that the read has not joined a group.
+	Declined Outcome = iota
+	// Answered means that the caller has all rows.
+	Answered
+	// Failed means that the read has no valid answer, although it may have been executed.
+	Failed
+	// Left is like Failed, after the context has ended. The group still uses the Read and its Caller.
+	Left
+
+	regroup // the leader has left before it had a connection
+)
+
+// longestText is the maximum length of a text in a group, in bytes. Connections rarely keep longer ones prepared.
+const longestText = 8 << 10
+
+// Do executes r on n together with other reads, if its text has been fast and small so far.
+func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
+	r.text = s.texts.of(r.SQL)
+	r.Alone = Stopwatch{sharer: s, text: r.text}
+	l := s.line(n)
+	if len(r.SQL) > longestText || !r.text.trusted() || !l.known.Load() {
+		l.measureTrip()
+		return Declined
+	}
+	if r.done == nil {
+		r.done = make(chan Outcome, 1)
+	}
+	outcome := regroup
+	for outcome == regroup {
+		if ctx.Err() != nil {
+			return Failed
+		}
+		r.spoilt = false
+		if g := l.join(r); g != nil {
+			g.lead(ctx)
+			outcome = <-r.done
+		} else {
+			outcome = r.await(ctx)
+		}
+	}
+	return outcome
+}
+
+// await waits for the leader.
+func (r *Read) await(ctx context.Context) Outcome {
+	ended := ctx.Done()
+	if ended == nil {
+		return <-r.done
+	}
+	select {
+	case outcome := <-r.done:
+		return outcome
+	case <-ended:
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.left = true
+		return Left
+	}
+}
+
+// bind encodes the arguments. It returns false if that fails, or if the caller has left. A panic is
+// ignored here: it happens again in the goroutine of the caller, which executes the read alone.
+func (r *Read) bind(conn *pool.Conn, p *pool.Prepared) (ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.left {
+		return false
+	}
+	defer func() {
+		if recover(); !ok { //nolint:errcheck // see above
+			r.bound = pool.Bound{} // it may be large
+			r.text.owe(owedForFailure)
+		}
+	}()
+	return r.Caller.Bind(conn, p, &r.bound) == nil && r.bound.Size() <= smallSize
+}
+
+// take passes a row to the caller. It ignores a panic, like bind.
+func (r *Read) take(row [][]byte) {
+	if r.spoilt {
+		return
+	}
+	r.spoilt = true
+	defer func() { recover() }() //nolint:errcheck // see above
+	r.spoilt = r.Caller.Row(row) != nil
+}
+
+// line returns the line of n.
+func (s *Sharer) line(n *nodes.Node) *line {
+	l, ok := s.lines.Load(n)
+	if !ok {
+		s.forgetRemoved()
+		l, _ = s.lines.LoadOrStore(n, newLine(s, n))
+	}
+	return l.(*line) //nolint:forcetypeassert // lines contains nothing else
+}
+
+// forgetRemoved removes the lines of nodes that have left the cluster.
+func (s *Sharer) forgetRemoved() {
+	routes := s.nodes.Routes()
+	for key := range s.lines.Range {
+		if n, _ := key.(*nodes.Node); routes.Node(n.Name()) != n {
+			s.lines.Delete(n)
+		}
+	}
+}
+
+// A Stopwatch measures a read that is executed alone. Only such executions make a text trusted.
+type Stopwatch struct {
+	sharer   *Sharer
+	text     text
+	suspect  bool          // whether the group of the read has exceeded its time limit
+	begun    time.Time     // zero unless an execution is being measured
+	took     time.Duration // until the first answer
+	answered bool
+	received int64 // bytes that the connection had received at begun
+}
+
+// Start is called before the arguments are encoded.
+func (w *Stopwatch) Start(conn *pool.Conn) {
+	w.begun, w.answered, w.received = time.Now(), false, conn.Received()
+}
+
+// Answered is called when the first row or the end has arrived without an error. The time after it
+// depends on the application.
+func (w *Stopwatch) Answered() { w.took, w.answered = time.Since(w.begun), true }
+
+// Stop is called before the connection is given back to n.
+func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
+	if w.begun.IsZero() {
+		return
+	}
+	if !w.answered {
+		w.took = time.Since(w.begun)
+	}
+	w.begun = time.Time{}
+	switch fast, slow := w.sharer.line(n).judge(w.took); {
+	case conn.Received()-w.received > smallSize, slow && w.suspect:
+		w.text.owe(owedForHarm)
+	case slow:
+		w.text.delayed()
+	case fast && w.answered:
+		w.text.owe(-1)
+	}
+}

@@ -1,0 +1,69 @@
+package strong
+
+import (
+	"context"
+	"runtime"
+	"sync"
+
+	"github.com/heliosdb/helios/internal/driver/nodes"
+)
+
+// A sharedQuestion asks a node once for all callers that are waiting, as a group commit flushes once for
+// all transactions. A caller never gets the answer to a question that was begun before its call.
+type sharedQuestion[A any] struct {
+	ask func(context.Context) (A, error) // its context ends after probe_timeout
+
+	mu      sync.Mutex
+	next    *sharedAnswer[A] // guarded by mu; for callers whose question is not begun yet; nil if there are none
+	running bool             // guarded by mu; whether serve is running
+}
+
+// A sharedAnswer is the result of one question.
+type sharedAnswer[A any] struct {
+	ready chan struct{} // closed when value and err are set
+	value A
+	err   error
+}
+
+// answer waits for the answer to the next question.
+func (s *sharedQuestion[A]) answer(ctx context.Context, set *nodes.Set) (none A, err error) {
+	a, start := s.join()
+	if start && !set.Go(func() { s.serve(set) }) {
+		s.serve(set) // the cluster is closed, so all questions fail at once
+	}
+	select {
+	case <-a.ready:
+		return a.value, a.err
+	case <-ctx.Done():
+		return none, context.Cause(ctx)
+	}
+}
+
+// join returns the next answer, and whether the caller must start serve.
+func (s *sharedQuestion[A]) join() (a *sharedAnswer[A], start bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.next == nil {
+		s.next = &sharedAnswer[A]{ready: make(chan struct{})}
+	}
+	start, s.running = !s.running, true
+	return s.next, start
+}
+
+// serve asks one question after the other, as long as callers wait.
+func (s *sharedQuestion[A]) serve(set *nodes.Set) {
+	for {
+		runtime.Gosched() // lets callers that are ready to run join this question
+		s.mu.Lock()
+		a := s.next
+		s.next, s.running = nil, a != nil
+		s.mu.Unlock()
+		if a == nil {
+			return
+		}
+		ctx, cancel := set.ProbeContext()
+		a.value, a.err = s.ask(ctx)
+		cancel()
+		close(a.ready)
+	}
+}
