@@ -47,7 +47,7 @@ func TestCompanionConnectionFollowsTheDSN(t *testing.T) {
 				if st.Heard && tt.want != "" {
 					t.Fatalf("got %+v, want no bulletin and a reason with %q", st, tt.want)
 				}
-				return st.Heard && st.Name == "open-sesame" && st.Epoch == 3 || tt.want != "" && strings.Contains(st.Reason, tt.want)
+				return (st.Heard && st.Name == "open-sesame" && st.Epoch == 3) || (tt.want != "" && strings.Contains(st.Reason, tt.want))
 			})
 		})
 	}
@@ -138,7 +138,7 @@ func TestTokenIsNotSentInPlainTextToAnotherMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = NewConnector(cfg)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("NewConnector(%s) = %v, want %q", params, err, want)
 		}
 	}

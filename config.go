@@ -121,7 +121,7 @@ func (h Host) same(o Host) bool {
 		return path.Clean(h.Host) == path.Clean(o.Host)
 	}
 	a, b := net.ParseIP(h.Host), net.ParseIP(o.Host)
-	return strings.EqualFold(h.Host, o.Host) || a != nil && a.Equal(b)
+	return strings.EqualFold(h.Host, o.Host) || (a != nil && a.Equal(b))
 }
 
 // DefaultConfig returns the settings of an empty DSN, without Hosts. ParseDSN takes the

@@ -296,7 +296,7 @@ func isLoopback(host string) bool {
 // parseHost parses host, host:port, [IPv6]:port or the directory of a Unix socket.
 func parseHost(address string) (Host, error) {
 	const want = "want host, host:port, [IPv6]:port or the directory of a Unix socket"
-	if address == "" || strings.ContainsAny(address, ", \t\n?#@%") || strings.LastIndexByte(address, '/') > 0 && address[0] != '/' {
+	if address == "" || strings.ContainsAny(address, ", \t\n?#@%") || (strings.LastIndexByte(address, '/') > 0 && address[0] != '/') {
 		return Host{}, fmt.Errorf("%q is not a single address: %s", address, want)
 	}
 	if strings.HasPrefix(address, "/") {

@@ -21,7 +21,7 @@ func splitPatroni(text string) (scheme, host, port string, ok bool) {
 	}
 	host, port, err := net.SplitHostPort(strings.TrimSuffix(addr, "/"))
 	_, badPort := parsePort(port)
-	plainHost := host == "" || !strings.Contains(host, "/") && Host{Host: host}.check(1) == nil
+	plainHost := host == "" || (!strings.Contains(host, "/") && Host{Host: host}.check(1) == nil)
 	return scheme, host, port, cmp.Or(err, badPort) == nil && plainHost && (scheme == "http" || scheme == "https")
 }
 

@@ -193,7 +193,7 @@ func TestTLSConfigIsForOneHost(t *testing.T) {
 // checkAttempt expects an attempt to connect to h2, with TLS if wantTLS.
 func checkAttempt(t *testing.T, host string, conf *tls.Config, wantTLS bool) {
 	t.Helper()
-	if host != "h2" || (conf != nil) != wantTLS || conf != nil && conf.ServerName != "h2" {
+	if host != "h2" || (conf != nil) != wantTLS || (conf != nil && conf.ServerName != "h2") {
 		t.Errorf("attempt at %s with TLS %+v, want h2, TLS %v", host, conf, wantTLS)
 	}
 }

@@ -61,7 +61,8 @@ func Fresh(ctx context.Context, db *sql.DB) (context.Context, error) {
 		return ctx, fmt.Errorf("helios: Fresh must ask the primary, which %s=%s excludes", sessionAttrsKey, cfg.Target)
 	}
 	fresh := engine.With(WithConsistency(ctx, PerSession), func(o *engine.Options) {
-		if o.Node = ""; o.Hint == router.HintPrimary {
+		o.Node = ""
+		if o.Hint == router.HintPrimary {
 			o.Hint = router.HintNone
 		}
 		if o.Session == nil && o.ID == "" {

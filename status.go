@@ -122,7 +122,8 @@ func (c *Cluster) Status() Status {
 			s.Lag = -1
 		}
 		if n := r.Node(v.Name); n != nil {
-			if s.Address, s.Server = n.Address(); s.Server == s.Address {
+			s.Address, s.Server = n.Address()
+			if s.Server == s.Address {
 				s.Server = ""
 			}
 			if p := n.Path(); p != nil {

@@ -93,7 +93,7 @@ func (s *State) join(m Member) error {
 		return fmt.Errorf("%s cannot become a witness: it is the primary or in the sync set", m.Name)
 	}
 	for _, other := range s.Members {
-		if other.Name != m.Name && (other.Companion == m.Companion || m.Postgres != "" && other.Postgres == m.Postgres) {
+		if other.Name != m.Name && (other.Companion == m.Companion || (m.Postgres != "" && other.Postgres == m.Postgres)) {
 			return fmt.Errorf("%s uses an address of %s", m.Name, other.Name)
 		}
 	}
@@ -182,7 +182,7 @@ func (s *State) fence(at time.Time, f Fence) error {
 	case f.Planned && f.To == "" && s.Switchover.To == "":
 		return errors.New("a planned fence needs a target")
 	}
-	if m, ok := s.Member(f.To); f.To != "" && (!ok || m.Witness || !f.Planned && !f.Forced) {
+	if m, ok := s.Member(f.To); f.To != "" && (!ok || m.Witness || (!f.Planned && !f.Forced)) {
 		return fmt.Errorf("cannot fail over to %q", f.To)
 	}
 	if last := s.last(); s.Phase != PhaseReady && last != nil && last.Aborted == "" {
@@ -274,7 +274,7 @@ func (s *State) ready(r Ready) error {
 	}
 	// After a forced failover, the new primary may lack all WAL of s.Timeline. It may then have begun
 	// another timeline with the same number.
-	if r.Timeline > s.Timeline || s.Primary != s.Ruler() && r.SwitchLSN != 0 {
+	if r.Timeline > s.Timeline || (s.Primary != s.Ruler() && r.SwitchLSN != 0) {
 		s.Timeline, s.SwitchLSN = r.Timeline, r.SwitchLSN
 	}
 	s.Phase, s.Switchover, s.Until = PhaseReady, nil, wal.Position{}
@@ -290,7 +290,7 @@ func (s *State) changeSyncSet(set SyncSet) error {
 	if s.Phase != PhaseReady {
 		return fmt.Errorf("the sync set changes only while there is a primary, but epoch %d is %s", s.Epoch, s.Phase)
 	}
-	if set.K < 0 || set.K > len(set.Members) || set.K == 0 && len(set.Members) > 0 {
+	if set.K < 0 || set.K > len(set.Members) || (set.K == 0 && len(set.Members) > 0) {
 		return fmt.Errorf("%d of %d standbys cannot confirm a commit", set.K, len(set.Members))
 	}
 	if s.Settings.Mode == Semisync && set.K < s.Settings.MinReplicas {
@@ -385,7 +385,7 @@ func (s *State) abandonedPrimary() string {
 	for _, n := range failed {
 		all += n
 	}
-	if s.SyncSet.Need() == 0 && ok && (failed[ruler] > 0 || all > 1 || all == 1 && !m.Candidate()) {
+	if s.SyncSet.Need() == 0 && ok && (failed[ruler] > 0 || all > 1 || (all == 1 && !m.Candidate())) {
 		return ruler
 	}
 	return ""

@@ -156,7 +156,7 @@ func (e *Engine) allAnswers() []Sealed {
 			sound = append(sound, a)
 		}
 	}
-	if s.last().Forced && (s.Switchover != nil || s.furthest(sound).Node == "" && e.due(e.election.fencedAt.Add(s.Settings.Lease))) {
+	if s.last().Forced && (s.Switchover != nil || (s.furthest(sound).Node == "" && e.due(e.election.fencedAt.Add(s.Settings.Lease)))) {
 		return all
 	}
 	return e.atStartOfTimeline(sound)
@@ -280,7 +280,7 @@ func (e *Engine) reelectLast(why string) {
 		}
 		return
 	}
-	if e.lease.holder != s.Primary && !e.due(e.lease.until) || !e.retryDelayOver(s.Primary) {
+	if (e.lease.holder != s.Primary && !e.due(e.lease.until)) || !e.retryDelayOver(s.Primary) {
 		return
 	}
 	elect := Elect{Node: s.Primary, Reason: s.Primary + " is back and has every acknowledged commit"}
@@ -328,7 +328,7 @@ func (e *Engine) lastCanContinue() bool {
 	other := s.last().Forced && s.Switchover != nil && s.Switchover.To != s.Primary
 	a.Node = s.Primary
 	sound := e.doubt(a) == "" || slices.Contains(e.allAnswers(), a)
-	return (promised && a.Err == "" || runs) && s.hasAllCommits() && sound && !other && p.Postgres != ServerHung && e.heardRecently(s.Primary)
+	return ((promised && a.Err == "") || runs) && s.hasAllCommits() && sound && !other && p.Postgres != ServerHung && e.heardRecently(s.Primary)
 }
 
 // retryDelayOver reports whether a node that has failed to take over may be elected again. The
@@ -391,7 +391,7 @@ func (e *Engine) candidates(answers []Sealed) (basis, ranked []Sealed) {
 // node has all of this WAL, and can send it from its companion or from its running standby.
 func (e *Engine) canFetch(far Sealed, sealed []Sealed) bool {
 	return slices.ContainsFunc(sealed, func(a Sealed) bool {
-		return e.state.compareSealed(a, far) == 0 && (a.Relayed || a.ReplayLSN != 0 && !e.peer(a.Node).Primary)
+		return e.state.compareSealed(a, far) == 0 && (a.Relayed || (a.ReplayLSN != 0 && !e.peer(a.Node).Primary))
 	})
 }
 
@@ -443,7 +443,7 @@ func (e *Engine) eligible(a Sealed, all []Sealed) bool {
 	if s.last().Forced {
 		return s.Switchover == nil || s.Switchover.To == a.Node
 	}
-	if !m.Candidate() || a.Err != "" || a.Node == s.Primary && e.peer(a.Node).Postgres == ServerHung {
+	if !m.Candidate() || a.Err != "" || (a.Node == s.Primary && e.peer(a.Node).Postgres == ServerHung) {
 		return false
 	}
 	far := s.furthest(all)

@@ -46,7 +46,7 @@ func (e *Engine) noteEvidence(r Report) {
 func (e *Engine) marksFor(node string) []Mark {
 	s := e.state
 	last := s.last()
-	if last == nil || last.Forced && s.Phase != PhaseReady {
+	if last == nil || (last.Forced && s.Phase != PhaseReady) {
 		return nil
 	}
 	var marks []Mark
@@ -55,7 +55,7 @@ func (e *Engine) marksFor(node string) []Mark {
 		if mark.Sum == 0 || slices.ContainsFunc(marks, func(o Mark) bool { return o.Position == mark.Position && o.Sum == mark.Sum }) {
 			continue
 		}
-		if node == s.Ruler() || s.Phase == PhaseElected && node == s.Primary && s.electedWith(mark) {
+		if node == s.Ruler() || (s.Phase == PhaseElected && node == s.Primary && s.electedWith(mark)) {
 			marks = append(marks, mark)
 		}
 	}

@@ -21,7 +21,7 @@ func (s *State) KeptSince() wal.Timeline {
 			}
 			since = t.Timeline
 		}
-		lossy = lossy || since != 0 && t.To != "" && !t.Lossless
+		lossy = lossy || (since != 0 && t.To != "" && !t.Lossless)
 	}
 	return since
 }

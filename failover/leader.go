@@ -247,7 +247,7 @@ func (e *Engine) propose(c Command) {
 	if e.pending != nil && e.due(e.pending.at.Add(max(2*e.state.Settings.Lease, 2*time.Second))) {
 		e.pending = nil // the outcome of the pending command never arrived
 	}
-	if e.pending != nil || !e.refusedAt.IsZero() && !e.due(e.refusedAt.Add(e.state.Settings.Lease/20)) {
+	if e.pending != nil || (!e.refusedAt.IsZero() && !e.due(e.refusedAt.Add(e.state.Settings.Lease/20))) {
 		return
 	}
 	c.At = e.now

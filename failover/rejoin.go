@@ -79,7 +79,7 @@ func Rejoin(local LocalData, history wal.History, target wal.Timeline, systemID 
 		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("it has WAL up to %s that the primary lacks", at)}
 	case local.Differs:
 		return RejoinPlan{RejoinClone, fmt.Sprintf("it has written other WAL than the cluster on timeline %s", at.Timeline)} // pg_rewind would miss the fork
-	case at.Timeline > target && (!local.Foreign && !local.Standby || local.Forgotten):
+	case at.Timeline > target && ((!local.Foreign && !local.Standby) || local.Forgotten):
 		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("the data is on timeline %s, but the cluster is only on %s", at.Timeline, target)}
 	case at.Timeline > target:
 		return rewindPlan(local, fmt.Sprintf("timeline %s was never part of the cluster's history", at.Timeline))

@@ -17,7 +17,8 @@ func (w *world) checkLiveness() {
 	w.logf("only %s remain", strings.Join(rest, " "))
 	clear(w.cut)
 	for _, n := range w.nodes {
-		if n.gone = !slices.Contains(rest, n.name); n.gone {
+		n.gone = !slices.Contains(rest, n.name)
+		if n.gone {
 			n.power = w.rng.IntN(2) == 0
 			w.kill(n, true)
 			continue
@@ -79,7 +80,7 @@ func (w *world) suffice(names []string) bool {
 	if s.Settings.Mode == Semisync || s.SyncSet.K > 0 {
 		need += max(s.Settings.MinReplicas, 1)
 	}
-	return 2*len(names) > len(w.nodes) && servers >= need && (current && (synced >= s.SyncSet.Need() || complete) || w.allButLastPrimary(names))
+	return 2*len(names) > len(w.nodes) && servers >= need && ((current && (synced >= s.SyncSet.Need() || complete)) || w.allButLastPrimary(names))
 }
 
 // allButLastPrimary reports whether the nodes are all servers except the last ready primary, in
@@ -94,7 +95,7 @@ func (w *world) allButLastPrimary(names []string) bool {
 		if !slices.Contains(names, n.name) {
 			return false
 		}
-		begun = begun || n.at.branch.number == s.parentTimeline() && n.at.lsn >= s.SwitchLSN && !s.Astray(n.walEpoch, n.at.position())
+		begun = begun || (n.at.branch.number == s.parentTimeline() && n.at.lsn >= s.SwitchLSN && !s.Astray(n.walEpoch, n.at.position()))
 	}
 	return begun && s.Settings.Mode == Semisync && s.SyncSet.Need() > 0
 }

@@ -217,8 +217,8 @@ func (n *simNode) report() {
 // assign handles an assignment that answers a report. sent is the time at which the node sent the
 // report.
 func (n *simNode) assign(a Assignment, sent time.Duration) {
-	older := a.Term < n.term || a.Term == n.term && a.Number < n.number
-	if older && n.w.flaw != flawOldAssignments || a.Epoch < n.promised {
+	older := a.Term < n.term || (a.Term == n.term && a.Number < n.number)
+	if (older && n.w.flaw != flawOldAssignments) || a.Epoch < n.promised {
 		return
 	}
 	changed := n.assignment.Epoch != a.Epoch || n.assignment.Phase != a.Phase || !n.assignment.Gate.Equal(a.Gate) || n.term != a.Term
@@ -356,7 +356,7 @@ func (n *simNode) promote(p Promote, done func(Promoted)) {
 	}
 	n.promoting = true
 	if !n.postgres {
-		n.standby = n.standby || p.Ruler != n.name && n.at.branch.number <= p.Timeline
+		n.standby = n.standby || (p.Ruler != n.name && n.at.branch.number <= p.Timeline)
 		n.startPostgres(100 * time.Millisecond)
 	}
 	n.finishAfter(time.Duration(20+n.w.rng.IntN(300))*time.Millisecond, p, n.w.now+fetchLimit, done)
@@ -415,7 +415,7 @@ func (n *simNode) fetch(p Promote) bool {
 		if at := o.at.position(); at.Timeline != p.Until.Timeline || at.LSN < p.Until.LSN {
 			continue
 		}
-		sends := o.relayed || o.serves() && o.standby
+		sends := o.relayed || (o.serves() && o.standby)
 		if o != n && o.alive() && sends && n.w.linked(n, o) && n.w.linked(o, n) && o.at.holds(n.at) {
 			n.at, n.walEpoch, n.relayed = o.at, o.walEpoch, true
 			return true
@@ -431,7 +431,7 @@ func (n *simNode) stop(e Epoch, done func(Stopped)) {
 		return
 	}
 	n.promise(e)
-	if n.standby || n.w.chaos && n.w.rng.IntN(6) == 0 {
+	if n.standby || (n.w.chaos && n.w.rng.IntN(6) == 0) {
 		done(Stopped{Epoch: e, Err: "cannot be stopped"})
 		return
 	}
@@ -509,7 +509,8 @@ func (n *simNode) pull() {
 	}
 	if !p.at.holds(n.at) {
 		if n.assignment.Phase == PhaseReady && n.w.rng.IntN(10) == 0 { // pg_rewind, only from a ready primary
-			if n.at = n.at.fork(p.at); n.at.branch == p.at.branch { // it copies the WAL of this timeline too
+			n.at = n.at.fork(p.at)
+			if n.at.branch == p.at.branch { // it copies the WAL of this timeline too
 				n.at = p.at
 			}
 			n.startPostgres(500 * time.Millisecond)
@@ -536,7 +537,7 @@ func (n *simNode) confirm() {
 	if g := n.gate.Set; g.K > 0 {
 		at = n.flushedBy(g)
 	}
-	n.gate.Settled = n.gate.Set.K == 0 || at >= n.gate.Changed && at > 0
+	n.gate.Settled = n.gate.Set.K == 0 || (at >= n.gate.Changed && at > 0)
 	if (n.leased() || n.w.flaw == flawNoLease) && n.gate.Changed > 0 && at > n.acked {
 		n.acked = at
 		n.w.acknowledge(n, place{n.at.branch, at})

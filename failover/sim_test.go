@@ -513,7 +513,7 @@ func (w *world) checkLog(before *State, c Command, after *State) {
 // checkHolds checks that the node has all acknowledged commits, where commits wait for standbys, or
 // where drivers are told so.
 func (w *world) checkHolds(s *State, node, what string) {
-	if s.SyncSet.K == 0 && (s.Phase != PhaseElected || s.Acknowledged() == 0) || s.last().Forced {
+	if (s.SyncSet.K == 0 && (s.Phase != PhaseElected || s.Acknowledged() == 0)) || s.last().Forced {
 		return
 	}
 	for _, a := range w.acked {

@@ -52,7 +52,7 @@ type queue struct{ events []event }
 func (q *queue) Len() int { return len(q.events) }
 func (q *queue) Less(i, j int) bool {
 	a, b := q.events[i], q.events[j]
-	return a.at < b.at || a.at == b.at && a.order < b.order
+	return a.at < b.at || (a.at == b.at && a.order < b.order)
 }
 func (q *queue) Swap(i, j int) { q.events[i], q.events[j] = q.events[j], q.events[i] }
 func (q *queue) Push(x any)    { q.events = append(q.events, x.(event)) }
@@ -97,7 +97,7 @@ func (w *world) linked(from, to *simNode) bool {
 
 // send passes f from one node to another, like a message: possibly late, twice or not at all.
 func (w *world) send(from, to *simNode, f func()) {
-	if !w.linked(from, to) || w.faultyNetwork && w.rng.IntN(40) == 0 {
+	if !w.linked(from, to) || (w.faultyNetwork && w.rng.IntN(40) == 0) {
 		return
 	}
 	times := 1

@@ -244,7 +244,8 @@ func (s *stage) build(line string, founded bool, words []string) {
 	for name, a := range s.nodes {
 		a.Epoch, a.Timeline = 1, 1
 		a.LSN, a.ReplayLSN = 0x5000, 0x5000
-		if a.Primary = name == words[0]; a.Primary {
+		a.Primary = name == words[0]
+		if a.Primary {
 			a.WantsLease = true
 		} else {
 			a.Streaming = a.Postgres == ServerUp

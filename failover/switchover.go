@@ -109,7 +109,7 @@ func (e *Engine) reconnecting(node string) bool {
 // nodes have reported.
 func (e *Engine) successor(to string) (node, why string) {
 	listening := !e.due(e.ledSince.Add(e.silenceLimit()))
-	if listening && (!e.heardRecently(e.state.Primary) || to != "" && !e.heardRecently(to)) {
+	if listening && (!e.heardRecently(e.state.Primary) || (to != "" && !e.heardRecently(to))) {
 		return "", ""
 	}
 	if to != "" {
@@ -129,7 +129,7 @@ func (e *Engine) successor(to string) (node, why string) {
 			continue
 		}
 		if best.Name == "" || m.Priority > best.Priority ||
-			m.Priority == best.Priority && e.peer(m.Name).ReplayLSN > e.peer(best.Name).ReplayLSN {
+			(m.Priority == best.Priority && e.peer(m.Name).ReplayLSN > e.peer(best.Name).ReplayLSN) {
 			best = m
 		}
 	}
@@ -222,7 +222,7 @@ func (e *Engine) electSuccessor() {
 	e.sealOne(to)
 	a, ok := r.sealed[to]
 	if !ok {
-		if e.provenDead(to) || e.due(e.ledSince.Add(e.silenceLimit())) && !e.heardRecently(to) {
+		if e.provenDead(to) || (e.due(e.ledSince.Add(e.silenceLimit())) && !e.heardRecently(to)) {
 			r.giveUpReason = to + " no longer reports"
 			e.keepOldPrimary()
 		}
@@ -245,7 +245,7 @@ func (e *Engine) electSuccessor() {
 // keepOldPrimary elects the old primary again if it is reachable, and starts a failover if not.
 func (e *Engine) keepOldPrimary() {
 	r, s := &e.election, e.state
-	if r.stopped == nil && !e.heardRecently(s.Primary) || e.peer(s.Primary).Lacks != "" {
+	if (r.stopped == nil && !e.heardRecently(s.Primary)) || e.peer(s.Primary).Lacks != "" {
 		r.planned = false
 		e.replacePrimary()
 		return

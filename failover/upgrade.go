@@ -198,7 +198,7 @@ func (s *State) checkUpgrade(c Command) error {
 	switch u := s.Upgrade; {
 	case u.Offline() && (c.Fence != nil || c.Elect != nil):
 		return fmt.Errorf("the upgrade to PostgreSQL %d is under way; helios upgrade rollback ends it", u.To)
-	case u.Open() && (c.Leave == u.Node || c.Join != nil && c.Join.Name == u.Node && c.Join.Witness):
+	case u.Open() && (c.Leave == u.Node || (c.Join != nil && c.Join.Name == u.Node && c.Join.Witness)):
 		return fmt.Errorf("%s is needed for a rollback of the upgrade; finish the upgrade or roll it back first", u.Node)
 	}
 	return nil
@@ -208,7 +208,7 @@ func (s *State) checkUpgrade(c Command) error {
 // not one of an upgrade, so that an ordinary election is due.
 func (e *Engine) conductUpgrade() bool {
 	s, u := e.state, e.state.Upgrade
-	if u.Epoch != s.Epoch || !u.Offline() && u.Stage != UpgradeRolledBack {
+	if u.Epoch != s.Epoch || (!u.Offline() && u.Stage != UpgradeRolledBack) {
 		return false
 	}
 	own := e.peer(u.Node)

@@ -121,7 +121,7 @@ func TestACommitIsNoticedIfItsAnswerArrivesInPieces(t *testing.T) {
 		for _, step := range []struct{ sql, node string }{{"BEGIN", ""}, {insert, "n2"}, {"COMMIT", "n1"}} {
 			s.ok(conn.Conn().PgConn().Exec(ctx, step.sql).Close())
 			var name string
-			if err := s.pool.QueryRow(ctx, where).Scan(&name); err != nil || step.node != "" && name != step.node {
+			if err := s.pool.QueryRow(ctx, where).Scan(&name); err != nil || (step.node != "" && name != step.node) {
 				s.Errorf("after %s, a read ran on %s, %v; want %s", step.sql, name, err, step.node)
 			}
 		}

@@ -93,7 +93,8 @@ func (r *rows) Next() bool {
 	if r.closed {
 		return false
 	}
-	if r.values = r.raw.Next(); r.values == nil {
+	r.values = r.raw.Next()
+	if r.values == nil {
 		r.Close()
 		return false
 	}

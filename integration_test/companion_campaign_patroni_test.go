@@ -230,7 +230,8 @@ func (r *patroniCampaign) awaitRoles(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if r.primary, r.standby, err = r.cluster.Roles(ctx, primary); err == nil && r.primary != primary {
+		r.primary, r.standby, err = r.cluster.Roles(ctx, primary)
+		if err == nil && r.primary != primary {
 			err = fmt.Errorf("the primary is %s, but Patroni reports %s", primary.Name, r.primary.Name)
 		}
 		return err

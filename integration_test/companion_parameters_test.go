@@ -34,7 +34,7 @@ func answered(t testing.TB, do func(context.Context) (*api.Done, error)) (err er
 	t.Helper()
 	await(t, "an answer to the order", func() bool {
 		_, err = do(pgtest.Context(t))
-		return err == nil || errors.Is(err, &api.Error{Code: api.CodeBadRequest}) || errors.Is(err, &api.Error{Code: api.CodeRefused}) && !strings.Contains(err.Error(), "answer")
+		return err == nil || errors.Is(err, &api.Error{Code: api.CodeBadRequest}) || (errors.Is(err, &api.Error{Code: api.CodeRefused}) && !strings.Contains(err.Error(), "answer"))
 	})
 	return err
 }

@@ -87,7 +87,7 @@ func (c *restartCluster) until(id string, ok func(*failover.Restart) bool) (o *f
 		if err != nil {
 			return err
 		}
-		if o = overview.Restart; o == nil || o.ID != id || o.Running() && !ok(o) {
+		if o = overview.Restart; o == nil || o.ID != id || (o.Running() && !ok(o)) {
 			return fmt.Errorf("the restart is %+v", o)
 		}
 		return nil

@@ -195,7 +195,7 @@ func TestTheOnlyPrimaryIsUsedAsSoonAsItIsBack(t *testing.T) {
 			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 			_, err := db.ExecContext(short, "INSERT INTO t VALUES (-1)")
 			tooLate := err == context.DeadlineExceeded //nolint:errorlint // database/sql returns it unwrapped before it calls the driver
-			if err == nil || !tooLate && !helios.SafeToRetry(err) {
+			if err == nil || (!tooLate && !helios.SafeToRetry(err)) {
 				t.Errorf("a write while the port is closed = %v, want SafeToRetry", err)
 			}
 			cancel()

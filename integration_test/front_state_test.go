@@ -21,7 +21,7 @@ import (
 // refused if a pooler may be in transaction mode.
 func checkSessionState(t *testing.T, f front) {
 	t.Helper()
-	if f.pooler == nil || f.pooler.Session && !f.pooler.Old {
+	if f.pooler == nil || (f.pooler.Session && !f.pooler.Old) {
 		useSessions(t, f, wantSuccess)
 		return
 	}

@@ -90,7 +90,7 @@ func (p *pgxClient) outcome(value any, err error) string {
 	if err == nil {
 		return fmt.Sprint(value)
 	}
-	p.parted = p.parted || p.readOnly && (refusedOnReplica(err.Error()) || refusedOnReplica(failure(err)))
+	p.parted = p.parted || (p.readOnly && (refusedOnReplica(err.Error()) || refusedOnReplica(failure(err))))
 	return failure(err)
 }
 

@@ -119,7 +119,8 @@ func endStep(name string, end func(pgx.Tx, context.Context) error) pgxStep {
 	return pgxStep{name, onTx.exists, func(ctx context.Context, p *pgxClient) string {
 		result := p.outcome("ok", end(p.tx(), ctx))
 		p.txs = p.txs[:len(p.txs)-1]
-		if p.readOnly = p.readOnly && len(p.txs) > 0; p.keptEnds && !p.readOnly {
+		p.readOnly = p.readOnly && len(p.txs) > 0
+		if p.keptEnds && !p.readOnly {
 			p.kept = nil
 		}
 		return result

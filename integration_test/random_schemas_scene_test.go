@@ -108,7 +108,7 @@ func (a *author) draw() *scene {
 	}
 	writeTied := len(s.tie) > 0
 	a.drawReads(table)
-	if a.focus.kind == "timing" && !writeTied || s.other && !s.way.other {
+	if (a.focus.kind == "timing" && !writeTied) || (s.other && !s.way.other) {
 		return nil
 	}
 	return s
@@ -140,7 +140,7 @@ func (a *author) drawWrite(low object) bool {
 	for _, link := range a.links("write link", writeLinks) {
 		event := commands[a.random.IntN(3)]
 		ownCommand := strings.Contains(link.base+link.tie, "{write") || strings.Contains(link.base, "{hidden}") || link.gives == "TRUNCATE"
-		if !link.worksWith(event) || !ownCommand && cmp.Or(link.gives, event) != command {
+		if !link.worksWith(event) || (!ownCommand && cmp.Or(link.gives, event) != command) {
 			return false
 		}
 		var fill func(string) string

@@ -70,7 +70,7 @@ func TestReadOnlyTransactionsRunOnFreshReplicas(t *testing.T) {
 				}
 			}
 			t.Logf("FIGURES read-only transactions, %s: on replicas %d of %d right after a write, %d of %d later", name, early, rounds, late, rounds)
-			if tt.replica && late != rounds || !tt.replica && early+late != 0 {
+			if (tt.replica && late != rounds) || (!tt.replica && early+late != 0) {
 				t.Errorf("%d of %d transactions ran on replicas after these had caught up, want all, or none if serializable", late, rounds)
 			}
 		})

@@ -95,7 +95,7 @@ func (s *fakeStandby) run() {
 		if err == nil && e.Kind == replication.KindData {
 			err = s.take(e, buf)
 		}
-		if err == nil && (e.Reply || e.Kind == replication.KindData && !s.quiet) {
+		if err == nil && (e.Reply || (e.Kind == replication.KindData && !s.quiet)) {
 			err = s.sendStatus()
 		}
 		if err != nil {

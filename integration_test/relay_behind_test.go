@@ -137,7 +137,7 @@ func removeWAL(ctx context.Context, t *testing.T, c *pgtest.Cluster, stood wal.L
 	await(t, "the relays to have all WAL", func() bool {
 		return !slices.ContainsFunc(relays, func(r *relayUnderTest) bool {
 			s := r.Status()
-			return s.Head < written || r.cfg.SpoolDir != "" && s.Confirmed.Flush < written
+			return s.Head < written || (r.cfg.SpoolDir != "" && s.Confirmed.Flush < written)
 		})
 	})
 	pgtest.OK(t, c.Configure(ctx, primary, map[string]string{"wal_keep_size": "0", "min_wal_size": "32MB"}))

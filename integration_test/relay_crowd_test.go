@@ -102,7 +102,7 @@ func TestEveryByteIsRightWhenTheBufferWraps(t *testing.T) {
 	var end wal.LSN
 	for flowed := int64(0); flowed < rounds*size+size/3; flowed += step {
 		end = w.flow(step)
-		if flowed >= size && flowed < size+step || flowed >= 2*size && flowed < 2*size+step {
+		if (flowed >= size && flowed < size+step) || (flowed >= 2*size && flowed < 2*size+step) {
 			readers = append(readers, startFakeStandbyAt(t, r.conninfo("late"), fakeBegin, watch))
 		}
 		// Wait until the prompt readers are near the end, so that the buffer still has their next

@@ -39,7 +39,7 @@ func TestAProgramSubscribesToTheRecordsOfARelay(t *testing.T) {
 			}
 			break
 		}
-		if e.Manager == wal.ManagerHeap && e.Operation == "INSERT" || e.Operation == "INSERT+INIT" {
+		if (e.Manager == wal.ManagerHeap && e.Operation == "INSERT") || e.Operation == "INSERT+INIT" {
 			inserts++
 		}
 	}

@@ -46,7 +46,8 @@ func relayUntilEOF(settings string) error {
 	cfg.Name, cfg.BufferSize, cfg.Acknowledge, cfg.SpoolDir = s.Name, s.Buffer, s.Acknowledge, s.Spool
 	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil))
 	var err error
-	if cfg.Source, err = relay.ParseSource(s.Source); err != nil {
+	cfg.Source, err = relay.ParseSource(s.Source)
+	if err != nil {
 		return err
 	}
 	r, err := relay.New(cfg)

@@ -213,7 +213,7 @@ func explain(t *testing.T, known *helios.Cluster, c *pgtest.Cluster) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if route.Class != tt.class || tt.role != "" && route.Role != tt.role || route.Pins != tt.pins || route.Reason == "" {
+		if route.Class != tt.class || (tt.role != "" && route.Role != tt.role) || route.Pins != tt.pins || route.Reason == "" {
 			t.Errorf("%s: Explain(%s) = %+v, want class %s on a %s", name, tt.sql, route, tt.class, tt.role)
 		}
 		if tt.role == "primary" && route.Node != c.Primary().Addr() {
@@ -222,7 +222,7 @@ func explain(t *testing.T, known *helios.Cluster, c *pgtest.Cluster) {
 	}
 	for _, balance := range []router.Balance{router.RoundRobin, router.LeastConns, router.Latency, router.Random} {
 		name, err := known.ReplicaForRead(ctx, balance)
-		if err != nil || name != c.Nodes[1].Addr() && name != c.Nodes[2].Addr() {
+		if err != nil || (name != c.Nodes[1].Addr() && name != c.Nodes[2].Addr()) {
 			t.Errorf("ReplicaForRead(%v) = %q, %v, want one of the replicas", balance, name, err)
 		}
 	}

@@ -159,7 +159,7 @@ func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 				done, err := db.ExecContext(ctx, "INSERT INTO once SELECT 1, $1 FROM pg_sleep(0.5)", name)
 				if err == nil {
 					// The number of rows may be lost, but must not be wrong.
-					if n, err := done.RowsAffected(); err == nil && n != 1 || err != nil && !errors.Is(err, helios.ErrOutcomeUnknown) {
+					if n, err := done.RowsAffected(); (err == nil && n != 1) || (err != nil && !errors.Is(err, helios.ErrOutcomeUnknown)) {
 						t.Errorf("the statement has inserted one row, but reports %d rows, %v", n, err)
 					}
 				}

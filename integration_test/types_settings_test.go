@@ -35,7 +35,7 @@ func TestSettingsOfTheDSNActAsInStdlib(t *testing.T) {
 				d.compare(t, ctx, texts, mode)
 				for _, a := range arguments() {
 					for typ := range strings.FieldsSeq(a.types) {
-						if strings.Contains(a.name, "time") && typ != "text" || typ == "interval" {
+						if (strings.Contains(a.name, "time") && typ != "text") || typ == "interval" {
 							d.sameArgument(t, ctx, typ, a, mode)
 						}
 					}

@@ -196,7 +196,7 @@ func TestEveryOperationHasTheNameThatPgWaldumpUses(t *testing.T) {
 	for number := range 256 {
 		for info := 0; info < 256; info += 16 {
 			m := wal.Manager(number)
-			if known := m <= wal.ManagerLogicalMessage || number >= 128 && major >= 15; !known || m == wal.ManagerXLOG && info == 0x40 {
+			if known := m <= wal.ManagerLogicalMessage || (number >= 128 && major >= 15); !known || (m == wal.ManagerXLOG && info == 0x40) {
 				continue // a SWITCH record would end the segment
 			}
 			log.Append(walfake.Record{Manager: m, Info: uint8(info), Body: walfake.Main(make([]byte, 64))})

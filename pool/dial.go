@@ -63,7 +63,7 @@ func (p *Pool) Warm() {
 // dialLocked starts as many connection attempts as the waiters and MinConns need, within the
 // limits. Call it when the waiters, MinConns or the limits have changed.
 func (p *Pool) dialLocked() {
-	if p.closed || p.pause != nil && p.taken > p.dialing { // during a pause, waiters get one of the open connections
+	if p.closed || (p.pause != nil && p.taken > p.dialing) { // during a pause, waiters get one of the open connections
 		return
 	}
 	need := p.line.length - (p.dialing - p.givenUp)

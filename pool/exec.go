@@ -53,7 +53,7 @@ func (c *Conn) Next(ctx context.Context) (Event, error) {
 			return EventEnd, c.failure(ctx, err)
 		}
 		switch event, found, err := c.receive(kind, body); {
-		case err != nil || found && event == EventEnd:
+		case err != nil || (found && event == EventEnd):
 			return EventEnd, c.ended(ctx, err)
 		case found:
 			return event, nil
@@ -116,7 +116,7 @@ func (c *Conn) failure(ctx context.Context, err error) error {
 	sent := c.describing == nil && // Parse and Describe execute nothing
 		c.wire.sent.Load() != c.call.sentBefore
 	r := &c.call
-	r.Withheld, r.due = r.Withheld || r.due && !r.Unconfirmed, false
+	r.Withheld, r.due = r.Withheld || (r.due && !r.Unconfirmed), false
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		c.Abort(nil) // this also ends write
 	}
@@ -159,7 +159,8 @@ func (c *Conn) keepResults(ctx context.Context) error {
 		most = mostBeforeApart
 	}
 	r.gathered = true
-	if c.in.kept = c.in.kept[:0]; cap(c.in.kept) > keptInbox {
+	c.in.kept = c.in.kept[:0]
+	if cap(c.in.kept) > keptInbox {
 		c.in.kept = nil
 	}
 	for c.owed > 0 && len(c.in.kept) <= most {
@@ -170,7 +171,7 @@ func (c *Conn) keepResults(ctx context.Context) error {
 		described := kind == kindDescription && c.current().kind == stepBatch
 		event, found, err := c.receive(kind, body)
 		switch {
-		case err != nil || found && event == EventEnd:
+		case err != nil || (found && event == EventEnd):
 			if err = c.ended(ctx, err); err != nil {
 				return err
 			}

@@ -123,7 +123,7 @@ func TestCallIsOneRoundTrip(t *testing.T) {
 					if want := map[string]int{"nothing": 0, "a text": 6}[name]; rows != want && (rows != 3 || want == 6) {
 						w.Errorf("%d rows", rows)
 					}
-					if call.HasPosition != call.Check || call.Check && call.Position != w.node.Position().LSN {
+					if call.HasPosition != call.Check || (call.Check && call.Position != w.node.Position().LSN) {
 						w.Errorf("position %v, %v", call.Position, call.HasPosition)
 					}
 					if (call.CommitLSN != 0) != call.Committed || (call.EndTag != "") != (call.End != HelperNone) {
@@ -354,7 +354,7 @@ func TestIdleConnectionHasNoLargeBuffer(t *testing.T) {
 		if call, rows := w.call(func(c *Call) { c.Main = w.prepare("SELECT v FROM large") }); call.Err != nil || rows != 1 {
 			w.Fatalf("%d rows, %v", rows, call.Err)
 		}
-		if len(w.in.buf) > keptInbox || len(w.Row()) > 0 && w.Row()[0] != nil {
+		if len(w.in.buf) > keptInbox || (len(w.Row()) > 0 && w.Row()[0] != nil) {
 			w.Errorf("a buffer of %d bytes and a row of %d columns remain", len(w.in.buf), len(w.Row()))
 		}
 	})

@@ -127,7 +127,8 @@ func (l *limit) checkLocked(now time.Duration) {
 func (l *limit) stopTimer() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closed = true; l.timer != nil {
+	l.closed = true
+	if l.timer != nil {
 		l.timer.Stop()
 	}
 }

@@ -50,7 +50,8 @@ func (s *pgxSide) Read(p []byte) (int, error) {
 		}
 	}
 	n := copy(p, s.rest)
-	if s.rest = s.rest[n:]; len(s.rest) == 0 {
+	s.rest = s.rest[n:]
+	if len(s.rest) == 0 {
 		s.rest = nil // so that the inbox can release a large buffer
 	}
 	return n, nil
@@ -95,7 +96,8 @@ func (s *pgxSide) next() error {
 
 // replay makes pgx receive a message that the driver has read.
 func (s *pgxSide) replay(msg pgproto3.BackendMessage) (err error) {
-	if s.rest, err = msg.Encode(nil); err == nil {
+	s.rest, err = msg.Encode(nil)
+	if err == nil {
 		_, err = s.conn.pg.ReceiveMessage(context.Background())
 	}
 	return err

@@ -19,7 +19,8 @@ func refusalsOf(calls, sessions int, keep bool) (refusals int) {
 		var out outbox
 		p.bind(&out, func() string { return "SELECT 1" })
 		p.complete(&out, 1)
-		if p.missed = !accepts(&out); p.ended(&out) {
+		p.missed = !accepts(&out)
+		if p.ended(&out) {
 			refusals++
 			accepts(&out)
 		}

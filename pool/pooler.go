@@ -26,7 +26,8 @@ func (c *Conn) Pooled() bool { return c.pooled }
 
 // follow makes the connection use the protocol that p requires.
 func (c *Conn) follow(p *front.Path) {
-	if c.path = p; p != nil {
+	c.path = p
+	if p != nil {
 		c.pooled, c.unnamed, c.proof = p.Pooler.Shares, p.Pooler.Unnamed, p.Proof
 	}
 }
@@ -64,7 +65,7 @@ func (c *Conn) sendHeldBack() error {
 
 // reparses reports whether each execution of p must parse it.
 func (c *Conn) reparses(p *Prepared) bool {
-	return p.reparsed || c.pooled && p.desc.Name == "" && p.text == ""
+	return p.reparsed || (c.pooled && p.desc.Name == "" && p.text == "")
 }
 
 // appendParse appends a Parse message for p as the unnamed statement, with the types of its parameters.

@@ -137,7 +137,7 @@ func (c *Conn) takeReady(txStatus byte) bool {
 	for r.at < r.n {
 		kind := r.steps[r.at].kind
 		r.at++
-		r.Answered = r.Answered || r.Completed && !r.CommitApart
+		r.Answered = r.Answered || (r.Completed && !r.CommitApart)
 		if kind >= stepSync {
 			break
 		}
@@ -229,7 +229,7 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 		r.Fatal, r.endReason = true, answer
 	case m.Severity == "FATAL" || m.SeverityUnlocalized == "FATAL":
 		r.Fatal, r.endReason, r.lastWords = true, answer, answer
-		r.unexecuted = at == StageBefore || at == StageMain && atBind
+		r.unexecuted = at == StageBefore || (at == StageMain && atBind)
 	}
 }
 
@@ -344,7 +344,8 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		if len(row) >= 4 && len(row[0]) == 1 {
 			c.call.Recovering = row[0][0] != 0
 			c.oneSnapshot = !bytes.HasPrefix(row[3], []byte("read ")) // read committed, read uncommitted
-			if c.call.HasPosition = true; !c.call.Recovering || row[2] != nil {
+			c.call.HasPosition = true
+			if !c.call.Recovering || row[2] != nil {
 				c.call.Position = binaryLSN(row[1])
 			}
 		}
@@ -371,7 +372,8 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		}
 	case HelperAssign, HelperIdentity:
 		if len(row) == 5 {
-			if c.call.Identity = readIdentity(row); c.proof != front.ByWAL {
+			c.call.Identity = readIdentity(row)
+			if c.proof != front.ByWAL {
 				c.call.Identity.At.Timeline = 0 // a crash cannot be noticed, after which IDs are reused
 			}
 		}
@@ -417,7 +419,8 @@ func (c *Conn) takeCommitMode(setting []byte) CommitMode {
 func (c *Conn) readCommitPosition(row [][]byte) {
 	r, mode := &c.call, c.takeCommitMode(row[2])
 	r.CommitLSN = binaryLSN(row[0])
-	if r.Inserted = r.Relaxed || r.Commit == CommitUnflushed || mode == CommitUnflushed; r.Inserted {
+	r.Inserted = r.Relaxed || r.Commit == CommitUnflushed || mode == CommitUnflushed
+	if r.Inserted {
 		r.CommitLSN = binaryLSN(row[1]).EndOfRecord(r.SegmentSize)
 	}
 	r.CommitTimeline = fileTimeline(row[3])

@@ -7,7 +7,7 @@ func (p *Pool) Retire(user string) {
 		s := &p.slots[i]
 		p.mu.Lock()
 		c := s.conn.Load()
-		meant := s.state() != empty && (user == "" || c != nil && c.user == user)
+		meant := s.state() != empty && (user == "" || (c != nil && c.user == user))
 		if meant {
 			s.retired.Store(true)
 		}

@@ -120,7 +120,8 @@ func (c *Conn) sendAfter(r *Call) {
 	case r.Identify:
 		c.sendStep(r, HelperIdentity)
 	}
-	if r.due = r.CommitApart; r.due {
+	r.due = r.CommitApart
+	if r.due {
 		c.sendSync(r)
 		return
 	}
@@ -308,7 +309,8 @@ func (c *Conn) written() {
 // awaitWriter waits for the goroutine that sends a large batch.
 func (c *Conn) awaitWriter() {
 	c.writer.Wait()
-	if c.writing = false; c.writeErr != nil {
+	c.writing = false
+	if c.writeErr != nil {
 		c.Abort(c.writeErr)
 		c.writeErr = nil
 	}

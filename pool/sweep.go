@@ -13,7 +13,7 @@ const (
 // without a permanent goroutine, and statements do not need the clock.
 func (p *Pool) armLocked() {
 	ages := p.taken > 0 && (p.cfg.MaxIdle > 0 || p.cfg.MaxLifetime > 0)
-	if p.closed || p.timer != nil || !ages && !p.warm {
+	if p.closed || p.timer != nil || (!ages && !p.warm) {
 		return
 	}
 	p.timer = time.AfterFunc(p.sweepEvery(), p.startSweep)
@@ -94,7 +94,7 @@ func (p *Pool) unusedLocked(s *slot, now time.Time) bool {
 		s.seenWord, s.seenAt = word, now
 		return false
 	}
-	if p.cfg.MaxIdle <= 0 || p.warm && (p.taken <= p.cfg.MinConns || p.cfg.MinIdleConns > 0 && p.idleConns() <= p.cfg.MinIdleConns) {
+	if p.cfg.MaxIdle <= 0 || (p.warm && (p.taken <= p.cfg.MinConns || (p.cfg.MinIdleConns > 0 && p.idleConns() <= p.cfg.MinIdleConns))) {
 		return false
 	}
 	return now.Sub(s.seenAt) >= p.cfg.MaxIdle

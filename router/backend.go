@@ -137,7 +137,7 @@ func (b *Backend) weight() int { return max(b.Weight, 1) }
 // avoided reports whether reads avoid the node. The parameter now is the Unix time in ns; if it is 0,
 // HoldOff has no effect. If reads avoid more than half of the nodes, Pick uses avoided nodes too.
 func (b *Backend) avoided(now int64) bool {
-	return b.blocked.Load() || b.holdOff.Load() > now && now != 0
+	return b.blocked.Load() || (b.holdOff.Load() > now && now != 0)
 }
 
 // suits reports whether the node is fresh enough for a read.

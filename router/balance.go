@@ -146,7 +146,7 @@ func (bal Balance) Pick(backends []*Backend, need *Need, seed *uint64) int {
 func (bal Balance) choose(backends []*Backend, need *Need, seed uint64) int {
 	c := choice{backends: backends, need: need, random: seed, turn: seed}
 	best := c.first(bal)
-	if best < 0 || len(backends) == 1 || bal != Latency && c.idle(best) {
+	if best < 0 || len(backends) == 1 || (bal != Latency && c.idle(best)) {
 		return best
 	}
 	other := c.draw(best)
@@ -173,7 +173,7 @@ func (bal Balance) usual(backends []*Backend, need *Need, random uint64) int {
 	}
 	high, _ := bits.Mul64(mix(random+step), uint64(len(backends)))
 	i := int(high)
-	if b := backends[i]; len(backends) > 1 && b.inflight.Load() != 0 || b.blocked.Load() || need.Tried.Has(i) || !b.suits(need) {
+	if b := backends[i]; (len(backends) > 1 && b.inflight.Load() != 0) || b.blocked.Load() || need.Tried.Has(i) || !b.suits(need) {
 		return -1
 	}
 	return i
@@ -203,7 +203,7 @@ func (c *choice) relieve(bal Balance, best int) int {
 		if i++; i == n {
 			i = 0
 		}
-		if c.freer(best, i) == best || bal == Latency && !c.backends[i].sooner(c.backends[best]) || !c.mayRelieve(i) {
+		if c.freer(best, i) == best || (bal == Latency && !c.backends[i].sooner(c.backends[best])) || !c.mayRelieve(i) {
 			continue
 		}
 		if best = i; c.idle(best) {

@@ -12,7 +12,7 @@ func (c *classifier) call() {
 		return
 	}
 	f := c.lookup()
-	if f != nil && (f.effect&takesNumbers != 0 && c.firstArgument().isText(c.scan.src) || c.writesByConfiguration()) {
+	if f != nil && ((f.effect&takesNumbers != 0 && c.firstArgument().isText(c.scan.src)) || c.writesByConfiguration()) {
 		f = nil
 	}
 	switch {
@@ -77,7 +77,7 @@ func (c *classifier) lastArgumentIsTrue() bool {
 // arguments of a function, as in IN ( and VALUES (.
 func (c *classifier) opensList() bool {
 	w := c.cur.word
-	return w >= listWord || w >= softWord && c.softWordOpensList()
+	return w >= listWord || (w >= softWord && c.softWordOpensList())
 }
 
 // softWordOpensList is like opensList, for words that may also name a function. The words before
@@ -90,7 +90,7 @@ func (c *classifier) softWordOpensList() bool {
 	case wordConflict:
 		return prev == wordOn && c.class != Read
 	case wordMaterialized:
-		return prev == wordAs || prev == wordNot && before == wordAs
+		return prev == wordAs || (prev == wordNot && before == wordAs)
 	case wordRollup:
 		return *c.frame()&inGroupBy != 0 &&
 			(prev == wordBy || prev == wordDistinct || prev == wordAll || c.prev.kind == comma)
@@ -140,7 +140,7 @@ func (c *classifier) lookup() *function {
 
 func (c *classifier) headIsCatalog() bool {
 	s := c.text(c.head)
-	return s == `"pg_catalog"` || len(s) == len("pg_catalog") && equalsLower(s, "pg_catalog")
+	return s == `"pg_catalog"` || (len(s) == len("pg_catalog") && equalsLower(s, "pg_catalog"))
 }
 
 // namesNoFunction reports whether the name before a parenthesis is not a function, but a type, a

@@ -198,7 +198,7 @@ func (c *classifier) frame() *frame { return &c.frames[min(c.depth, maxDepth-1)]
 
 func (c *classifier) push() {
 	f := atStart
-	if c.prev.word == wordOperator || c.prev.word == wordOn && c.before.word == wordDistinct {
+	if c.prev.word == wordOperator || (c.prev.word == wordOn && c.before.word == wordDistinct) {
 		f |= thenOperand
 	}
 	if c.prev.word == listWord && equalsUpper(c.text(c.prev), "CAST") {
@@ -288,7 +288,7 @@ func (c *classifier) keyword(start bool) {
 	case wordTable, wordOrder, wordLimit, wordOffset, wordFetch, wordSetOperation:
 		*c.frame() &^= inWith | inGroupBy | inFrom
 	case wordWith:
-		if start || c.verb == wordDeclare && c.prev.word == wordFor {
+		if start || (c.verb == wordDeclare && c.prev.word == wordFor) {
 			*c.frame() |= inWith
 		}
 	case wordInsert, wordUpdate, wordDelete, wordMerge:
@@ -318,7 +318,7 @@ func (c *classifier) modification(start bool) {
 // lock checks for FOR [NO KEY] UPDATE and FOR [KEY] SHARE.
 func (c *classifier) lock() {
 	behindFor := c.prev.word == wordFor ||
-		c.prev.word == wordKey && (c.before.word == wordFor || c.before.word == wordNo)
+		(c.prev.word == wordKey && (c.before.word == wordFor || c.before.word == wordNo))
 	switch {
 	case !behindFor:
 	case c.cur.word == wordUpdate:

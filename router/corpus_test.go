@@ -39,7 +39,8 @@ func corpus(tb testing.TB) []example {
 		case strings.HasPrefix(line, "== "):
 			class, title, _ := strings.Cut(line[len("== "):], ": ")
 			var known bool
-			if current.class, known = classByName[class]; !known {
+			current.class, known = classByName[class]
+			if !known {
 				tb.Fatalf("corpus line %d: unknown class %q", current.line, class)
 			}
 			current.title = title

@@ -84,7 +84,7 @@ func (r *definitionReader) word(yield func(Name) bool) bool {
 	if strings.HasPrefix(strings.TrimLeft(r.text[r.pos:], "\" \t\r\n"), "(") {
 		kind = FunctionName
 	}
-	if w >= listWord || kind == RelationName && !named {
+	if w >= listWord || (kind == RelationName && !named) {
 		return true
 	}
 	exact := r.text[start:r.pos]

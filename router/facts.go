@@ -122,7 +122,7 @@ func (c *classifier) applyFacts() {
 		r.add(OperatorName, "", "::", false)
 	}
 	none := Tables{Generation: c.catalog.generation}
-	all := Footprint{Reads: none, Writes: none, Reveals: r.queries || r.returning && r.looks}
+	all := Footprint{Reads: none, Writes: none, Reveals: r.queries || (r.returning && r.looks)}
 	for _, use := range r.uses {
 		f := c.applyFact(use)
 		if use.Target {
@@ -130,7 +130,7 @@ func (c *classifier) applyFacts() {
 		}
 		all.Reads, all.Writes = all.Reads.Union(f.Use.Reads), all.Writes.Union(f.Use.Writes)
 		all.Derived, all.Sets = all.Derived || f.Use.Derived, all.Sets || f.Use.Sets
-		all.Reveals = all.Reveals || r.returning && (f.Use.Reveals || !use.Target && f.Use.Derived)
+		all.Reveals = all.Reveals || (r.returning && (f.Use.Reveals || (!use.Target && f.Use.Derived)))
 	}
 	if r.other || r.opaque != "" {
 		all = Footprint{Sets: all.Sets}
@@ -149,10 +149,10 @@ func (c *classifier) applyFact(use Use) Fact {
 	switch {
 	case !known:
 		c.s.pending = true
-	case use.Target || c.class >= Write && c.lasting:
+	case use.Target || (c.class >= Write && c.lasting):
 	case use.Kind != FunctionName:
 		c.use(f.verdict())
-		c.s.ByCatalog = c.s.ByCatalog || use.Kind == AttributeName && f.Exists
+		c.s.ByCatalog = c.s.ByCatalog || (use.Kind == AttributeName && f.Exists)
 	case use.Schema == "" && lookupFunction(use.Text, true) != nil: // the application may have a function with this name too
 		c.use(f.verdict())
 		c.s.ByCatalog = c.s.ByCatalog || f.Use.Derived

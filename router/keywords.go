@@ -193,7 +193,7 @@ func lookupWord(src string, start, end int) word {
 		case 0:
 			return noWord
 		case head:
-			if name := keywords.names[slot]; n <= headLength && len(name) == n || equalsUpper(src[start:end], name) {
+			if name := keywords.names[slot]; (n <= headLength && len(name) == n) || equalsUpper(src[start:end], name) {
 				return keywords.words[slot]
 			}
 		}

@@ -144,7 +144,8 @@ func (c *classifier) column(name string) {
 // 32 ahead (SEQ_LOG_VALS in sequence.c), and a standby shows the recorded value.
 func (c *classifier) asksSequence(what uint8) {
 	c.raise(PrimaryRead, "a sequence, by its name or columns: a standby is up to 32 values ahead")
-	if c.sequences |= what; c.sequences == sequenceColumn|sequenceName {
+	c.sequences |= what
+	if c.sequences == sequenceColumn|sequenceName {
 		c.s.PerServer = true
 	}
 }

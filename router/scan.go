@@ -82,7 +82,7 @@ func byteClasses() (t [256]byteClass) {
 	set(classDoubleQuote, `"`)
 	set(classDollar, "$")
 	for b := range t {
-		if b >= 0x80 || b == '_' || 'a' <= b|0x20 && b|0x20 <= 'z' {
+		if b >= 0x80 || b == '_' || ('a' <= b|0x20 && b|0x20 <= 'z') {
 			t[b] = classLetter
 		}
 	}
@@ -351,7 +351,7 @@ func (s *scanner) scanNumber() kind {
 
 // skipDigits skips decimal digits. From PostgreSQL 16 on, single underscores may stand between them.
 func (s *scanner) skipDigits() {
-	for start := s.pos; classes[s.at(0)] == classDigit || s.at(0) == '_' && s.pos > start && classes[s.at(1)] == classDigit; {
+	for start := s.pos; classes[s.at(0)] == classDigit || (s.at(0) == '_' && s.pos > start && classes[s.at(1)] == classDigit); {
 		s.pos++
 	}
 }
@@ -381,7 +381,7 @@ func (s *scanner) skipNonDecimal() bool {
 // scanOperator scans operator characters up to the next comment.
 func (s *scanner) scanOperator() kind {
 	for s.pos++; classes[s.at(0)] == classOperator; s.pos++ {
-		if b, after := s.at(0), s.at(1); b == '-' && after == '-' || b == '/' && after == '*' {
+		if b, after := s.at(0), s.at(1); (b == '-' && after == '-') || (b == '/' && after == '*') {
 			break
 		}
 	}
@@ -421,8 +421,8 @@ func (s *scanner) scanDollar() kind {
 		return constant
 	}
 	n := 1
-	for n == 1 && classes[s.at(n)] == classLetter ||
-		n > 1 && (classes[s.at(n)] == classLetter || classes[s.at(n)] == classDigit) {
+	for (n == 1 && classes[s.at(n)] == classLetter) ||
+		(n > 1 && (classes[s.at(n)] == classLetter || classes[s.at(n)] == classDigit)) {
 		n++
 	}
 	if s.at(n) != '$' {

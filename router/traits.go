@@ -89,18 +89,18 @@ func (s *Statement) findTraits() uint32 {
 	set(EndsWithCommit, s.TxControl && s.endsWithCommit())
 	set(MayCommitEarly, s.mayCommitEarly())
 	set(Savepoint, single && s.hasVerb("SAVEPOINT", "RELEASE"))
-	set(OnlySets, s.EndsWithTx && (s.Verb == "SET" || s.Verb == "SELECT" && !s.hasName("from")))
+	set(OnlySets, s.EndsWithTx && (s.Verb == "SET" || (s.Verb == "SELECT" && !s.hasName("from"))))
 	set(TouchesState, (s.Class == Session || s.SetsLocal) && !s.EndsWithTx)
 	locks := s.UsesState && !s.SetsLocal && s.hasName(lockFunctions...) && !s.without(lockFunctions...).UsesState
 	set(OnlyLocks, locks)
 	set(MayLeaveNoLock, locks && single && s.hasName(lockFunctions[2:]...))
 	set(Opaque, s.isOpaque())
-	set(OutlastsDiscard, s.UsesState && (s.Verb == "LOAD" || s.Count > 1 && s.mentions("load") || s.mentions(lasting...)))
+	set(OutlastsDiscard, s.UsesState && (s.Verb == "LOAD" || (s.Count > 1 && s.mentions("load")) || s.mentions(lasting...)))
 	set(NeedsLaterStatements, s.Count <= 1 && (s.UsesState || s.TxControl) &&
 		(s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET") ||
-			s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary "))))
-	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || s.SetsLocal && s.setsBuiltInParameter())
-	set(MayNotify, all&Opaque != 0 || s.Class >= Write && s.hasName("notify", "pg_notify"))
+			(s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary ")))))
+	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || (s.SetsLocal && s.setsBuiltInParameter()))
+	set(MayNotify, all&Opaque != 0 || (s.Class >= Write && s.hasName("notify", "pg_notify")))
 	set(NeedsSession, s.needsSession())
 	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
 	s.traits.Store(uint32(all))
@@ -217,7 +217,7 @@ func (s *Statement) endsWithCommit() bool {
 			before, last = last, t
 		}
 	}
-	return s.isOneOf(last, "commit", "end") || s.isOneOf(last, "work", "transaction") && s.isOneOf(before, "commit", "end")
+	return s.isOneOf(last, "commit", "end") || (s.isOneOf(last, "work", "transaction") && s.isOneOf(before, "commit", "end"))
 }
 
 func (s *Statement) hasVerb(verbs ...string) bool { return slices.Contains(verbs, s.Verb) }

@@ -61,7 +61,7 @@ func TestTraitsIgnoreCommentsAndStrings(t *testing.T) {
 	} {
 		s := Classify(tt.sql)
 		for trait := EndsWithSession; trait <= NeedsLaterStatements; trait <<= 1 {
-			if got := s.Is(trait); got && tt.lacks&trait != 0 || !got && tt.has&trait != 0 {
+			if got := s.Is(trait); (got && tt.lacks&trait != 0) || (!got && tt.has&trait != 0) {
 				t.Errorf("Classify(%q).Is(%#x) = %t, want %t", tt.sql, trait, got, !got)
 			}
 		}

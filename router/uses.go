@@ -112,7 +112,7 @@ func (r *useReader) push() {
 
 // beginsRelation reports whether a relation may follow the token.
 func (r *useReader) beginsRelation(t token) bool {
-	return (t.kind == comma || t.kind == open) && *r.frame()&inFrom != 0 || r.is(t, "FROM", "JOIN", "TABLE", "ONLY", "USING")
+	return ((t.kind == comma || t.kind == open) && *r.frame()&inFrom != 0) || r.is(t, "FROM", "JOIN", "TABLE", "ONLY", "USING")
 }
 
 // beginsType reports whether cur may begin the type of a column in a column definition list, that of the result
@@ -193,7 +193,7 @@ func (r *useReader) identifier() string {
 // readsOwnSetting reports whether cur begins a call such as current_setting('app.tenant'). Settings with a
 // dot in their name belong to the application, and are the same on all nodes.
 func (r *useReader) readsOwnSetting(schema string) bool {
-	if schema != "" && schema != "pg_catalog" || !r.is(r.cur, "CURRENT_SETTING") {
+	if (schema != "" && schema != "pg_catalog") || !r.is(r.cur, "CURRENT_SETTING") {
 		return false
 	}
 	arguments := r.scan // its position is after the parenthesis
@@ -206,7 +206,7 @@ func (r *useReader) readsOwnSetting(schema string) bool {
 func (r *useReader) keyword() {
 	w := r.cur.word
 	r.command()
-	r.declares = w == wordDeclare || r.declares && w != wordBegin
+	r.declares = w == wordDeclare || (r.declares && w != wordBegin)
 	for _, k := range keywordOperators {
 		if r.is(r.cur, k.keywords...) {
 			for _, operator := range k.operators {

@@ -105,7 +105,7 @@ func (c *classifier) begin(w word) {
 	if w == wordWith {
 		*c.frame() |= inWith
 	}
-	if r.flags&endsWithTx != 0 || w == wordSet && c.next.word == wordLocal {
+	if r.flags&endsWithTx != 0 || (w == wordSet && c.next.word == wordLocal) {
 		c.useTxState(r.verb)
 	} else {
 		c.raise(r.class, r.verb)

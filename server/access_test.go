@@ -52,7 +52,7 @@ func TestOnlyTheNodeItselfReplicatesAsItsStandby(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := a.checkStandby(tt.cert, tt.standby)
-			if tt.refusal == "" && err != nil || tt.refusal != "" && (err == nil || !strings.Contains(err.Error(), tt.refusal)) {
+			if (tt.refusal == "" && err != nil) || (tt.refusal != "" && (err == nil || !strings.Contains(err.Error(), tt.refusal))) {
 				t.Errorf("checkStandby(%s) = %v, want %q", tt.standby, err, tt.refusal)
 			}
 		})

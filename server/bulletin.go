@@ -47,7 +47,7 @@ func (b *board) read() (*topology.Bulletin, time.Time) {
 func (b *board) post(next *topology.Bulletin) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if next.Term < b.newest.Term || next.Term == b.newest.Term && next.Seq < b.newest.Seq {
+	if next.Term < b.newest.Term || (next.Term == b.newest.Term && next.Seq < b.newest.Seq) {
 		return
 	}
 	b.newest, b.at = next, time.Now()

@@ -63,7 +63,7 @@ func (n *fakeNode) Report() failover.Report {
 	}
 	// Like an agent, the node counts as primary from its promotion on, even before an assignment
 	// names it.
-	mine := n.as.Primary.Name == n.name || n.promotedIn > n.as.Epoch || n.promotedIn == n.as.Epoch && n.as.Primary.Name == ""
+	mine := n.as.Primary.Name == n.name || n.promotedIn > n.as.Epoch || (n.promotedIn == n.as.Epoch && n.as.Primary.Name == "")
 	switch {
 	case n.down:
 		r.Postgres, r.GivesBack = failover.ServerDown, mine

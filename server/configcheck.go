@@ -41,7 +41,7 @@ func (w *wiring) check(ctx context.Context) error {
 
 // checkDirectory returns an error if a file is in the place of a directory or of one of its parents.
 func checkDirectory(key, dir string) error {
-	if info, err := os.Stat(dir); err == nil && !info.IsDir() || errors.Is(err, syscall.ENOTDIR) {
+	if info, err := os.Stat(dir); (err == nil && !info.IsDir()) || errors.Is(err, syscall.ENOTDIR) {
 		return fmt.Errorf("%s: %s is a file or lies below one; give a directory", key, dir)
 	}
 	return nil

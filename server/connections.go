@@ -126,7 +126,7 @@ func oldestOfMost(all []*openConn) *openConn {
 	}
 	var oldest *openConn
 	for _, c := range all {
-		if oldest == nil || count[c.host] > count[oldest.host] || count[c.host] == count[oldest.host] && c.since.Before(oldest.since) {
+		if oldest == nil || count[c.host] > count[oldest.host] || (count[c.host] == count[oldest.host] && c.since.Before(oldest.since)) {
 			oldest = c
 		}
 	}

@@ -40,7 +40,7 @@ func TestOrdersOfANewFormatNeedAllMembersToKnowIt(t *testing.T) {
 				}
 				time.Sleep(10 * time.Second)
 				err := leader.requireFormat(t.Context(), failover.FormatOperations, "the order")
-				if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+				if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 					t.Errorf("requireFormat = %v, want %q", err, tt.want)
 				}
 				if _, recorded := leader.State().Formats["w"]; recorded != (tt.want == "") {

@@ -186,7 +186,7 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 	if s.log.State().Epoch == 0 { // another voter could take the leadership from the node that creates the cluster
 		return nil, &api.Error{Code: api.CodeNotYet, Message: "the cluster is being created"}
 	}
-	if m.Name == "" || m.Companion == "" || !m.Witness && m.Postgres == "" {
+	if m.Name == "" || m.Companion == "" || (!m.Witness && m.Postgres == "") {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: "a member needs a name, the address of its companion and the address of its PostgreSQL"}
 	}
 	// Without this check, a companion that cannot be reached would hold the lock for a long time.
@@ -223,7 +223,8 @@ func (s *Server) handleJoin(ctx context.Context, m failover.Member) (*failover.S
 		}
 	}
 	add := s.log.AddVoter
-	if m.NonVoter = !votes; m.NonVoter {
+	m.NonVoter = !votes
+	if m.NonVoter {
 		add = s.log.AddNonvoter
 	}
 	if err := add(ctx, m.Name, m.Companion); err != nil {

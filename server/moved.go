@@ -25,7 +25,7 @@ func (s *Server) locate(ctx context.Context, h hello) {
 			asking, cancel := context.WithTimeout(ctx, dialBudget)
 			there := s.ask(asking, known.Address, hello{})
 			cancel()
-			if there.isOlder() || there.Self.Name == known.Name && there.Run != h.Run {
+			if there.isOlder() || (there.Self.Name == known.Name && there.Run != h.Run) {
 				return
 			}
 		}
@@ -35,7 +35,7 @@ func (s *Server) locate(ctx context.Context, h hello) {
 
 // shareAddress reports whether two members have an address in common.
 func shareAddress(a, b failover.Member) bool {
-	return a.Companion == b.Companion || a.Postgres != "" && a.Postgres == b.Postgres
+	return a.Companion == b.Companion || (a.Postgres != "" && a.Postgres == b.Postgres)
 }
 
 // freeAddresses lets a known member take addresses that the log still has for other members. This
@@ -52,7 +52,7 @@ func (s *Server) freeAddresses(ctx context.Context, m failover.Member) error {
 		if other.Name == m.Name || !shareAddress(other, m) {
 			continue
 		}
-		if there := s.ask(ctx, other.Companion, hello{}); there.isOlder() || there.Self.Name == other.Name && shareAddress(there.Self, m) {
+		if there := s.ask(ctx, other.Companion, hello{}); there.isOlder() || (there.Self.Name == other.Name && shareAddress(there.Self, m)) {
 			continue
 		}
 		if other.Postgres != "" && other.Postgres == m.Postgres {

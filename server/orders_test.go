@@ -36,7 +36,7 @@ func TestANodeThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 			s := &Server{node: n, cfg: Config{Self: failover.Member{Name: "n2"}}}
 			_, err := s.handleReinit(t.Context(), reinitCall{Force: tt.force})
 			refusal, refused := errors.AsType[*api.Error](err)
-			if n.got != tt.want || refused != (tt.want == "") || refused && !strings.Contains(refusal.Hint, "--force n2") {
+			if n.got != tt.want || refused != (tt.want == "") || (refused && !strings.Contains(refusal.Hint, "--force n2")) {
 				t.Errorf("handleReinit = %v, and the node got the order %q; want %q", err, n.got, tt.want)
 			}
 		})

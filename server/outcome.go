@@ -19,7 +19,7 @@ func wrongPrimary(order, to string, before, now *failover.State) error {
 	if to == "" && order == "switchover" && attempt.Planned {
 		to = attempt.To
 	}
-	if now.Primary == to || to == "" && order != "switchover" {
+	if now.Primary == to || (to == "" && order != "switchover") {
 		return nil
 	}
 	return refused("helios history shows each attempt; repeat the order when helios status shows all nodes up",

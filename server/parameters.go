@@ -164,10 +164,12 @@ func (c *configurer) check(ctx context.Context, o api.Order) (change configChang
 		return change, err
 	}
 	state := c.s.log.State()
-	if change.from, err = c.base(ctx, state); err != nil {
+	change.from, err = c.base(ctx, state)
+	if err != nil {
 		return change, err
 	}
-	if change.to, err = patchConfig(change.from, o); err != nil {
+	change.to, err = patchConfig(change.from, o)
+	if err != nil {
 		return change, &api.Error{Code: api.CodeBadRequest, Message: err.Error()}
 	}
 	if change.isEmpty() {
@@ -268,7 +270,7 @@ func (c configChange) steps() []string {
 		}
 	}
 	for i, rule := range c.to.HBA {
-		if old := slices.Index(c.from.HBA, rule); old < 0 || old > i && len(c.to.HBA) >= len(c.from.HBA) {
+		if old := slices.Index(c.from.HBA, rule); old < 0 || (old > i && len(c.to.HBA) >= len(c.from.HBA)) {
 			steps = append(steps, fmt.Sprintf("make rule %d: %s", i+1, pgconfig.ShownRule(rule)))
 		}
 	}

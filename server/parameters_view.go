@@ -56,7 +56,7 @@ func whyNotInEffect(stored failover.PostgresConfig, name string, v nodeconfig.Vi
 		return "not applied: " + v.Left[name], false
 	case s.Source == nodeconfig.SourceCommandLine && s.Value != wanted:
 		return "overridden on " + s.Source, false
-	case s.Pending && (s.Written == wanted || s.Source == companionFile && pgctl.FollowsPrimary(name)):
+	case s.Pending && (s.Written == wanted || (s.Source == companionFile && pgctl.FollowsPrimary(name))):
 		return "waits for a restart", true
 	case s.Written == wanted && v.Failure == "", s.Source == companionFile && s.Value == wanted:
 		return "", false

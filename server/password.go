@@ -155,7 +155,8 @@ func (s *Server) learnPassword(ctx context.Context, m failover.Member) error {
 		return nil // a companion of the first release, whose cluster has no password
 	}
 	if err == nil && place.File != "" {
-		if place.Password, err = readPassword(place.File); err != nil {
+		place.Password, err = readPassword(place.File)
+		if err != nil {
 			err = fmt.Errorf("%w; run all companions as the same user, or use certificates", err)
 		}
 	}

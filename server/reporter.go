@@ -121,7 +121,8 @@ func (r *reporter) answerTimeout() time.Duration {
 // restart of the companion.
 func (s *Server) report() failover.Report {
 	r := s.node.Report()
-	if r.Node = s.cfg.Self.Name; r.Run == 0 { // a witness does not number its reports
+	r.Node = s.cfg.Self.Name
+	if r.Run == 0 { // a witness does not number its reports
 		r.Run, r.Seq = s.run, s.seq.Add(1)
 	}
 	r.Problems = append(r.Problems, s.cfg.hook.Problems()...)

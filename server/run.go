@@ -111,7 +111,8 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 	}
 	c := &companion{}
 	w.bulletin = func() *topology.Bulletin { b, _ := c.server.Bulletin(); return b }
-	if c.port, err = new(net.ListenConfig).Listen(ctx, "tcp", cfg.Listen); err != nil {
+	c.port, err = new(net.ListenConfig).Listen(ctx, "tcp", cfg.Listen)
+	if err != nil {
 		return nil, err
 	}
 	if !cfg.Witness {
@@ -121,7 +122,8 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		restoreModes(cfg, w.log)
 	}
 	listeners := NewListeners(c.port, w.serve, w.log)
-	if c.log, err = w.consensus(listeners.Raft(), timings); err != nil {
+	c.log, err = w.consensus(listeners.Raft(), timings)
+	if err != nil {
 		return nil, errors.Join(err, c.close())
 	}
 	if !c.log.Fresh() {
@@ -265,7 +267,8 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 	if w.serve != nil {
 		wal.Permit, wal.PermitBehind = access{state}.checkStandby, access{state}.checkBehind
 	}
-	if wal.TrustAll = w.cfg.Insecure; wal.TrustAll {
+	wal.TrustAll = w.cfg.Insecure
+	if wal.TrustAll {
 		w.log.Warn("insecure is on: every client that can reach this port can read all data and order a failover", "listen", w.cfg.Listen)
 	}
 	var role string
@@ -283,7 +286,8 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		return agent.Config{}, err
 	}
 	if w.serve == nil {
-		if wal.Users, err = w.passwords.users(password); err != nil {
+		wal.Users, err = w.passwords.users(password)
+		if err != nil {
 			return agent.Config{}, err
 		}
 	}
@@ -374,7 +378,7 @@ func (w *wiring) passParameter() string {
 	file := w.passwords.path
 	creates := len(w.cfg.Join)+len(w.cfg.Peers) == 0 && !w.hasData()
 	if password, err := w.passwords.read(); err == nil && password == "" && !creates && !madeWithPassword(w.cfg.PGData) {
-		if others := os.Getenv("PGPASSFILE"); others != "" || w.hasData() && hasHomePassFile() {
+		if others := os.Getenv("PGPASSFILE"); others != "" || (w.hasData() && hasHomePassFile()) {
 			file = others
 		}
 	}

@@ -356,7 +356,8 @@ func (s *Server) handleAssignment(_ context.Context, as failover.Assignment) (em
 	if as.Node != s.cfg.Self.Name { // leaders of earlier releases send no headerAddressee
 		return empty{}, &api.Error{Code: codeWrongNode, Message: fmt.Sprintf("this is the companion of %s, not of %s: two members have the same address", s.cfg.Self.Name, as.Node)}
 	}
-	if as.Lease = 0; s.isAdmitted() {
+	as.Lease = 0
+	if s.isAdmitted() {
 		s.node.Assign(as, 0)
 	}
 	return empty{}, nil

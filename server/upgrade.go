@@ -45,7 +45,8 @@ func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgr
 		return a, refused("", "%s has no data", s.cfg.Self.Name)
 	}
 	var archive []string // the commands stay here, because they may contain passwords
-	if a.From, a.Programs, archive, err = n.CheckUpgrade(ctx, in.To); err != nil {
+	a.From, a.Programs, archive, err = n.CheckUpgrade(ctx, in.To)
+	if err != nil {
 		return a, refused("", "%s", strings.TrimPrefix(strings.Join(strings.Fields(err.Error()), " "), "pgctl: "+s.cfg.Self.Name+": "))
 	}
 	for _, command := range archive {
@@ -254,7 +255,7 @@ func (s *Server) findsFormerData(ctx context.Context, state *failover.State) boo
 func upgradeHasEffect(before, now failover.Upgrade, o api.Order) bool {
 	switch {
 	case o.Upgrade != nil:
-		return now != before || now.To == o.Upgrade.To && now.Stage != failover.UpgradeRolledBack
+		return now != before || (now.To == o.Upgrade.To && now.Stage != failover.UpgradeRolledBack)
 	case o.FinishUpgrade:
 		return now.Stage == failover.UpgradeFinished
 	default:

@@ -31,7 +31,7 @@ func otherVoters(s *failover.State, name string) []failover.Member {
 // getsVote reports whether a companion that asks to be the member m votes afterwards.
 func getsVote(s *failover.State, m failover.Member) bool {
 	known, ok := s.Member(m.Name)
-	return !m.NonVoter && (ok && !known.NonVoter || len(otherVoters(s, m.Name)) < maxVoters)
+	return !m.NonVoter && ((ok && !known.NonVoter) || len(otherVoters(s, m.Name)) < maxVoters)
 }
 
 // settleVote returns when this member votes as its configuration says, or when ctx ends. The vote is

@@ -63,7 +63,7 @@ func foreign(a, b uint64) bool { return a != 0 && b != 0 && a != b }
 // announce returns the view that follows prev after bulletin b. The parameter at is when b arrived.
 // It returns prev itself if b is about another cluster or an earlier epoch.
 func announce(prev *View, b *Bulletin, at time.Time) *View {
-	if b.Epoch < prev.Told.Epoch || foreign(b.SystemID, prev.SystemID) && b.Replaces != prev.SystemID {
+	if b.Epoch < prev.Told.Epoch || (foreign(b.SystemID, prev.SystemID) && b.Replaces != prev.SystemID) {
 		return prev
 	}
 	nodeOf := Match(prev, b)
@@ -75,7 +75,8 @@ func announce(prev *View, b *Bulletin, at time.Time) *View {
 	if foreign(b.SystemID, prev.Told.SystemID) {
 		from.Told.Timeline = b.Timeline // the timelines of two systems cannot be compared
 	}
-	if from.Told.Replaces = b.Replaces; foreign(b.SystemID, prev.SystemID) {
+	from.Told.Replaces = b.Replaces
+	if foreign(b.SystemID, prev.SystemID) {
 		return announce(nextView(&from, slices.Clone(prev.Nodes)), b, at) // first change to the new system
 	}
 	if b.Timeline == from.Told.Timeline {
@@ -130,7 +131,7 @@ func (v *View) abandoned(b *Bulletin, nodeOf []int) bool {
 	if v.Timeline-b.Timeline > mostAbandoned {
 		return false
 	}
-	later := v.firstTold.Heard && (b.Epoch > v.firstTold.Epoch || b.Epoch == v.firstTold.Epoch && !v.firstTold.Ready)
+	later := v.firstTold.Heard && (b.Epoch > v.firstTold.Epoch || (b.Epoch == v.firstTold.Epoch && !v.firstTold.Ready))
 	for j := range v.Nodes {
 		n := &v.Nodes[j]
 		switch i := slices.Index(nodeOf, j); {
@@ -224,12 +225,12 @@ func (n *Node) updateReported(v *View, b *Bulletin, r *Reported, isPrimary bool,
 	switch n.warnedRun = r.StartedAt; {
 	case r.State == statePastFork:
 		n.warning = cmp.Or(r.Reason, "its companion reports that it has diverged")
-	case !isPrimary && (r.ApplyDelay != "" || r.Role == roleUnknown && n.warning == warningDelayed): // a new leader knows nothing at first
+	case !isPrimary && (r.ApplyDelay != "" || (r.Role == roleUnknown && n.warning == warningDelayed)): // a new leader knows nothing at first
 		n.warning, n.warnedRun = warningDelayed, time.Time{} // a restart does not end the delay
 	default:
 		n.warning = ""
 	}
-	if !n.sameRun(r.StartedAt) || n.State != StateUp && n.State != StateRefused {
+	if !n.sameRun(r.StartedAt) || (n.State != StateUp && n.State != StateRefused) {
 		return
 	}
 	switch {
@@ -267,7 +268,8 @@ func (n *Node) follow(v *View, r *Reported, at time.Time) {
 		n.ReplayLSN, n.replayedAt = r.ReplayLSN, at
 	}
 	n.ReceiveLSN = max(n.ReceiveLSN, r.ReceiveLSN, n.ReplayLSN)
-	if n.timelineRun = r.StartedAt; r.Timeline > n.Timeline {
+	n.timelineRun = r.StartedAt
+	if r.Timeline > n.Timeline {
 		n.Timeline, n.TimelineLSN = r.Timeline, r.ReplayLSN
 	}
 	n.TimelineLSN = max(n.TimelineLSN, r.ReplayLSN)

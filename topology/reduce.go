@@ -168,7 +168,7 @@ func nextView(prev *View, nodes []Node) *View {
 	v.Settled = everyNode(nodes, func(n *Node) bool { return n.State != StateUnknown })
 	var tie bool
 	v.SystemID, tie = electSystemID(prev.SystemID, prev.Told, nodes)
-	v.decided = prev.decided || v.Settled && v.SystemID != 0 && !tie
+	v.decided = prev.decided || (v.Settled && v.SystemID != 0 && !tie)
 	v.contested = v.Settled && tie && !v.decided
 	if v.SystemID == prev.SystemID {
 		v.Timeline, v.History, v.announced, v.firstTold = prev.Timeline, prev.History, prev.announced, prev.firstTold
@@ -236,7 +236,7 @@ func electSystemID(now uint64, told Announcement, nodes []Node) (id uint64, tie 
 		}
 	}
 	for id, n := range votes {
-		tie = tie || id != best && n == votes[best]
+		tie = tie || (id != best && n == votes[best])
 	}
 	return best, tie
 }
@@ -272,7 +272,7 @@ func (v *View) findSplit() bool {
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		silent := n.State == StateDown || n.Role == RoleUnknown
-		claimed := n.split && silent && !n.stopped || n.State == StateUp && n.Role == RolePrimary
+		claimed := (n.split && silent && !n.stopped) || (n.State == StateUp && n.Role == RolePrimary)
 		n.split = false
 		if claimed && n.Timeline == v.Timeline && v.member(n) && v.alias(i) < 0 && v.otherBranch(n) == "" {
 			claims = append(claims, i)

@@ -71,7 +71,7 @@ func (r *Record) parseImage(b *Block, f *fields) error {
 	case f.short: // parseBody returns the error
 	case hole && (b.HoleOffset == 0 || b.HoleLength == 0 || whole):
 		return corrupt(r.LSN, "BKPIMAGE_HAS_HOLE set, but hole offset %d length %d block image length %d", b.HoleOffset, b.HoleLength, b.imageLength)
-	case !hole && (b.HoleOffset != 0 || b.Compression == Uncompressed && !whole):
+	case !hole && (b.HoleOffset != 0 || (b.Compression == Uncompressed && !whole)):
 		return corrupt(r.LSN, "BKPIMAGE_HAS_HOLE not set, but hole offset %d, block image length %d", b.HoleOffset, b.imageLength)
 	case b.Compression != Uncompressed && b.imageLength >= relationBlock:
 		return corrupt(r.LSN, "BKPIMAGE_COMPRESSED set, but block image length %d", b.imageLength)

@@ -298,7 +298,7 @@ func TestReaderReportsEndOfStream(t *testing.T) {
 	} {
 		entries, err := wal.EntriesFrom(tt.stream, begin, begin, 100)
 		_, end := errors.AsType[*wal.EndError](err)
-		if _, want := errors.AsType[*wal.EndError](tt.want); want != end || !want && !errors.Is(err, tt.want) || len(entries) < 1 {
+		if _, want := errors.AsType[*wal.EndError](tt.want); want != end || (!want && !errors.Is(err, tt.want)) || len(entries) < 1 {
 			t.Errorf("%s: %d entries, %v; want %v", name, len(entries), err, tt.want)
 		}
 	}

@@ -55,7 +55,7 @@ func (m Manager) String() string {
 
 // valid reports whether PostgreSQL of this major version can write records of m.
 func (m Manager) valid(version int) bool {
-	return m < builtinManagers || m >= firstCustom && version >= 15
+	return m < builtinManagers || (m >= firstCustom && version >= 15)
 }
 
 // Values of Operation for records that concern the whole WAL or end a transaction.

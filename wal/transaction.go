@@ -45,7 +45,7 @@ func (r *Record) TransactionEnd() (TransactionEnd, bool) {
 	info := r.Info & infoTransactionMask
 	t.Committed = info == infoCommit || info == infoCommitPrepared
 	t.Prepared = info == infoCommitPrepared || info == infoAbortPrepared
-	if r.Manager != ManagerTransaction || !t.Committed && !t.Prepared && info != infoAbort {
+	if r.Manager != ManagerTransaction || (!t.Committed && !t.Prepared && info != infoAbort) {
 		return TransactionEnd{}, false
 	}
 	f := fields{rest: r.Main}

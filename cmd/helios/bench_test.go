@@ -36,7 +36,7 @@ func drivers(t *testing.T, r bench.Report, workload string, clients int) []strin
 			continue
 		}
 		names = append(names, l.Driver)
-		if l.Ops < 5 || l.Turns < 5 || l.Baseline != names[0] || l.Driver == l.Baseline && l.PerSec != nil && l.PerSec.Ratio != 1 {
+		if l.Ops < 5 || l.Turns < 5 || l.Baseline != names[0] || (l.Driver == l.Baseline && l.PerSec != nil && l.PerSec.Ratio != 1) {
 			t.Errorf("%+v, want at least 5 turns, and a ratio to %s", l, names[0])
 		}
 	}
@@ -195,7 +195,7 @@ func TestBenchWAL(t *testing.T) {
 	for _, res := range r.Results {
 		measured[res.Workload] = true
 		for _, f := range res.Figures {
-			if f.Value < 0 || f.Value == 0 && f.Unit != "% of a core" {
+			if f.Value < 0 || (f.Value == 0 && f.Unit != "% of a core") {
 				t.Errorf("%s, %s: %s is %v, want more than 0", res.Workload, res.Path, f.Unit, f.Value)
 			}
 		}

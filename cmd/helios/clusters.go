@@ -82,7 +82,7 @@ func differentClusters(a, b *api.Overview) bool {
 		return slices.ContainsFunc(o.Members, func(m failover.Member) bool { return m.Name == leader.Name })
 	}
 	led := a.Leader.Name != "" && b.Leader.Name != "" && a.Leader != b.Leader
-	return a.Epoch > 0 && b.Epoch > 0 && (a.SystemID != b.SystemID || led && (!knows(a, b.Leader) || !knows(b, a.Leader)))
+	return a.Epoch > 0 && b.Epoch > 0 && (a.SystemID != b.SystemID || (led && (!knows(a, b.Leader) || !knows(b, a.Leader))))
 }
 
 // shareMember reports whether two overviews have a member at the same address.

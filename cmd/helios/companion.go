@@ -117,11 +117,13 @@ func (c *companion) open() error {
 		return cli.Failed(fmt.Errorf("%s: %w", c.name, err), "create a certificate with helios cert, and give its directory with --tls")
 	}
 	if file := cmp.Or(c.tokenFile, os.Getenv("HELIOS_TOKEN_FILE")); file != "" {
-		if c.options.Token, err = config.ReadToken(file); err != nil {
+		c.options.Token, err = config.ReadToken(file)
+		if err != nil {
 			return cli.Failed(fmt.Errorf("%s: %w", c.name, err), "")
 		}
 	}
-	if c.client, err = client.New(c.addresses(), c.options); err != nil {
+	c.client, err = client.New(c.addresses(), c.options)
+	if err != nil {
 		return c.usage("--companion: " + err.Error())
 	}
 	return nil

@@ -53,13 +53,14 @@ type dsnRun struct {
 func (d *dsnRun) run(ctx context.Context, s cli.Streams, args []string) (err error) {
 	kinds := []string{"go", "libpq", "jdbc"}
 	switch {
-	case len(args) > 1 || len(args) == 1 && !slices.Contains(kinds, args[0]):
+	case len(args) > 1 || (len(args) == 1 && !slices.Contains(kinds, args[0])):
 		return d.companion.usage("want one of go, libpq and jdbc, or no argument")
 	case d.sslmode != "" && !slices.Contains(strings.Split(sslModes, " | "), d.sslmode):
 		return d.companion.usage("--sslmode must be one of " + sslModes)
 	}
 	if dir := cmp.Or(d.companion.tls, os.Getenv("HELIOS_TLS")); dir != "" && d.authority == "" {
-		if d.authority, err = filepath.Abs(filepath.Join(dir, "ca.crt")); err != nil {
+		d.authority, err = filepath.Abs(filepath.Join(dir, "ca.crt"))
+		if err != nil {
 			return err
 		}
 	}

@@ -132,7 +132,7 @@ func (c *companion) optionalNode(args []string, byFlag string) (string, error) {
 	switch {
 	case len(args) == 0:
 		return byFlag, nil
-	case len(args) > 1 || byFlag != "" && byFlag != args[0]:
+	case len(args) > 1 || (byFlag != "" && byFlag != args[0]):
 		return "", c.usage("want one node at most")
 	}
 	return args[0], nil
@@ -200,7 +200,7 @@ func maintenanceCommand() cli.Command {
 If it is the primary, run helios switchover first.`,
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {
-			if len(args) != 2 || args[0] != "on" && args[0] != "off" {
+			if len(args) != 2 || (args[0] != "on" && args[0] != "off") {
 				return nil, c.usage("want on or off, and the name of one node")
 			}
 			return c.client.Maintenance(ctx, args[1], args[0] == "on")

@@ -107,7 +107,7 @@ func awaitReports(ctx context.Context, cluster *helios.Cluster) helios.Status {
 	for {
 		status := cluster.Status()
 		of, list := status.Companion, status.Members
-		if (of == nil || of.Heard || of.Reason != "") && (list == nil || !list.HeardAt.IsZero() || list.Reason != "") || ctx.Err() != nil {
+		if ((of == nil || of.Heard || of.Reason != "") && (list == nil || !list.HeardAt.IsZero() || list.Reason != "")) || ctx.Err() != nil {
 			return status
 		}
 		select {

@@ -30,7 +30,7 @@ func addressesOf(nodes []helios.NodeStatus) (all []addressAnswer) {
 		if a := &all[at]; !n.SeenAt.IsZero() {
 			a.Servers++
 			a.Pooler, a.PoolerMode = cmp.Or(a.Pooler, n.Pooler), cmp.Or(a.PoolerMode, n.PoolerMode)
-			if a.Proof == "" || lacksWAL(n.Proof) && a.Proof != "none" {
+			if a.Proof == "" || (lacksWAL(n.Proof) && a.Proof != "none") {
 				a.Proof = n.Proof
 			}
 		}

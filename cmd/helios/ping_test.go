@@ -101,7 +101,7 @@ func TestPingFailsWithoutAPrimary(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := tt.answer.verdict()
-			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 				t.Errorf("verdict() = %v, want %q", err, tt.want)
 			}
 		})

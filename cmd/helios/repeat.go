@@ -31,7 +31,7 @@ func lacksLeader(err error) bool { return errors.Is(err, &api.Error{Code: api.Co
 // been carried out, so only one that has its effect once may be repeated.
 func isUnsettled(err error) bool {
 	refusal, ok := errors.AsType[*api.Error](err)
-	return ok && isTemporary(refusal.Code) || errors.Is(err, client.ErrUnanswered)
+	return (ok && isTemporary(refusal.Code)) || errors.Is(err, client.ErrUnanswered)
 }
 
 // mayPass is like isUnsettled, for the time of an upgrade, in which all companions may be starting again.

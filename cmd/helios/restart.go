@@ -53,7 +53,8 @@ type restartRun struct {
 }
 
 func (r *restartRun) run(ctx context.Context, s cli.Streams, args []string) (err error) {
-	if r.order.Node, err = r.optionalNode(args, ""); err != nil {
+	r.order.Node, err = r.optionalNode(args, "")
+	if err != nil {
 		return err
 	}
 	given := 0

@@ -94,7 +94,7 @@ func FuzzRoute(f *testing.F) {
 				t.Fatalf("run(%q) with %q = %d, %s", args, sql, code, stderr)
 			}
 			for line := range strings.Lines(out) {
-				if !utf8.ValidString(line) || len(args) > 1 && !json.Valid([]byte(line)) {
+				if !utf8.ValidString(line) || (len(args) > 1 && !json.Valid([]byte(line))) {
 					t.Fatalf("run(%q) with %q wrote %q", args, sql, line)
 				}
 			}

@@ -84,7 +84,7 @@ func (r *serverRun) run(ctx context.Context, s cli.Streams, args []string) error
 	defer stop()
 	defer r.attend(running, stop, log, cfg)()
 	err = server.Run(running, cfg, log)
-	if err == nil || running.Err() != nil && errors.Is(err, context.Canceled) {
+	if err == nil || (running.Err() != nil && errors.Is(err, context.Canceled)) {
 		return nil
 	}
 	return cli.Failed(fmt.Errorf("server: %w", err), "")

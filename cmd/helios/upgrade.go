@@ -216,8 +216,8 @@ func (c *companion) followUpgrade(ctx context.Context, w io.Writer, epoch failov
 		}
 		if err == nil && o.Epoch >= epoch { // a companion that has just started applies old entries first
 			p := progressOf(o)
-			served := p.Primary != "" && !p.Upgrade.Offline() && (len(p.Waiting) == 0 || len(p.Waiting) == p.away && time.Since(changed) > upgradePatience)
-			if served || p.Upgrade.Stage == failover.UpgradeFinished && want == failover.UpgradeFinished {
+			served := p.Primary != "" && !p.Upgrade.Offline() && (len(p.Waiting) == 0 || (len(p.Waiting) == p.away && time.Since(changed) > upgradePatience))
+			if served || (p.Upgrade.Stage == failover.UpgradeFinished && want == failover.UpgradeFinished) {
 				return p, nil
 			}
 			for _, line := range append([]string{stageLine(p.Upgrade)}, p.Waiting...) {

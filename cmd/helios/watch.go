@@ -93,7 +93,7 @@ func (w *watchRun) show(out io.Writer, b *topology.Bulletin, now time.Time) erro
 		}
 		return json.NewEncoder(out).Encode(b)
 	}
-	whole := last == nil || w.every > 0 && now.Sub(w.printed) >= w.every
+	whole := last == nil || (w.every > 0 && now.Sub(w.printed) >= w.every)
 	lines := changes(last, b)
 	if whole {
 		w.printed = now

@@ -218,7 +218,7 @@ func (t *transport) hasMajority(servers []raft.Server, self raft.ServerID, term 
 			continue
 		}
 		voters++
-		if a := t.acks[s.ID]; s.ID == self || a.term == term && !a.sent.Before(since) {
+		if a := t.acks[s.ID]; s.ID == self || (a.term == term && !a.sent.Before(since)) {
 			following++
 		}
 	}

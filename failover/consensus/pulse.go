@@ -91,7 +91,7 @@ func (p *pulse) repair(now time.Time) {
 	still := committed == p.committed
 	stuck := still && committed < last
 	back, lost := p.n.transport.needsRepair()
-	broken := back || lost || stuck && p.stuck
+	broken := back || lost || (stuck && p.stuck)
 	p.committed, p.stuck = committed, stuck
 	switch {
 	case last < p.barrierIndex, still && committed > p.announced:

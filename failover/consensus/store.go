@@ -40,7 +40,8 @@ func openStore(dir string, log hclog.Logger) (*store, error) {
 	}
 	s := &store{}
 	var err error
-	if s.lock, err = durable.Lock(filepath.Join(dir, lockName), ErrInUse); err != nil {
+	s.lock, err = durable.Lock(filepath.Join(dir, lockName), ErrInUse)
+	if err != nil {
 		return nil, err
 	}
 	if err := s.open(dir, log); err != nil {
@@ -50,10 +51,12 @@ func openStore(dir string, log hclog.Logger) (*store, error) {
 }
 
 func (s *store) open(dir string, log hclog.Logger) (err error) {
-	if s.bolt, err = openBolt(filepath.Join(dir, logName)); err != nil {
+	s.bolt, err = openBolt(filepath.Join(dir, logName))
+	if err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(dir, logName), err)
 	}
-	if s.logs, err = raft.NewLogCache(cachedEntries, s.bolt); err != nil {
+	s.logs, err = raft.NewLogCache(cachedEntries, s.bolt)
+	if err != nil {
 		return err
 	}
 	s.snapshots, err = raft.NewFileSnapshotStoreWithLogger(dir, snapshotsKept, log)

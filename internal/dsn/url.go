@@ -111,7 +111,7 @@ func parseHost(node string) (host, port string, err error) {
 	}
 	if ok {
 		inner, after, closed := strings.Cut(inner, "]")
-		if !closed || inner == "" || after != "" && after[0] != ':' {
+		if !closed || inner == "" || (after != "" && after[0] != ':') {
 			return "", "", keyError("host", "an IPv6 address is written [::1] or [::1]:5432")
 		}
 		host, port = inner, strings.TrimPrefix(after, ":")

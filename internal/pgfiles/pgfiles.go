@@ -120,7 +120,7 @@ func (f *files) readService() error {
 // nil if the file cannot be read: pgx knows whether that is an error.
 func (f *files) read(key string) ([]byte, error) {
 	name := f.setting(key)
-	if !isFile(name) || key == "sslrootcert" && name == "system" {
+	if !isFile(name) || (key == "sslrootcert" && name == "system") {
 		return nil, nil
 	}
 	content, _ := os.ReadFile(name)
@@ -141,14 +141,16 @@ func (f *files) read(key string) ([]byte, error) {
 // replace sets a parameter to a new file with this text. Of two values, pgx uses the last.
 func (f *files) replace(key string, text []byte) (err error) {
 	if f.dir == "" {
-		if f.dir, err = os.MkdirTemp("", "helios"); err != nil {
+		f.dir, err = os.MkdirTemp("", "helios")
+		if err != nil {
 			return err
 		}
 	}
 	name := filepath.Join(f.dir, key)
 	if strings.HasPrefix(f.conninfo, "postgres://") || strings.HasPrefix(f.conninfo, "postgresql://") {
 		separator := "?"
-		if f.conninfo = strings.TrimRight(f.conninfo, "?&"); strings.Contains(f.conninfo, "?") {
+		f.conninfo = strings.TrimRight(f.conninfo, "?&")
+		if strings.Contains(f.conninfo, "?") {
 			separator = "&"
 		}
 		f.conninfo += separator + key + "=" + url.PathEscape(name)

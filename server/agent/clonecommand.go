@@ -18,7 +18,7 @@ import (
 // then make the same copy for ever.
 func (a *Agent) cloneCommand(ctx context.Context, primary failover.Member) *pgctl.CloneCommand {
 	promised := a.promises.get()
-	if len(a.cfg.CloneCommand) == 0 || promised.CatchUp.LSN != 0 && !promised.CloneWanted && !a.cfg.CloneCommandOnly && a.HasData() {
+	if len(a.cfg.CloneCommand) == 0 || (promised.CatchUp.LSN != 0 && !promised.CloneWanted && !a.cfg.CloneCommandOnly && a.HasData()) {
 		return nil
 	}
 	source := primary

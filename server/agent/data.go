@@ -59,7 +59,8 @@ func (c *cloneStatus) noteData(missing, ours bool, now time.Duration) (due bool)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	due = ours && (c.tidiedAt == 0 || c.missing != missing || now-c.tidiedAt >= tidyInterval)
-	if c.missing = missing; due {
+	c.missing = missing
+	if due {
 		c.tidiedAt = now
 	}
 	return due

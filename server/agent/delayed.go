@@ -99,7 +99,8 @@ func (a *Agent) standInForReceiver(ctx context.Context) {
 			continue
 		}
 		a.changeStandIn(run, func(s *standIn) {
-			if s.err = "its companion cannot store WAL for it: " + firstLine(err); errors.Is(err, standin.ErrDisk) {
+			s.err = "its companion cannot store WAL for it: " + firstLine(err)
+			if errors.Is(err, standin.ErrDisk) {
 				s.end = wal.Position{}
 			}
 		})
@@ -195,7 +196,7 @@ func (a *Agent) rereadWAL(ctx context.Context, p failover.Promote) error {
 	a.mu.Lock()
 	f, done := a.facts, a.process.standIn.reread
 	a.mu.Unlock()
-	if done || f.Delay == "" && !f.Unnoticed {
+	if done || (f.Delay == "" && !f.Unnoticed) {
 		return nil
 	}
 	a.log.InfoContext(ctx, "restarting the delayed replica, so that its promotion includes all of its WAL", "at", f.position())

@@ -71,7 +71,7 @@ func (a *Agent) drain(ctx context.Context) {
 		}
 		// Transactions that began after the refusal write nothing, so they do not count.
 		late, err := a.sessions(ctx, sql, now-since, max(0, now-refused-refusalMargin))
-		return err == nil && late == 0 || a.clock()-refused >= lateLimit, nil
+		return (err == nil && late == 0) || a.clock()-refused >= lateLimit, nil
 	})
 }
 
@@ -88,7 +88,7 @@ func (a *Agent) awaitQuiet(ctx context.Context) {
 		// If this query is slow, the machine is busy, and drivers learn of the fence late too. So a
 		// longer quiet moment is needed.
 		looked := a.clock() - looks
-		if err != nil || busy == 0 && quiet >= 2*looked {
+		if err != nil || (busy == 0 && quiet >= 2*looked) {
 			return true, nil //nolint:nilerr // a server that does not answer is not waited for
 		}
 		quiet = max(quiet, drainQuiet+2*looked)

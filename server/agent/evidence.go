@@ -116,7 +116,7 @@ func (w *walFiles) differsFrom(ctx context.Context, cfg *pgconn.Config, p wal.Po
 	defer client.Close()                                      //nolint:errcheck // it was only read
 	defer context.AfterFunc(ctx, func() { client.Close() })() //nolint:errcheck // ends a read that waits
 	id, err := client.Identify(ctx)
-	if err != nil || id.Timeline == p.Timeline && id.Flush < mine.Start+wal.LSN(len(mine.Data)) {
+	if err != nil || (id.Timeline == p.Timeline && id.Flush < mine.Start+wal.LSN(len(mine.Data))) {
 		return err == nil, err
 	}
 	theirs, err := readWAL(ctx, client, wal.Position{Timeline: p.Timeline, LSN: mine.Start}, len(mine.Data))

@@ -77,10 +77,12 @@ func readFacts(ctx context.Context, conn *pgx.Conn) (facts, error) {
 		}
 		f.Timeline = max(f.Timeline, on)
 	}
-	if f.LSN, err = wal.ParseLSN(lsn); err != nil {
+	f.LSN, err = wal.ParseLSN(lsn)
+	if err != nil {
 		return facts{}, err
 	}
-	if f.Replay, err = wal.ParseLSN(replay); err != nil {
+	f.Replay, err = wal.ParseLSN(replay)
+	if err != nil {
 		return facts{}, err
 	}
 	var signed int64 // bigint has a sign, and the identifier uses all 64 bits

@@ -133,7 +133,7 @@ func (a *Agent) readTransfer(ctx context.Context, conn *pgx.Conn, f *facts, t *t
 		return err
 	}
 	relayed := a.relay.Replicator().Position()
-	if flushed > f.LSN || relayed.Compare(t.relayed) > 0 || t.written != 0 && written > t.written {
+	if flushed > f.LSN || relayed.Compare(t.relayed) > 0 || (t.written != 0 && written > t.written) {
 		t.movedAt = a.clock()
 	}
 	f.LSN, t.written, t.relayed = max(f.LSN, flushed), max(t.written, written), relayed

@@ -151,7 +151,7 @@ func (g *gate) setEpoch(epoch failover.Epoch) {
 func (g *gate) setSyncSet(epoch failover.Epoch, set failover.SyncSet) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if epoch != g.epoch || epoch == 0 || g.hasSet && sameSet(set, g.set) {
+	if epoch != g.epoch || epoch == 0 || (g.hasSet && sameSet(set, g.set)) {
 		return false
 	}
 	// WAL up to here may have been confirmed by the previous set.

@@ -57,7 +57,8 @@ func (c *counts) GateConfirmed(d time.Duration) {
 func (c *counts) Rejoined(method string, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.rejoined = append(c.rejoined, method); d <= 0 {
+	c.rejoined = append(c.rejoined, method)
+	if d <= 0 {
 		panic(fmt.Sprintf("streams again after %v", d))
 	}
 }

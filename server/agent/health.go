@@ -204,7 +204,7 @@ type startupGrace struct {
 // ended reports whether the time limit no longer applies: the server has answered, or has had
 // enough time.
 func (g *startupGrace) ended(answered bool, now time.Duration) bool {
-	if !g.running || g.answered && !answered { // another server was started
+	if !g.running || (g.answered && !answered) { // another server was started
 		g.firstLook, g.running = now, true
 	}
 	g.answered = answered

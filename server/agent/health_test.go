@@ -99,7 +99,7 @@ func TestRequestsForALeaseAreRemembered(t *testing.T) {
 		}
 	}
 	for seq, want := range map[uint64]bool{0: false, 1: false, 136: false, 137: true, 138: false, 199: true, 200: false, 201: false} {
-		if at, got := r.sent(seq); got != want || got && at != 100 {
+		if at, got := r.sent(seq); got != want || (got && at != 100) {
 			t.Errorf("sent(%d) = %v, %v, want %v", seq, at, got, want)
 		}
 	}

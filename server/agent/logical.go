@@ -48,7 +48,7 @@ const (
 // same slot.
 func slotOf(prefix, member string) string {
 	name := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+		if (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9') {
 			return r
 		}
 		return '_'
@@ -302,7 +302,7 @@ func (k *slotKeeper) advance(ctx context.Context, conn *pgx.Conn) error {
 // synchronize makes a standby copy the logical slots of the primary, if there are any.
 func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary failover.Member) error {
 	there, ready, err := k.askPrimary(ctx, primary)
-	if err != nil || !ready && len(there) > 0 { // the primary's companion will soon create the slot for this standby
+	if err != nil || (!ready && len(there) > 0) { // the primary's companion will soon create the slot for this standby
 		return err
 	}
 	if len(there) == 0 {

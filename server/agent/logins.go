@@ -38,7 +38,7 @@ func (a *Agent) watchLogins(ctx context.Context) {
 		a.mu.Lock()
 		version, known := a.condition.config.version, a.process.known
 		a.mu.Unlock()
-		if !known || version == tested && a.clock()-last < every {
+		if !known || (version == tested && a.clock()-last < every) {
 			continue
 		}
 		last, every, tested = a.clock(), loginInterval, version
@@ -58,7 +58,7 @@ func (a *Agent) checkLogins(ctx context.Context) []topology.Problem {
 	var problems []topology.Problem
 	for _, m := range s.Members {
 		own := m.Name == a.cfg.Name
-		if m.Witness || m.Postgres == "" || !own && m.Name != s.Primary && a.cfg.Name != s.Primary {
+		if m.Witness || m.Postgres == "" || (!own && m.Name != s.Primary && a.cfg.Name != s.Primary) {
 			continue
 		}
 		user, refused := a.refusedLogin(ctx, m)

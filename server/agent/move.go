@@ -89,7 +89,7 @@ func (a *Agent) hasMoved(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	settings, err := a.pg.Settings()
-	return a.cfg.Port != 0 && port != a.cfg.Port || settings[listenSetting] != "" && !a.isListed(addresses), err
+	return (a.cfg.Port != 0 && port != a.cfg.Port) || (settings[listenSetting] != "" && !a.isListed(addresses)), err
 }
 
 // stopToMove stops the server in order. The next step starts it again.

@@ -28,7 +28,8 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 		return p, err
 	}
 	a := &Agent{cfg: cfg, pg: pg}
-	if p.Running, err = pg.Adopt(ctx); err != nil {
+	p.Running, err = pg.Adopt(ctx)
+	if err != nil {
 		return p, err
 	}
 	defer pg.Release()

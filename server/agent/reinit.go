@@ -55,7 +55,7 @@ func (a *Agent) CancelReinit() error {
 		return err
 	}
 	ended := a.pg.ForbidClones()
-	needed := !a.HasData() || ended && !ordered
+	needed := !a.HasData() || (ended && !ordered)
 	if !ordered && !ended && !needed {
 		return errors.New("no clone is in progress")
 	}
@@ -192,7 +192,8 @@ func (c *cloneStatus) isHeld() bool {
 func (c *cloneStatus) noteResult(what string, err error, now time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.failure = ""; err != nil && !errors.Is(err, pgctl.ErrCloneCancelled) {
+	c.failure = ""
+	if err != nil && !errors.Is(err, pgctl.ErrCloneCancelled) {
 		c.failure, c.failedAt = what+": "+oneLine(err.Error()), now
 	}
 	if err == nil {

@@ -133,7 +133,8 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 		return opt, a.promises.change(func(p *promise) { p.ForeignWAL = true })
 	}
 	known := a.localData(local)
-	if known.Differs, err = a.compareWAL(ctx, as.Primary, local, opt); err != nil {
+	known.Differs, err = a.compareWAL(ctx, as.Primary, local, opt)
+	if err != nil {
 		return opt, fmt.Errorf("agent: cannot compare the WAL with that of %s: %w", as.Primary.Name, err)
 	}
 	if err := a.promises.change(func(p *promise) { p.ForeignWAL = known.Foreign }); err != nil {
@@ -160,7 +161,7 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 		opt.From = pgctl.Reclone
 	case failover.RejoinQuarantine:
 		order := a.promises.get()
-		if !order.CloneWanted || !order.CloneForced && a.Picture().Ahead || opt.Target == 0 || opt.SystemID == 0 {
+		if !order.CloneWanted || (!order.CloneForced && a.Picture().Ahead) || opt.Target == 0 || opt.SystemID == 0 {
 			return opt, errors.New("agent: the data directory is left alone: " + plan.Reason)
 		}
 		// An operator asked for a new clone. The old data exists nowhere else, so it is kept beside
@@ -173,7 +174,7 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 
 // slowerRung returns the method that takes longer.
 func slowerRung(a, b pgctl.Rung) pgctl.Rung {
-	if a == pgctl.Follow || a == pgctl.Rewind && b == pgctl.Reclone {
+	if a == pgctl.Follow || (a == pgctl.Rewind && b == pgctl.Reclone) {
 		return b
 	}
 	return a
@@ -194,7 +195,7 @@ func (a *Agent) localData(d pgctl.LocalData) failover.LocalData {
 // ready. The cluster may have used the number of that primary's timeline again.
 func (a *Agent) isAstray(p wal.Position) bool {
 	promised := a.promises.get()
-	return promised.ForeignWAL || a.cfg.State != nil && a.cfg.State().Astray(promised.WALEpoch, p)
+	return promised.ForeignWAL || (a.cfg.State != nil && a.cfg.State().Astray(promised.WALEpoch, p))
 }
 
 // unproven reports whether the last WAL was received in an older epoch that never became ready.
@@ -207,7 +208,7 @@ func (a *Agent) unproven(as failover.Assignment) (unproven, behind bool) {
 		return false, false
 	}
 	s := a.cfg.State()
-	behind = s.Epoch < as.Epoch || s.Epoch == as.Epoch && s.Phase != failover.PhaseReady && as.Phase == failover.PhaseReady
+	behind = s.Epoch < as.Epoch || (s.Epoch == as.Epoch && s.Phase != failover.PhaseReady && as.Phase == failover.PhaseReady)
 	for _, t := range s.History {
 		if t.Epoch == taken {
 			return t.Timeline == 0, behind
@@ -240,10 +241,12 @@ func (a *Agent) readHistory(ctx context.Context, m failover.Member, opt *pgctl.R
 		return errors.New("it is still a standby")
 	}
 	opt.Target = id.Timeline
-	if opt.SystemID, err = strconv.ParseUint(id.System, 10, 64); err != nil || id.Timeline == 1 {
+	opt.SystemID, err = strconv.ParseUint(id.System, 10, 64)
+	if err != nil || id.Timeline == 1 {
 		return err
 	}
-	if opt.HistoryFile, err = client.History(ctx, id.Timeline); err != nil {
+	opt.HistoryFile, err = client.History(ctx, id.Timeline)
+	if err != nil {
 		return err
 	}
 	opt.History, err = wal.ParseHistory(id.Timeline, opt.HistoryFile)

@@ -53,7 +53,8 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	if other := a.otherCluster(f.SystemID); other != "" && r.Postgres == failover.ServerUp {
 		r.Postgres, r.Reason = failover.ServerDiverged, other // the server must get no reads of this cluster
 	}
-	if r.GateError = a.process.gateCheck.problem; r.GateError != "" && r.Reason == "" {
+	r.GateError = a.process.gateCheck.problem
+	if r.GateError != "" && r.Reason == "" {
 		r.Reason = r.GateError
 	}
 	if r.Reason == "" && r.Postgres == failover.ServerUp {
@@ -92,7 +93,8 @@ func (a *Agent) addPrimary(r *failover.Report, status relay.Status) {
 
 // addStandby adds what the relay knows about the local standby.
 func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
-	if r.Paused = a.facts.Paused; r.Paused && r.Reason == "" {
+	r.Paused = a.facts.Paused
+	if r.Paused && r.Reason == "" {
 		r.Reason = "replay is paused"
 	}
 	r.ApplyDelay = a.delayLocked()
@@ -197,7 +199,7 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 func (a *Agent) accept(as failover.Assignment) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.assigned && older(as, a.assignment) || as.Epoch < a.promises.get().newest() {
+	if (a.assigned && older(as, a.assignment)) || as.Epoch < a.promises.get().newest() {
 		return false
 	}
 	err := a.promises.change(func(p *promise) {

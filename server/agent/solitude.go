@@ -201,7 +201,8 @@ func (a *Agent) noteIsolation(why string, asked time.Duration) bool {
 	if !a.assigned {
 		why = "" // nothing is stopped before the first assignment
 	}
-	if a.fence.mustStop = why; why != "" {
+	a.fence.mustStop = why
+	if why != "" {
 		notify(a.wake)
 	}
 	return true

@@ -93,7 +93,8 @@ func (a *Agent) compareWAL(ctx context.Context, primary failover.Member, local p
 	}
 	at := local.Position
 	fork, _ := local.Fork(opt.Target, opt.History)
-	if at.LSN = min(at.LSN, fork); at.LSN <= a.files.began(at.Timeline) {
+	at.LSN = min(at.LSN, fork)
+	if at.LSN <= a.files.began(at.Timeline) {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, historyTimeout, fmt.Errorf("no answer within %v", historyTimeout))

@@ -157,7 +157,7 @@ func TestARefusedAdoptionChangesNothing(t *testing.T) {
 			p, err := LookAhead(pgtest.Context(t), cfg, true)
 			pgtest.OK(t, err)
 			if !p.Exists || p.Running == tt.stopped || !slices.ContainsFunc(p.Changes, func(c pgctl.Change) bool { return c.Name == gateSetting && c.Then == gateName }) ||
-				!tt.stopped && !slices.ContainsFunc(p.Problems, func(p pgctl.Problem) bool { return p.Fatal && strings.Contains(p.What+p.Hint, tt.want) }) {
+				(!tt.stopped && !slices.ContainsFunc(p.Problems, func(p pgctl.Problem) bool { return p.Fatal && strings.Contains(p.What+p.Hint, tt.want) })) {
 				t.Errorf("LookAhead = %+v, want the commit gate and a problem with %q", p, tt.want)
 			}
 			if f, err := n.Found(pgtest.Context(t)); err == nil || !strings.Contains(err.Error(), tt.want) {

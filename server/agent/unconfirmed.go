@@ -148,7 +148,7 @@ func (a *Agent) isMarked() bool {
 func (a *Agent) isConfirmed(end wal.LSN) bool {
 	confirmed, _ := a.gate.progress()
 	set := a.syncSet()
-	return confirmed >= end || set.K > 0 && a.gate.standbys.Quorum(set.K, set.Members).Flush >= end
+	return confirmed >= end || (set.K > 0 && a.gate.standbys.Quorum(set.K, set.Members).Flush >= end)
 }
 
 // syncSet returns the standbys that commits wait for. A promotion may begin before its assignment

@@ -44,7 +44,7 @@ func (w *upgradeWork) due(u failover.Upgrade) bool {
 
 // holds reports whether the server must be neither started nor cloned, because its data may be outdated.
 func (w *upgradeWork) holds(u failover.Upgrade) bool {
-	return u.Offline() || u.Stage != failover.UpgradeFinished && w.due(u)
+	return u.Offline() || (u.Stage != failover.UpgradeFinished && w.due(u))
 }
 
 // finish records the result of the node's part, and reports whether that is news.
@@ -52,7 +52,8 @@ func (w *upgradeWork) finish(u failover.Upgrade, err error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	before := w.done
-	if w.done = (failover.UpgradeReport{Stage: u.Stage, Epoch: u.Epoch}); err != nil {
+	w.done = (failover.UpgradeReport{Stage: u.Stage, Epoch: u.Epoch})
+	if err != nil {
 		w.done.Err = oneLine(err.Error())
 	}
 	return w.done != before
@@ -117,7 +118,7 @@ func (a *Agent) followUpgrade(ctx context.Context) error {
 		// which WAL the primary needs.
 		converts := u.Stage == failover.UpgradeConverting
 		cloning := u.Stage == failover.UpgradeFinished && !a.HasData() // the clone needs the former configuration files
-		if !a.upgrade.due(u) || cloning || converts && (a.upgrade.report().Covers(u) || !mayLead) {
+		if !a.upgrade.due(u) || cloning || (converts && (a.upgrade.report().Covers(u) || !mayLead)) {
 			select {
 			case <-a.upgrade.wake:
 			case <-ctx.Done():
@@ -172,7 +173,7 @@ func (a *Agent) convert(ctx context.Context, u failover.Upgrade) error {
 		return err
 	}
 	defer a.unlockServer()
-	if err := a.stopForUpgrade(ctx); err != nil || a.pg.Major() == u.To && a.pg.Former() != "" {
+	if err := a.stopForUpgrade(ctx); err != nil || (a.pg.Major() == u.To && a.pg.Former() != "") {
 		return err
 	}
 	a.mu.Lock()

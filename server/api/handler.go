@@ -161,7 +161,7 @@ type resource struct {
 func (o resource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	method := r.Method
 	get, readable := o.methods[http.MethodGet]
-	if method == http.MethodHead || method == http.MethodOptions && readable && get.probe {
+	if method == http.MethodHead || (method == http.MethodOptions && readable && get.probe) {
 		method = http.MethodGet // net/http drops the body of HEAD, and writeJSON that of OPTIONS
 	}
 	route, ok := o.methods[method]

@@ -174,7 +174,7 @@ func reasonOf(h failover.Transition) string {
 // outcomeOf returns the outcome of h. A switchover that leaves the same primary is aborted, and so
 // is a restart in place or a major upgrade that leaves another one.
 func outcomeOf(h, cause failover.Transition) string {
-	if h.Aborted != "" || cause.Planned && (h.To == h.From) != (cause.InPlace || h.Upgrade) {
+	if h.Aborted != "" || (cause.Planned && (h.To == h.From) != (cause.InPlace || h.Upgrade)) {
 		return "aborted"
 	}
 	return "done"

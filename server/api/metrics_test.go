@@ -105,7 +105,7 @@ func TestMetricsOfAWitnessHaveNoRelay(t *testing.T) {
 	c := apifake.New("n1")
 	c.Change(func(f *apifake.Facts) { f.WAL, f.Bulletin = nil, nil })
 	for series := range scrape(t, api.New(api.Config{Cluster: c})) {
-		if strings.HasPrefix(series, "helios_wal_") || strings.HasPrefix(series, "helios_member_") && !strings.HasPrefix(series, "helios_member_info") {
+		if strings.HasPrefix(series, "helios_wal_") || (strings.HasPrefix(series, "helios_member_") && !strings.HasPrefix(series, "helios_member_info")) {
 			t.Errorf("a witness has the metric %s", series)
 		}
 	}

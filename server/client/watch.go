@@ -100,7 +100,7 @@ func (w *watcher) stream(ctx context.Context, base *url.URL) (bool, error) {
 		}
 		watchdog.Reset(silence)
 		w.received = true
-		if b.Term < w.term || b.Term == w.term && b.Seq < w.seq {
+		if b.Term < w.term || (b.Term == w.term && b.Seq < w.seq) {
 			continue
 		}
 		w.term, w.seq = b.Term, b.Seq

@@ -69,13 +69,13 @@ func (c *Config) derive() {
 // 0.0.0.0:7101. Such a host cannot be advertised.
 func isAnyAddress(host string) bool {
 	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
+	return host == "" || (ip != nil && ip.IsUnspecified())
 }
 
 // isLoopback reports whether only this machine can reach host.
 func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || (ip != nil && ip.IsLoopback())
 }
 
 // Check returns all errors in the settings, each with the name of the setting and a

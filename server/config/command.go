@@ -62,7 +62,7 @@ func checkCloneCommand(words []string) error {
 	switch {
 	case len(words) == 0:
 		return nil
-	case words[0] == "" || strings.Contains(words[0], "/") && !strings.HasPrefix(words[0], "/"):
+	case words[0] == "" || (strings.Contains(words[0], "/") && !strings.HasPrefix(words[0], "/")):
 		return errors.New("begin with the name of a program, or with its absolute path")
 	case !hasDir:
 		return errors.New("it lacks %p, the directory that the program must fill")

@@ -36,7 +36,7 @@ func TestPostgresListensWhereItMust(t *testing.T) {
 		"with a quote":       {Config{PostgresListen: []string{"db1'"}}, ""},
 	} {
 		got, err := tt.config.ListenAddresses(), tt.config.checkPostgresListen()
-		if (err != nil) != (tt.want == "") || err == nil && got != tt.want {
+		if (err != nil) != (tt.want == "") || (err == nil && got != tt.want) {
 			t.Errorf("%s: ListenAddresses = %q with the error %v, want %q", name, got, err, tt.want)
 		}
 	}

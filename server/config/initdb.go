@@ -20,7 +20,7 @@ var initdbOptions = []string{
 func (c *Config) checkInitdb() error {
 	for option := range strings.FieldsSeq(c.InitdbOptions) {
 		name := option[:cmp.Or(strings.Index(option, "=")+1, len(option))] // with its equals sign
-		if !slices.Contains(initdbOptions, name) || name == option && strings.HasSuffix(name, "=") {
+		if !slices.Contains(initdbOptions, name) || (name == option && strings.HasSuffix(name, "=")) {
 			return fmt.Errorf("initdb_options: %q is not permitted; separate options by spaces, and write them as in --locale=en_US.UTF-8; permitted are %s",
 				option, strings.Join(initdbOptions, " "))
 		}

@@ -181,7 +181,7 @@ func voters(p *picture) []Finding {
 		}
 	}
 	switch {
-	case n == 0 || n%2 == 1 && n > 1:
+	case n == 0 || (n%2 == 1 && n > 1):
 		return nil
 	case n == 1:
 		return []Finding{{

@@ -84,7 +84,7 @@ func jump(c *companionAnswer) (by time.Duration, is bool) {
 func disks(p *picture) []Finding {
 	var found []Finding
 	for _, d := range p.Local.Disks {
-		if d.Total == 0 || d.Free >= minFreeBytes && d.Free >= d.Total/100*minFreePercent || p.isDiskReported(d.Dir) {
+		if d.Total == 0 || (d.Free >= minFreeBytes && d.Free >= d.Total/100*minFreePercent) || p.isDiskReported(d.Dir) {
 			continue
 		}
 		found = append(found, Finding{

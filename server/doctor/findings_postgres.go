@@ -163,7 +163,7 @@ func localServer(p *picture) []Finding {
 	for _, problem := range p.Local.Problems {
 		told := false
 		for start, code := range sameFinding {
-			told = told || known[code] && strings.HasPrefix(problem.What, start)
+			told = told || (known[code] && strings.HasPrefix(problem.What, start))
 		}
 		if told {
 			continue

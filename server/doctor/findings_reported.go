@@ -69,7 +69,7 @@ func reported(p *picture) []Finding {
 // explains reports whether the check reported() already gives the reason of a node.
 func explains(n topology.Reported) bool {
 	return n.Reason != "" && slices.ContainsFunc(n.Problems, func(p topology.Problem) bool {
-		return p.What == n.Reason || p.Code == "config_file" && isConfigError(n.Reason)
+		return p.What == n.Reason || (p.Code == "config_file" && isConfigError(n.Reason))
 	})
 }
 

@@ -272,7 +272,7 @@ func (a *asker) replicaTimeline(r *reader, replay wal.LSN) (wal.Timeline, wal.LS
 	if !a.noControl {
 		for col := colRecoveryEndTimeline; col < allColumns; col += 2 {
 			p := wal.Position{Timeline: wal.Timeline(r.number(col)), LSN: r.lsn(col + 1)}
-			if p.Timeline > best.Timeline || p.Timeline == best.Timeline && p.LSN > best.LSN {
+			if p.Timeline > best.Timeline || (p.Timeline == best.Timeline && p.LSN > best.LSN) {
 				best = p
 			}
 		}

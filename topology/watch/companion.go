@@ -356,9 +356,9 @@ func (l *Listener) handle(line []byte, companion string) (bool, error) {
 func (l *Listener) accept(b *topology.Bulletin, companion string, at time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	older := b.Term < l.term || b.Term == l.term && b.Seq < l.seq || b.Epoch < l.epoch
+	older := b.Term < l.term || (b.Term == l.term && b.Seq < l.seq) || b.Epoch < l.epoch
 	repeated := b.Term == l.term && b.Seq == l.seq && l.seq != 0
-	if older || repeated && youngest(b) > l.silence() {
+	if older || (repeated && youngest(b) > l.silence()) {
 		l.status.Stale++
 		return false
 	}

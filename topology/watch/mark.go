@@ -51,7 +51,7 @@ func (m *marks) needed(v *topology.View) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, seeking := range m.wanted {
-		if i := v.Index(name); i < 0 || !unproven(v, i) && time.Now().After(seeking) {
+		if i := v.Index(name); i < 0 || (!unproven(v, i) && time.Now().After(seeking)) {
 			delete(m.wanted, name)
 		}
 	}
@@ -108,7 +108,7 @@ func (w *watcher) tendMark(ctx context.Context) {
 	defer cancel()
 	stop := w.asker.closeAfter(limited)
 	err := step()
-	if _, refused := errors.AsType[*pgconn.PgError](err); !stop() || err != nil && !refused {
+	if _, refused := errors.AsType[*pgconn.PgError](err); !stop() || (err != nil && !refused) {
 		w.hangUp()
 	}
 }

@@ -287,7 +287,8 @@ func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectF
 	}
 	w.asker.applyMark(&o)
 	closed := ctx.Err() != nil // the end of the context has closed the socket
-	if o.Node = w.node; w.Answered != nil {
+	o.Node = w.node
+	if w.Answered != nil {
 		begun := time.Now()
 		err = w.Answered(w.asker.conn, &o)
 		o.RTT += time.Since(begun) // the board computes from it when the probe was sent

@@ -179,7 +179,7 @@ func (r *Relay) await(sources []*pgconn.Config, answers <-chan answer) []answer 
 				waiting--
 			}
 			have := r.branch.Load()
-			found = found || a.c != nil && have != nil && a.c.id.Timeline >= have.timeline()
+			found = found || (a.c != nil && have != nil && a.c.id.Timeline >= have.timeline())
 		case <-grace:
 			return all
 		}
@@ -192,7 +192,7 @@ func (r *Relay) noteUnresponsive(sources []*pgconn.Config, all []answer) {
 	r.unresponsive = make(map[string]bool)
 	for _, a := range all {
 		timeout, ok := errors.AsType[net.Error](a.err)
-		late := ok && timeout.Timeout() || errors.Is(a.err, context.DeadlineExceeded) || errors.Is(a.err, context.Canceled)
+		late := (ok && timeout.Timeout()) || errors.Is(a.err, context.DeadlineExceeded) || errors.Is(a.err, context.Canceled)
 		if late {
 			r.unresponsive[addr(sources[a.rank])] = true
 		}

@@ -37,7 +37,8 @@ func (p *pacer) wait(ctx context.Context, alive func()) {
 		if at != last {
 			last, moved = at, time.Now()
 		}
-		if p.next = at + size - paceMargin; head < p.next {
+		p.next = at + size - paceMargin
+		if head < p.next {
 			return
 		}
 		if at < p.r.buffer.Tail() || !p.helps(name) || time.Since(moved) >= paceLimit || wait.For(ctx, paceInterval) != nil {
@@ -56,7 +57,7 @@ func (p *pacer) helps(name string) bool {
 		return false
 	}
 	// The owner of WALDir subscribes only as a standby, and then no commit waits for the gate.
-	return cfg.WALOwner != "" && name == cfg.WALOwner || cfg.WALDir == "" && cfg.Gate == nil
+	return (cfg.WALOwner != "" && name == cfg.WALOwner) || (cfg.WALDir == "" && cfg.Gate == nil)
 }
 
 // fastest returns the connected subscriber that has been sent the most WAL, and the end of that WAL; 0 if

@@ -21,7 +21,7 @@ func TestPlainFramesHaveTheBatchSizeAndEndAtPages(t *testing.T) {
 		if want := from + wal.LSN(len(got)); err != nil || h.start != want || h.timeline != 2 {
 			t.Fatalf("read() = %+v, %v; want a frame of timeline 2 at %s", h, err, want)
 		}
-		if end := h.start + wal.LSN(len(part)); len(part) > batch || in.Len() > 0 && end%pageSize != 0 {
+		if end := h.start + wal.LSN(len(part)); len(part) > batch || (in.Len() > 0 && end%pageSize != 0) {
 			t.Errorf("a frame of %d bytes ends at %s, want at most %d bytes and the end of a page", len(part), end, batch)
 		}
 		got = append(got, part...)

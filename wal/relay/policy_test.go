@@ -130,7 +130,7 @@ func TestQuorumIsTheKthHighestPosition(t *testing.T) {
 					more++
 				}
 			}
-			if position(got) != 0 && have < k || more >= k {
+			if (position(got) != 0 && have < k) || more >= k {
 				t.Fatalf("quorum(%d) of %+v = %+v: %s was reached by %d and passed by %d", k, of, got, what, have, more)
 			}
 		}

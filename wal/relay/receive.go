@@ -239,7 +239,7 @@ func (in *receiver) awaitConfirmation(ctx context.Context) bool {
 	done := func() bool {
 		c := in.confirmed()
 		// If no flush position was reported, the written one counts (WalSndDone).
-		return c.Flush == head || c.Flush == 0 && c.Write == head
+		return c.Flush == head || (c.Flush == 0 && c.Write == head)
 	}
 	if done() {
 		return true

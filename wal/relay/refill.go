@@ -66,7 +66,7 @@ const codeGone = "58P01"
 // Do not call gone for the errors of other commands: they use codeGone for other missing files too.
 func gone(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok || pgErr.Code != codeGone && pgErr.Routine != "CheckXLogRemoved" {
+	if !ok || (pgErr.Code != codeGone && pgErr.Routine != "CheckXLogRemoved") {
 		return err
 	}
 	return fmt.Errorf("%w: %w", errGone, err)
@@ -115,7 +115,8 @@ func (f *refill) take(at wal.LSN, size int) error {
 			return err
 		}
 		data := f.buf[:min(uint64(n), at.Behind(f.end()))]
-		if f.ahead = len(data) < n; len(data) == 0 {
+		f.ahead = len(data) < n
+		if len(data) == 0 {
 			return nil
 		}
 		if err := f.r.spool.Write(at, data); err != nil {

@@ -273,7 +273,7 @@ func (r *Replicator) Position() wal.Position {
 func (r *Replicator) countingLocked(p Policy) []Confirmation {
 	latest := make(map[string]*Subscriber, len(r.subs))
 	for _, s := range r.subs {
-		if s.timeline == 0 || s.timeline != r.timeline || !p.counts(s.name) || s.relay && len(p.Names) == 0 {
+		if s.timeline == 0 || s.timeline != r.timeline || !p.counts(s.name) || (s.relay && len(p.Names) == 0) {
 			continue
 		}
 		if old := latest[sameName(s.name)]; old == nil || old.serial < s.serial {

@@ -96,7 +96,8 @@ func (s *slots) leave(session uint32) {
 		if x.user != session {
 			continue
 		}
-		if x.user = 0; x.temporary {
+		x.user = 0
+		if x.temporary {
 			delete(s.of, name)
 		}
 	}

@@ -84,7 +84,7 @@ func (h *compressionChooser) measure(took time.Duration, now time.Time) {
 		h.pace = took
 	}
 	h.slow = slower && !again
-	tryOther := h.raw || h.onWire >= trialDelay && float64(h.encoding) >= encoderShare*float64(took)
+	tryOther := h.raw || (h.onWire >= trialDelay && float64(h.encoding) >= encoderShare*float64(took))
 	if tryOther && !h.slow && (h.left <= 0 || again) {
 		h.start(true, now)
 		h.left, h.gap = h.gap, min(2*h.gap, maxTrialGap)

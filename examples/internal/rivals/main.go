@@ -58,7 +58,8 @@ type row struct {
 func (b *bench) run() (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if b.cluster, err = pgtest.Start(ctx, pgtest.Options{Replicas: 1}); err != nil {
+	b.cluster, err = pgtest.Start(ctx, pgtest.Options{Replicas: 1})
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, b.cluster.Close()) }()

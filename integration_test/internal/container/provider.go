@@ -70,7 +70,7 @@ func listenAddr(ctx context.Context) (all netip.Addr, err error) {
 	if err = errors.Join(err, docker.Close()); err != nil {
 		return all, err
 	}
-	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
+	if ip, err := netip.ParseAddr(host); host == "localhost" || (err == nil && ip.IsLoopback()) {
 		return netip.MustParseAddr("127.0.0.1"), nil
 	}
 	return all, nil

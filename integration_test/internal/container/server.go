@@ -97,7 +97,8 @@ func (s *server) create(ctx context.Context, upstream pgtest.Server) error {
 	if err != nil {
 		return err
 	}
-	if s.host, err = box.Host(ctx); err != nil {
+	s.host, err = box.Host(ctx)
+	if err != nil {
 		return err
 	}
 	return s.await(ctx)

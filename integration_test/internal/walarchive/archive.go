@@ -66,7 +66,8 @@ func (a *Archive) Resume() error { return os.RemoveAll(a.path("stall")) }
 
 // Backup takes the base backup from the primary at conninfo.
 func (a *Archive) Backup(ctx context.Context, conninfo string) (err error) {
-	if a.backup, err = pgctl.New(pgctl.Config{Dir: a.path("backup")}); err != nil {
+	a.backup, err = pgctl.New(pgctl.Config{Dir: a.path("backup")})
+	if err != nil {
 		return err
 	}
 	if err := a.backup.CloneFrom(ctx, conninfo); err != nil {

@@ -72,7 +72,8 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, os.ErrDeadlineExceeded
 		case c.at < len(out) && (c.ready.IsZero() || passed(c.ready)):
 			n := copy(b, out[c.at:])
-			if c.at += n; c.at == len(out) {
+			c.at += n
+			if c.at == len(out) {
 				c.session.out, c.at = out[:0], 0
 			}
 			return n, nil

@@ -84,7 +84,8 @@ func compileOne(sql string) *statement {
 		st.verb = "SET" // the driver asks the catalog, which is empty
 	}
 	var known bool
-	if st.kind, known = kinds[st.verb]; !known {
+	st.kind, known = kinds[st.verb]
+	if !known {
 		st.unknown = "pgcanned does not know the statement " + sql
 		return st
 	}

@@ -29,7 +29,7 @@ func TestWrongResultsAreErrors(t *testing.T) {
 		"the count":      {checkCount(1, 1), ""},
 		"no row touched": {checkCount(0, 1), "0 rows, want 1"},
 	} {
-		if got := tt.err; (got == nil) != (tt.want == "") || got != nil && !strings.Contains(got.Error(), tt.want) {
+		if got := tt.err; (got == nil) != (tt.want == "") || (got != nil && !strings.Contains(got.Error(), tt.want)) {
 			t.Errorf("%s: %v, want %q", name, got, tt.want)
 		}
 	}

@@ -194,7 +194,8 @@ func (v *visit) order(ctx context.Context, tx Statements, left map[int64]int64) 
 	if n == 0 {
 		lines, cents = []line{{product: v.item, quantity: 1}}, price(v.item)
 	}
-	if v.lastOrder, err = returning(ctx, tx, `INSERT INTO orders (user_id, cents) VALUES ($1, $2) RETURNING id`, v.id, cents); err != nil {
+	v.lastOrder, err = returning(ctx, tx, `INSERT INTO orders (user_id, cents) VALUES ($1, $2) RETURNING id`, v.id, cents)
+	if err != nil {
 		return err
 	}
 	for _, l := range lines {

@@ -89,11 +89,13 @@ func (u *catchup) miss(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if u.from, u.to, err = u.b.grow(ctx, u.primary, u.size); err != nil {
+	u.from, u.to, err = u.b.grow(ctx, u.primary, u.size)
+	if err != nil {
 		return err
 	}
 	u.from &^= wal.PageSize - 1
-	if u.records, err = recordsOf(ctx, u.primary); err != nil {
+	u.records, err = recordsOf(ctx, u.primary)
+	if err != nil {
 		return err
 	}
 	u.records -= before

@@ -29,7 +29,8 @@ const chainBuffer = 128 << 20
 func startChain(ctx context.Context, name string, primary *pgtest.Node, count int, o drainOpen) (*chain, error) {
 	return startChainTo(ctx, name, primary, count, func(c *chain) (err error) {
 		o.Source, o.Count = c.source(), 1
-		if c.client, err = startDrain(ctx, o); err != nil {
+		c.client, err = startDrain(ctx, o)
+		if err != nil {
 			return err
 		}
 		return c.client.start(ctx)

@@ -107,7 +107,8 @@ func startChild(name, as string, env ...string) (*child, error) {
 	c.cmd.Stderr = c.said
 	// Ctrl-C must not reach the child. This process cleans up first, and then stops the child.
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if c.in, err = c.cmd.StdinPipe(); err != nil {
+	c.in, err = c.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	out, err := c.cmd.StdoutPipe()

@@ -96,7 +96,8 @@ func (d *drainRole) open(ctx context.Context, o drainOpen) error {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			c := &drainClient{open: o, buf: make([]byte, min(largest, max(total/o.Count, 4<<10)))}
-			if c.Client, errs[i] = replication.Connect(ctx, cfg); errs[i] != nil {
+			c.Client, errs[i] = replication.Connect(ctx, cfg)
+			if errs[i] != nil {
 				return
 			}
 			d.clients[i] = c

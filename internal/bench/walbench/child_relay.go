@@ -55,20 +55,23 @@ const forever = 12 * time.Hour
 func (r *relayRole) start(ctx context.Context, want relayRequest) error {
 	cfg := relay.DefaultConfig()
 	var err error
-	if cfg.Source, err = relay.ParseSource(want.Source); err != nil {
+	cfg.Source, err = relay.ParseSource(want.Source)
+	if err != nil {
 		return err
 	}
 	cfg.Name, cfg.BufferSize, cfg.Compression, cfg.Zstd = want.Name, want.Buffer, !want.Raw, r.zstd
 	cfg.SenderTimeout, cfg.SourceTimeout = forever, forever
 	cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	if r.relay, err = relay.New(cfg); err != nil {
+	r.relay, err = relay.New(cfg)
+	if err != nil {
 		return err
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", want.Listen)
 	if err != nil {
 		return err
 	}
-	if r.profile, err = startProfile(want.Name); err != nil {
+	r.profile, err = startProfile(want.Name)
+	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
 	ctx, r.stop = context.WithCancel(ctx)

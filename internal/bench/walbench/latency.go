@@ -60,7 +60,8 @@ func (b *bench) compareLanes(ctx context.Context, of string, standbys bool, do f
 		}
 		l.all = append(l.all, one)
 	}
-	if l.writer, err = c.Primary().Connect(ctx); err != nil {
+	l.writer, err = c.Primary().Connect(ctx)
+	if err != nil {
 		return err
 	}
 	return l.measure(ctx, of, do)

@@ -83,7 +83,7 @@ type rowBench struct {
 
 // link connects the standby through the given path.
 func (w *rowBench) link(ctx context.Context, how string) error {
-	if w.how == how || w.how == "" && how == pathDirect {
+	if w.how == how || (w.how == "" && how == pathDirect) {
 		w.how = how
 		return nil
 	}

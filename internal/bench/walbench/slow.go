@@ -46,7 +46,8 @@ func (b *bench) slow(ctx context.Context) (err error) {
 		return err
 	}
 	far := *near
-	if far.port, err = portOf(link.Addr()); err != nil {
+	far.port, err = portOf(link.Addr())
+	if err != nil {
 		return err
 	}
 	for _, k := range kinds {

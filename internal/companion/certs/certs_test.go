@@ -90,7 +90,7 @@ func TestOnlyCertificatesOfTheClusterAreAccepted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			seen, err := handshake(tt.server, tt.client)
-			if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
+			if (tt.want == "" && err != nil) || (tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want))) {
 				t.Fatalf("the client's error is %v, want %q", err, tt.want)
 			}
 			if tt.want != "" {
@@ -282,7 +282,7 @@ func TestShowReportsProblems(t *testing.T) {
 			if err != nil || len(infos) != 2 {
 				t.Fatalf("Show = %+v, %v, want two", infos, err)
 			}
-			if got := infos[1].Problem; tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
+			if got := infos[1].Problem; (tt.want == "" && got != "") || !strings.Contains(got, tt.want) {
 				t.Errorf("the problem is %q, want %q", got, tt.want)
 			}
 		})

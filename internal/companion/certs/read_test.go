@@ -17,7 +17,7 @@ func TestOnlyFilesThatPostgreSQLWouldMisreadAreRefused(t *testing.T) {
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := checkForPostgres(file); (err == nil) != (want == "") || err != nil && !strings.HasPrefix(err.Error(), file+" "+want) {
+		if err := checkForPostgres(file); (err == nil) != (want == "") || (err != nil && !strings.HasPrefix(err.Error(), file+" "+want)) {
 			t.Errorf("checkForPostgres of %q: %v, want %q", content, err, want)
 		}
 	}

@@ -66,7 +66,8 @@ func (s *server) perform(ctx context.Context, what task, o Orders) (done bool, e
 // find looks for the running server.
 func (s *server) find(ctx context.Context) (running bool, err error) {
 	if s.postgres == nil {
-		if s.postgres, err = pgctl.New(s.cfg); err != nil {
+		s.postgres, err = pgctl.New(s.cfg)
+		if err != nil {
 			return false, err
 		}
 	}
@@ -87,7 +88,7 @@ func (s *server) releaseIfEnding(ctx context.Context) error {
 		return nil
 	}
 	running, err := s.find(ctx)
-	if err != nil || running && s.postgres.Status() != "stopping" {
+	if err != nil || (running && s.postgres.Status() != "stopping") {
 		return err
 	}
 	if running {

@@ -60,7 +60,7 @@ func (i *Instance) segmentsBetween(fork, end wal.LSN, size wal.SegmentSize) ([]s
 	var found []string
 	for _, e := range entries {
 		_, begin, err := size.Parse(strings.TrimSuffix(e.Name(), ".partial"))
-		if err == nil && size.End(begin) > fork && begin <= end || strings.HasSuffix(e.Name(), ".history") {
+		if (err == nil && size.End(begin) > fork && begin <= end) || strings.HasSuffix(e.Name(), ".history") {
 			found = append(found, e.Name())
 		}
 	}

@@ -35,14 +35,14 @@ func IsBackup(dir string) bool {
 	case has(standbySignal):
 		return (has(recoverySignal) || !has(settingsFile) || lacksGateFile(dir)) && wantedTarget(dir) != ""
 	}
-	return has(recoverySignal) || has(usedLabel) && lacksGateFile(dir)
+	return has(recoverySignal) || (has(usedLabel) && lacksGateFile(dir))
 }
 
 // wantedTarget returns the recovery target that an operator has given to a backup, or "". PostgreSQL obeys
 // it with either signal file. A standby that a companion has set up may only have copied the setting from its
 // primary; it has gateFile.
 func wantedTarget(dir string) string {
-	if hasEntry(dir, recoverySignal) || hasEntry(dir, standbySignal) && !hasEntry(dir, gateFile) {
+	if hasEntry(dir, recoverySignal) || (hasEntry(dir, standbySignal) && !hasEntry(dir, gateFile)) {
 		return readBackupConfig(dir).target()
 	}
 	return ""
@@ -139,7 +139,7 @@ var neededSettings = []string{
 // leaves reports whether a line is gone after [Instance.Renew].
 func (l confSetting) leaves() bool {
 	return slices.Contains(sourceSettings, l.name) || slices.Contains(recoverySettings, l.name) ||
-		isManaged(l.file) && !slices.Contains(neededSettings, l.name)
+		(isManaged(l.file) && !slices.Contains(neededSettings, l.name))
 }
 
 // A Backup describes what [Instance.Renew] does with a restored backup.

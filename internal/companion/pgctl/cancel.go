@@ -23,7 +23,8 @@ func (i *Instance) ForbidClones() (ended bool) {
 	c := &i.clones
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.forbidden = true; c.cancel != nil {
+	c.forbidden = true
+	if c.cancel != nil {
 		c.cancel(ErrCloneCancelled)
 	}
 	return c.cancel != nil

@@ -327,7 +327,7 @@ func (f checkFacts) addressProblems(opt CheckOptions) []Problem {
 
 func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || (ip != nil && ip.IsLoopback())
 }
 
 func (f checkFacts) accessProblems() []Problem {

@@ -103,7 +103,8 @@ func parseLabel(label string) (start, checkpoint wal.Position, err error) {
 	}
 	timeline, _ := strconv.ParseUint(m[2], 16, 32) // it has eight digits
 	start.Timeline, checkpoint.Timeline = wal.Timeline(timeline), wal.Timeline(timeline)
-	if start.LSN, err = wal.ParseLSN(m[1]); err == nil {
+	start.LSN, err = wal.ParseLSN(m[1])
+	if err == nil {
 		checkpoint.LSN, err = wal.ParseLSN(m[3])
 	}
 	return start, checkpoint, err
@@ -274,7 +275,7 @@ func (i *Instance) moveWAL(copied, to string) error {
 // syncTree flushes all files below a directory to disk. A program of the operator may not have done so.
 func syncTree(dir string) error {
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.IsDir() && !entry.Type().IsRegular() {
+		if err != nil || (!entry.IsDir() && !entry.Type().IsRegular()) {
 			return err
 		}
 		return syncDir(path)

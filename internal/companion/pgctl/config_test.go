@@ -211,7 +211,7 @@ func TestServerOfAnotherProgramIsEnded(t *testing.T) {
 		t.Errorf("EndIntruder of the own server = %d, %v", pid, err)
 	}
 	other := detachedFrom(t, i.cfg)
-	if pid, err := other.EndIntruder(ctx); pid != i.PID() && i.Running() || pid == 0 || err != nil {
+	if pid, err := other.EndIntruder(ctx); (pid != i.PID() && i.Running()) || pid == 0 || err != nil {
 		t.Errorf("EndIntruder = %d, %v; want the process ID of the other server", pid, err)
 	}
 	<-i.Done()

@@ -24,7 +24,8 @@ func (i *Instance) argsLocked() ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if i.args, err = localCommandLine(saved, i.cfg.Dir); err != nil {
+		i.args, err = localCommandLine(saved, i.cfg.Dir)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -56,7 +57,7 @@ func localCommandLine(saved []string, dir string) ([]string, error) {
 	if !filepath.IsAbs(there) {
 		return saved, nil // a relative path: assume that it means dir
 	}
-	if same, err := postmaster.SameDir(there, dir); same || err != nil && !gone(err) {
+	if same, err := postmaster.SameDir(there, dir); same || (err != nil && !gone(err)) {
 		return saved, err
 	}
 	if !exists(filepath.Join(dir, "postgresql.conf")) {

@@ -73,7 +73,7 @@ func TestFastStopReturnsTheEndOfTheWAL(t *testing.T) {
 	ok(t, err)
 	c, err := primary.ControlData(ctx)
 	ok(t, err)
-	if end.Timeline != 1 || end.LSN <= c.Checkpoint || end.LSN.Behind(c.Checkpoint+8192) > 0 && end.LSN > c.Checkpoint+8192 {
+	if end.Timeline != 1 || end.LSN <= c.Checkpoint || (end.LSN.Behind(c.Checkpoint+8192) > 0 && end.LSN > c.Checkpoint+8192) {
 		t.Errorf("FastStop = %s, want just behind the checkpoint at %s", end, c.Checkpoint)
 	}
 	// A fast stop sends all WAL to the replica first.

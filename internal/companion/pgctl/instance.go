@@ -120,7 +120,7 @@ func New(cfg Config) (*Instance, error) {
 // that is already in use stays.
 func (c Config) besideOrSpare(suffix string, beside bool) string {
 	usual, spare := c.Dir+suffix, filepath.Join(c.Spare, "postgres"+suffix)
-	if c.Spare == "" || exists(usual) || beside && !exists(spare) {
+	if c.Spare == "" || exists(usual) || (beside && !exists(spare)) {
 		return usual
 	}
 	return spare

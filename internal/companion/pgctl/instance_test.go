@@ -303,7 +303,7 @@ func TestReloadReportsAWrongLineInTheConfiguration(t *testing.T) {
 			ok(t, WriteFile(path, tt.line+"\n"+string(before)))
 			ok(t, i.Configure(map[string]string{"helios.note": tt.name}))
 			err := i.Reload(ctx)
-			if errors.Is(err, ErrConfigFile) != tt.ignored || !tt.ignored && err != nil {
+			if errors.Is(err, ErrConfigFile) != tt.ignored || (!tt.ignored && err != nil) {
 				t.Errorf("Reload with %q = %v, want ErrConfigFile: %v", tt.line, err, tt.ignored)
 			}
 			if tt.ignored && !strings.Contains(fmt.Sprint(err), "postgresql.conf line 1: ") {

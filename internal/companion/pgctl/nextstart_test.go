@@ -33,10 +33,10 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 	} {
 		ok(t, i.user.Rewrite(auto, tt.lines+"\n"))
 		next, err := i.NextStart(ctx, conn)
-		if got := fmt.Sprint(next.Pending, next.Limits["max_connections"]); err != nil || tt.want != "" && got != tt.want {
+		if got := fmt.Sprint(next.Pending, next.Limits["max_connections"]); err != nil || (tt.want != "" && got != tt.want) {
 			t.Errorf("%s: NextStart = %s, %v; want %s", tt.name, got, err, tt.want)
 		}
-		if err := i.CheckStart(ctx); (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
+		if err := i.CheckStart(ctx); (err == nil) != (tt.refusal == "") || (err != nil && !strings.Contains(err.Error(), tt.refusal)) {
 			t.Errorf("%s: CheckStart = %v, want %q", tt.name, err, tt.refusal)
 		}
 	}
@@ -55,7 +55,7 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 		if next, err := i.NextStart(ctx, conn); err != nil || fmt.Sprint(next.Pending) != "[server_version]" {
 			t.Errorf("programs of %d: NextStart = %v, %v; want server_version", major, next.Pending, err)
 		}
-		if err := i.CheckStart(ctx); (err == nil) != (refusal == "") || err != nil && !strings.Contains(err.Error(), refusal) {
+		if err := i.CheckStart(ctx); (err == nil) != (refusal == "") || (err != nil && !strings.Contains(err.Error(), refusal)) {
 			t.Errorf("programs of %d: CheckStart = %v, want %q", major, err, refusal)
 		}
 	}

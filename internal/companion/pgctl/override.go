@@ -73,7 +73,7 @@ func overrides(settings, set map[string]string, by string) []Override {
 	var found []Override
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		ours, mine := settings[name]
-		if mine && ours != set[name] || !mine && slices.Contains(companionSettings, name) {
+		if (mine && ours != set[name]) || (!mine && slices.Contains(companionSettings, name)) {
 			found = append(found, Override{Name: name, Value: set[name], By: by})
 		}
 	}

@@ -161,7 +161,7 @@ func (i *Instance) copyNamedFiles(from, to string) error {
 // with the same content is left alone, because it may be on a read-only volume.
 func (i *Instance) installUnlessEqual(from, to string) error {
 	want, err := os.ReadFile(from)
-	if has, missing := os.ReadFile(to); err != nil || missing == nil && bytes.Equal(has, want) {
+	if has, missing := os.ReadFile(to); err != nil || (missing == nil && bytes.Equal(has, want)) {
 		return err
 	}
 	if err := i.user.MkdirAll(filepath.Dir(to)); err != nil {

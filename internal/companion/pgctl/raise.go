@@ -137,7 +137,7 @@ func (i *Instance) requirePrimarys(ctx context.Context) error {
 // lower the values.
 func (i *Instance) primarysLimits(ctx context.Context) (map[string]string, error) {
 	limits := map[string]string{}
-	if !i.cfg.Detached || !exists(filepath.Join(i.cfg.Dir, "standby.signal")) && !i.mayHavePrepared() {
+	if !i.cfg.Detached || (!exists(filepath.Join(i.cfg.Dir, "standby.signal")) && !i.mayHavePrepared()) {
 		return limits, nil
 	}
 	out, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), "--pgdata", i.cfg.Dir)

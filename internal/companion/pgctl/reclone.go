@@ -43,7 +43,8 @@ func (i *Instance) replaceByClone(ctx context.Context, opt RejoinOptions, s sour
 		}
 		if opt.Command != nil {
 			err = i.copyByCommand(ctx, opt, p, done.Was)
-			if done.ByCommand = err == nil; done.ByCommand {
+			done.ByCommand = err == nil
+			if done.ByCommand {
 				return nil
 			}
 			if err = fmt.Errorf("clone_command: %w", err); ctx.Err() != nil || !opt.Command.Fallback(err) {
@@ -63,7 +64,8 @@ func (i *Instance) replaceByClone(ctx context.Context, opt RejoinOptions, s sour
 	if err := i.replace(&p.replacement); err != nil {
 		return err
 	}
-	if done.Occupied = p.occupied; keepOld {
+	done.Occupied = p.occupied
+	if keepOld {
 		done.Kept = p.Swaps[0].Old
 	}
 	if opt.Undo && !done.Was.Empty {

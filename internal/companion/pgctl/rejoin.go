@@ -50,7 +50,8 @@ func (i *Instance) localData(ctx context.Context) (LocalData, error) {
 		return LocalData{}, err
 	}
 	d := LocalData{SystemID: c.SystemID, CleanShutdown: c.State.Clean(), CanRewind: c.CanRewind(), Broken: i.isBroken()}
-	if d.Position, err = i.walEnd(ctx, c); err != nil {
+	d.Position, err = i.walEnd(ctx, c)
+	if err != nil {
 		return d, err
 	}
 	d.History, err = i.readHistory(d.Position.Timeline)
@@ -334,7 +335,8 @@ func (i *Instance) prepareFiles(ctx context.Context, opt RejoinOptions, done *Re
 		return err
 	}
 	if done.Diverged && done.Archived == "" && !opt.ReplaceForeign {
-		if done.Archived, err = i.archiveTail(ctx, opt, *done); err != nil {
+		done.Archived, err = i.archiveTail(ctx, opt, *done)
+		if err != nil {
 			return fmt.Errorf("the diverged WAL cannot be saved: %w", err)
 		}
 	}

@@ -100,7 +100,8 @@ func (i *Instance) completeData(ctx context.Context, r Renewal) (done Renewed, e
 	if err := errors.Join(i.dropSource(), emptyDir(filepath.Join(i.cfg.Dir, "pg_replslot"))); err != nil {
 		return done, err
 	}
-	if done.LastCommit, err = i.recoverBackup(ctx, r); err != nil {
+	done.LastCommit, err = i.recoverBackup(ctx, r)
+	if err != nil {
 		return done, err
 	}
 	if err := i.dropLines(recoverySettings); err != nil {

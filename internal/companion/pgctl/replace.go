@@ -48,7 +48,8 @@ func (i *Instance) replace(r *replacement) error {
 	}
 	for n := range r.Swaps {
 		s := &r.Swaps[n]
-		if s.In, err = entries(s.New); err != nil {
+		s.In, err = entries(s.New)
+		if err != nil {
 			return err
 		}
 		if n == 0 {
@@ -74,8 +75,8 @@ func (r *replacement) staying() ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool {
 		path := filepath.Join(dir, name)
 		info, err := os.Lstat(path)
-		return err != nil || !info.IsDir() || !isMountPoint(path) && isWritable(path) &&
-			!slices.ContainsFunc(r.Swaps[1:], func(s swap) bool { return isBelow(s.Dir, path) })
+		return err != nil || !info.IsDir() || (!isMountPoint(path) && isWritable(path) &&
+			!slices.ContainsFunc(r.Swaps[1:], func(s swap) bool { return isBelow(s.Dir, path) }))
 	}), err
 }
 

@@ -70,7 +70,8 @@ func querySource(ctx context.Context, opt RejoinOptions, fresh bool) (source, er
 		s.settings[name] = value
 	}
 	if fresh {
-		if s.config, err = querySourceConfig(ctx, conn); err != nil {
+		s.config, err = querySourceConfig(ctx, conn)
+		if err != nil {
 			return s, fmt.Errorf("source: %w", err)
 		}
 	}

@@ -72,7 +72,7 @@ func (c *sourceConfig) text() string {
 	}
 	for line := range strings.Lines(confText(c.settings)) {
 		name, _ := parseSetting(line)
-		if missing(name) || name == "ssl" && (missing("ssl_cert_file") || missing("ssl_key_file") || missing("ssl_ca_file")) {
+		if missing(name) || (name == "ssl" && (missing("ssl_cert_file") || missing("ssl_key_file") || missing("ssl_ca_file"))) {
 			b.WriteString("# not on this machine: ")
 		}
 		b.WriteString(line)

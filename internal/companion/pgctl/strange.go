@@ -81,7 +81,7 @@ func (i *Instance) foreignFiles(opt RejoinOptions, was LocalData) ([]string, err
 	var segments, histories []string
 	for _, e := range entries {
 		t, ok := timelineOfHistory(e.Name())
-		if !ok || t <= first && len(path) == 1 {
+		if !ok || (t <= first && len(path) == 1) {
 			continue
 		}
 		told[t] = true
@@ -98,7 +98,7 @@ func (i *Instance) foreignFiles(opt RejoinOptions, was LocalData) ([]string, err
 		n, err := strconv.ParseUint(e.Name()[:min(8, len(e.Name()))], 16, 32)
 		t := wal.Timeline(n)
 		known := t > first || told[t]
-		if len(e.Name()) >= 24 && err == nil && known && (!ours[t] || t > was.Position.Timeline && !told[t]) {
+		if len(e.Name()) >= 24 && err == nil && known && (!ours[t] || (t > was.Position.Timeline && !told[t])) {
 			segments = append(segments, e.Name())
 		}
 	}

@@ -57,7 +57,8 @@ func (i *Instance) planClone(ctx context.Context, opt RejoinOptions, keepOld boo
 		return nil, fmt.Errorf("source: %w", err)
 	}
 	p := &clonePlan{replacement: replacement{Swaps: []swap{i.dataSwap(keepOld)}, KeepOld: keepOld}}
-	if p.programs, err = i.programs.of(int(version / 10000)); err != nil {
+	p.programs, err = i.programs.of(int(version / 10000))
+	if err != nil {
 		return nil, fmt.Errorf("the primary cannot be copied: %w", err)
 	}
 	dir, log := p.Swaps[0].Dir, i.walDir()
@@ -183,7 +184,7 @@ func tablespaceSize(ctx context.Context, conn *pgx.Conn, link string, major int)
 
 // unlessDenied returns the error of a query to the source, unless that is a missing privilege.
 func unlessDenied(err error) error {
-	if refused, ok := errors.AsType[*pgconn.PgError](err); err == nil || ok && refused.Code == "42501" {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); err == nil || (ok && refused.Code == "42501") {
 		return nil
 	}
 	return fmt.Errorf("source: %w", err)

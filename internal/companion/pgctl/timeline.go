@@ -37,7 +37,7 @@ func (i *Instance) AvoidForeignTimelines(ctx context.Context, cluster wal.Switch
 		if err != nil {
 			return i.failed(err)
 		}
-		if !known || newest.Timeline > end.Timeline && (newest != cluster || end.LSN > cluster.LSN) {
+		if !known || (newest.Timeline > end.Timeline && (newest != cluster || end.LSN > cluster.LSN)) {
 			target = end.Timeline.String()
 		}
 	}
@@ -54,7 +54,7 @@ func (i *Instance) aimAtTarget(ctx context.Context, opt RejoinOptions) error {
 	if known && newest.Timeline < opt.Target && (newest.Timeline == c.Reached() || slices.Contains(opt.History, newest)) {
 		newest, known = i.newestTimeline(ctx, opt.Target) // the replica gets there by streaming
 	}
-	if opt.Target == 0 || known && newest.Timeline == opt.Target {
+	if opt.Target == 0 || (known && newest.Timeline == opt.Target) {
 		return i.Configure(map[string]string{timelineSetting: "latest"})
 	}
 	if opt.HistoryFile != nil { // PostgreSQL refuses a target without one

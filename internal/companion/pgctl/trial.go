@@ -146,7 +146,7 @@ func (i *Instance) changesBuffers(parameters map[string]string) bool {
 // file (SysLogger_Start in syslogger.c).
 func (i *Instance) checkLogDirectory(settings map[string]string) error {
 	on := strings.ToLower(settings["logging_collector"])
-	if on == "" || on != "on" && !strings.ContainsAny(on[:1], "ty1") { // parse_bool in bool.c
+	if on == "" || (on != "on" && !strings.ContainsAny(on[:1], "ty1")) { // parse_bool in bool.c
 		return nil
 	}
 	dir := i.inData(cmp.Or(settings["log_directory"], "log"))
@@ -240,10 +240,10 @@ func judgeTrial(out, passed string, names []string) error {
 			continue
 		}
 		level, text := m[1], m[2]
-		reached = reached || level == "FATAL" && text == passed
-		warned = warned || level == "WARNING" && slices.ContainsFunc(names, func(name string) bool {
+		reached = reached || (level == "FATAL" && text == passed)
+		warned = warned || (level == "WARNING" && slices.ContainsFunc(names, func(name string) bool {
 			return strings.Contains(strings.ToLower(text), `"`+name+`"`)
-		})
+		}))
 		if !trialNoise.MatchString(text) && level != "CONTEXT" {
 			text, _, _ = strings.Cut(text, ` in file "postgresql.conf"`)
 			reasons = append(reasons, text)

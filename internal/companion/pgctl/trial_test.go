@@ -9,7 +9,7 @@ import (
 func wantVerdict(t *testing.T, what string, err error, want string) {
 	t.Helper()
 	_, rejected := errors.AsType[*RejectedError](err)
-	if want == "" && err != nil || want != "" && (!rejected || !strings.Contains(err.Error(), want)) {
+	if (want == "" && err != nil) || (want != "" && (!rejected || !strings.Contains(err.Error(), want))) {
 		t.Errorf("%s: %v, want %q", what, err, want)
 	}
 }

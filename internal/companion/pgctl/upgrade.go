@@ -234,7 +234,8 @@ var plainPath = regexp.MustCompile(`^[\w./@+-]+$`)
 // toolLock: a server that it leaves running would keep the next companion from starting.
 func (i *Instance) runPlain(ctx context.Context, dir string, input io.Reader, path string, args ...string) (string, error) {
 	cmd := i.user.Command(ctx, path, args...)
-	if cmd.Stdin = input; dir != "" {
+	cmd.Stdin = input
+	if dir != "" {
 		cmd.Dir = dir
 	}
 	printed, _, err := postmaster.RunWithParent(ctx, cmd, func(int) {})

@@ -144,7 +144,8 @@ func (i *Instance) CheckUpgrade(ctx context.Context, major int) (UpgradeOutlook,
 }
 
 func (i *Instance) checkUpgrade(ctx context.Context, major int) (o UpgradeOutlook, err error) {
-	if o.Programs, err = i.checkFilesFor(ctx, major); err != nil {
+	o.Programs, err = i.checkFilesFor(ctx, major)
+	if err != nil {
 		return o, err
 	}
 	facts, err := i.askRunning(ctx)
@@ -152,7 +153,8 @@ func (i *Instance) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 		return o, err
 	}
 	primary := !hasEntry(i.cfg.Dir, "standby.signal")
-	if o.Archive = facts.Archive; !primary {
+	o.Archive = facts.Archive
+	if !primary {
 		facts.Slots = "" // copies of the primary's slots are removed some time after them
 	}
 	trial := filepath.Join(i.cfg.State, "upgrade-check")

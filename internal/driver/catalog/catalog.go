@@ -110,7 +110,8 @@ func (c *Catalog) fact(n name) (fact router.Fact, known bool) {
 		c.names[n] = e
 		c.full.Store(len(c.names) >= maxNames)
 	}
-	if e.used = true; !e.known || c.outdated {
+	e.used = true
+	if !e.known || c.outdated {
 		c.request()
 		return fact, false
 	}

@@ -149,8 +149,8 @@ func (w *walk) enter(description string, f func()) {
 // name visits the objects that a name may mean.
 func (w *walk) name(s step, o *object) {
 	l := &o.onUse
-	w.exists = w.exists || len(w.seen) == 1 && o.stamp != ""
-	w.reveals = w.reveals || s.called && len(l.relations) > 0 && !s.change
+	w.exists = w.exists || (len(w.seen) == 1 && o.stamp != "")
+	w.reveals = w.reveals || (s.called && len(l.relations) > 0 && !s.change)
 	switch {
 	case o.opaque != "" || l.tooMany:
 		w.enter("name "+s.name.Text, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
@@ -271,7 +271,7 @@ func (w *walk) function(s step, o *object) {
 		if !w.isJudged(s) {
 			w.raise(f.Class, " acts on one server, or asks about it")
 		}
-		w.sets = w.sets || o.name == "set_config" && !w.isJudged(s)
+		w.sets = w.sets || (o.name == "set_config" && !w.isJudged(s))
 		w.readsAll, w.writesAll = w.readsAll || f.Use.Reads.Generation == 0, w.writesAll || f.Use.Writes.Generation == 0
 		return
 	}

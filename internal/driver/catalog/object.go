@@ -155,7 +155,7 @@ func (l *links) add(field, value, rest string) {
 	oid, _ := strconv.ParseUint(value, 10, 32) // anything else is no link
 	switch {
 	case oid == 0:
-	case oid < firstUserOID && (field == "opfuncid" || field == "resulttype" || field == "funcid" && harmlessCall.MatchString(rest)):
+	case oid < firstUserOID && (field == "opfuncid" || field == "resulttype" || (field == "funcid" && harmlessCall.MatchString(rest))):
 	default:
 		*list = append(*list, uint32(oid))
 	}

@@ -49,7 +49,8 @@ func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error
 	if l.conn != nil {
 		return nil
 	}
-	if l.conn, err = n.DialExtra(ctx, ApplicationName); pool.NoRoom(err) {
+	l.conn, err = n.DialExtra(ctx, ApplicationName)
+	if pool.NoRoom(err) {
 		l.conn, err = n.Borrow(ctx)
 		l.borrowed = err == nil
 	}

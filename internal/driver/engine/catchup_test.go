@@ -152,7 +152,7 @@ func TestReadsDoNotMissWritesThroughAPgxConnection(t *testing.T) {
 				s.writeThroughPgx(conn)
 				var got string
 				err := s.db.QueryRowContext(s.Context(), where).Scan(&got)
-				if got != want || want == "" && !errors.Is(err, helios.ErrNoReplica) {
+				if got != want || (want == "" && !errors.Is(err, helios.ErrNoReplica)) {
 					s.Errorf("a read after a write through pgx: node %q, error %v; want %q", got, err, want)
 				}
 			})

@@ -102,7 +102,7 @@ func (t *tx) commit(ctx context.Context) error {
 	conn, n := dc.held, dc.heldNode
 	call := n.NewCall(conn)
 	call.End = pool.HelperCommit
-	if t.wrote && dc.cluster.config.ResolveAll && (t.unidentified || t.identity.XID == 0 && (t.notifies || t.identity.At.LSN == 0)) {
+	if t.wrote && dc.cluster.config.ResolveAll && (t.unidentified || (t.identity.XID == 0 && (t.notifies || t.identity.At.LSN == 0))) {
 		call.Identify, call.Assign, call.CommitApart = true, t.notifies, true
 	}
 	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager

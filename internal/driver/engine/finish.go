@@ -79,7 +79,7 @@ func (r *run) outcome(call *pool.Call) error {
 		return nil
 	case q.stmt.ByCatalog && tx == nil && call.Identify && call.CommitLSN != 0:
 		return r.calledFunctions(call)
-	case !call.Warned && (tx != nil || q.stmt.TxControl && r.conn.TxStatus() != 'I'):
+	case !call.Warned && (tx != nil || (q.stmt.TxControl && r.conn.TxStatus() != 'I')):
 		return nil // the transaction is still open
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
@@ -237,5 +237,5 @@ func (r *run) recordPartialCommit(call *pool.Call) {
 // mayCommitEarly reports whether a statement outside a transaction may have committed something
 // before it failed.
 func mayCommitEarly(stmt *router.Statement, call *pool.Call) bool {
-	return stmt.Is(router.MayCommitEarly) || stmt.Class > router.Write && stmt.Count > 1 && call.TextCommitted
+	return stmt.Is(router.MayCommitEarly) || (stmt.Class > router.Write && stmt.Count > 1 && call.TextCommitted)
 }

@@ -161,14 +161,14 @@ func (dc *Conn) pin(stmt *router.Statement) {
 // are released.
 func (dc *Conn) unpin(call *pool.Call) {
 	dc.hasLocks = dc.hasLocks && !call.Unlocked
-	dc.denied = dc.denied || call.Err != nil && dc.heldNode.Denied(call.Err)
+	dc.denied = dc.denied || (call.Err != nil && dc.heldNode.Denied(call.Err))
 	dc.letGo()
 	dc.resumeLoan()
 }
 
 // letGo gives the kept connection back if no state is left on it.
 func (dc *Conn) letGo() {
-	if !dc.pinned || dc.hasState || dc.hasLocks || dc.tx == nil && dc.held.TxStatus() != 'I' {
+	if !dc.pinned || dc.hasState || dc.hasLocks || (dc.tx == nil && dc.held.TxStatus() != 'I') {
 		return
 	}
 	dc.pinned, dc.sessionStatement = false, ""
@@ -270,7 +270,7 @@ func (r *run) restartTxOnPrimary(ctx context.Context, err error) (bool, error) {
 // heldCause returns why a read on the connection that dc keeps is not on a replica. The statements of a
 // read-only transaction share the cause of the first one.
 func (dc *Conn) heldCause() offload.Reason {
-	if dc.heldFor == offload.None || dc.tx != nil && dc.tx.mayUseReplica && !dc.pinned {
+	if dc.heldFor == offload.None || (dc.tx != nil && dc.tx.mayUseReplica && !dc.pinned) {
 		return dc.heldFor
 	}
 	return offload.Transaction

@@ -156,7 +156,7 @@ func (dc *Conn) canLeaveReplica() bool {
 
 // heldOnStandby reports whether the held connection goes to a standby. PostgreSQL 13 and poolers do not report that.
 func (dc *Conn) heldOnStandby() bool {
-	return dc.held.InRecovery() || dc.tx != nil && dc.tx.onReplica || dc.cluster.config.ReplicasOnly && dc.heldNode != dc.cluster.nodes.Routes().Primary
+	return dc.held.InRecovery() || (dc.tx != nil && dc.tx.onReplica) || (dc.cluster.config.ReplicasOnly && dc.heldNode != dc.cluster.nodes.Routes().Primary)
 }
 
 // obtain makes dc hold a connection to the primary, on which the transaction has begun if there is one.
@@ -189,7 +189,8 @@ func (dc *Conn) obtainFailed(ctx context.Context) error {
 	t := dc.tx
 	t.failed, t.begun = false, false
 	err := dc.obtain(ctx)
-	if t.failed = true; err != nil {
+	t.failed = true
+	if err != nil {
 		return err
 	}
 	err = dc.held.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error {

@@ -49,7 +49,7 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	q.args = args
 	q.mode, q.level, q.session, q.seed = c.execMode, c.config.Level, c.ledger.Shared(), &dc.seed
 	q.catchUp = c.config.CatchUp
-	if w := OptionsOf(ctx); w != nil || dc.tx != nil && dc.tx.options != nil || !plainArguments(args) {
+	if w := OptionsOf(ctx); w != nil || (dc.tx != nil && dc.tx.options != nil) || !plainArguments(args) {
 		var err error
 		if sql, err = dc.applyOptions(ctx, q, w, sql); err != nil {
 			return err
@@ -57,12 +57,13 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	}
 	heldPath := dc.ownPath && dc.held != nil
 	ownPath := heldPath || c.config.PrepareConn != nil // the function may set search_path for each caller
-	if q.stmt = c.catalog.Classify(sql, ownPath); q.stmt.HasUnknown() && (!heldPath || dc.tx != nil && dc.tx.onReplica) {
+	q.stmt = c.catalog.Classify(sql, ownPath)
+	if q.stmt.HasUnknown() && (!heldPath || (dc.tx != nil && dc.tx.onReplica)) {
 		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
 	}
 	q.treatAsWrite = q.stmt.Learned()
 	// The catalog does not look up the names in a text with DDL. Without replicas, it looks up none.
-	q.hidesSet = q.stmt.Footprint.Sets || q.stmt.Invalidates && q.stmt.Count > 1 || q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0
+	q.hidesSet = q.stmt.Footprint.Sets || (q.stmt.Invalidates && q.stmt.Count > 1) || (q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0)
 	if dc.tx != nil {
 		if err := dc.tx.add(ctx, q); err != nil {
 			return err
@@ -76,7 +77,7 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 // plainArguments reports whether args certainly contains no helios.Option and no option of pgx. pgx
 // accepts its options only as leading arguments.
 func plainArguments(args []any) bool {
-	return len(args) == 0 || isCommonValue(args[0]) && !slices.ContainsFunc(args[1:], isOption)
+	return len(args) == 0 || (isCommonValue(args[0]) && !slices.ContainsFunc(args[1:], isOption))
 }
 
 // isCommonValue reports whether arg has one of the most frequent types. That is a faster way to rule
@@ -232,7 +233,7 @@ func (q *query) setsLocal() bool { return q.stmt.SetsLocal || q.hidesSet }
 // mayBeginWrite reports whether the statement may write. The parameter onHold is true while companions
 // delay writes. In this time transactions that may write must not begin, so mayBeginWrite also returns
 // true for their reads.
-func (q *query) mayBeginWrite(onHold bool) bool { return q.writes() || onHold && q.writingTx }
+func (q *query) mayBeginWrite(onHold bool) bool { return q.writes() || (onHold && q.writingTx) }
 
 // repeatable reports whether the statement may be sent again although it may have been executed.
 // Only reads may. A text that a standby has refused before does not count as a read.
@@ -248,7 +249,7 @@ func (q *query) isShow() bool { return q.stmt.Verb == "SHOW" && q.stmt.Count == 
 // a hint for replicas, every statement can.
 func (q *query) beginsOnReplica() bool {
 	return q.readOnlyTx && (q.hint() == router.HintReplica ||
-		(q.stmt.Class == router.Read || q.stmt.EndsWithTx) && !q.treatAsWrite && !q.stmt.HasUnknown())
+		((q.stmt.Class == router.Read || q.stmt.EndsWithTx) && !q.treatAsWrite && !q.stmt.HasUnknown()))
 }
 
 // wrongOnReplica reports whether a statement in a read-only transaction on a replica is about the
@@ -309,7 +310,7 @@ func (q *query) usesDefaultFormats() bool { return q.formatsByOID == nil && !q.o
 // extra_float_digits.
 func (q *query) oneShot() bool {
 	return q.mode == pgx.QueryExecModeExec || q.mode == pgx.QueryExecModeSimpleProtocol ||
-		len(q.args) == 0 && q.stmt.Class >= router.Utility && !q.stmt.Is(router.HasPlan)
+		(len(q.args) == 0 && q.stmt.Class >= router.Utility && !q.stmt.Is(router.HasPlan))
 }
 
 // unnamed reports whether the server may forget the prepared statement after its execution.

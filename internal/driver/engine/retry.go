@@ -227,7 +227,7 @@ func (r *run) levelRefused(err error) bool {
 		c.chooser.serialUntil.Store(time.Now().Add(serializableFor).UnixNano())
 	}
 	inBegin := r.q.readOnlyTx && r.conn.Result().ErrAt == pool.StageBefore // BEGIN ISOLATION LEVEL SERIALIZABLE
-	if errors.Is(err, errBehind) || !byDefault && !inBegin {
+	if errors.Is(err, errBehind) || (!byDefault && !inBegin) {
 		return false
 	}
 	r.release()
@@ -240,14 +240,14 @@ func (r *run) levelRefused(err error) bool {
 // refusedByFormerPrimary asks for it.
 func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgError, t *tries) bool {
 	n, tx := r.place.node, r.dc.tx
-	if refused.Code != fault.CodeReadOnly || r.place.replica || r.q.options.Node != "" || tx != nil && tx.declaredReadOnly || t.repeated >= maxRefusals {
+	if refused.Code != fault.CodeReadOnly || r.place.replica || r.q.options.Node != "" || (tx != nil && tx.declaredReadOnly) || t.repeated >= maxRefusals {
 		return false
 	}
 	ownSetting := r.mayBeReadOnly()
 	err := r.conn.AskRole(ctx)
 	ownSetting = ownSetting || r.conn.ReadOnlyByRole()
 	switch {
-	case err == nil && (r.conn.InRecovery() || r.conn.ReadOnly() && !ownSetting):
+	case err == nil && (r.conn.InRecovery() || (r.conn.ReadOnly() && !ownSetting)):
 		n.Doubt(refused)
 		return true
 	case ownSetting:
@@ -268,7 +268,7 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 // read-only. A failed statement of class Write has changed no setting. Others, such as CALL, may
 // have committed the change before they failed.
 func (r *run) mayBeReadOnly() bool {
-	return r.touchedBefore || r.conn.Touched() && r.q.stmt.Class > router.Write
+	return r.touchedBefore || (r.conn.Touched() && r.q.stmt.Class > router.Write)
 }
 
 // pooledRefusals is the number of repetitions behind a pooler before such a refusal counts.
@@ -304,7 +304,7 @@ func planIsVoid(call *pool.Call) bool {
 	if !call.ErrAtBind {
 		return false
 	}
-	return call.Err.Code == fault.CodeNoStatement || call.Err.Code == fault.CodeUnsupported && call.Err.Routine == "RevalidateCachedQuery" ||
+	return call.Err.Code == fault.CodeNoStatement || (call.Err.Code == fault.CodeUnsupported && call.Err.Routine == "RevalidateCachedQuery") ||
 		call.Err.Routine == "PortalSetResultFormat" // it was parsed again behind a pooler, and has another number of columns
 }
 

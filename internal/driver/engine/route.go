@@ -230,7 +230,7 @@ func (c *chooser) decidePrimary(r *nodes.Routes, q *query, why string, p *place)
 	switch {
 	case r.View.Split:
 		return fault.Unsent("", fmt.Errorf("%w: stop one, make it a standby, or remove it with Cluster.RemoveReplica: %s", fault.ErrSplitBrain, r.Describe()))
-	case r.Primary == nil && r.ReadablePrimary != nil && (!q.mayBeginWrite(r.View.Told.Hold) && !q.stmt.ByCatalog || q.isShow()) && q.level.Kind != LevelStrong:
+	case r.Primary == nil && r.ReadablePrimary != nil && ((!q.mayBeginWrite(r.View.Told.Hold) && !q.stmt.ByCatalog) || q.isShow()) && q.level.Kind != LevelStrong:
 		*p = place{node: r.ReadablePrimary, reason: why + "; it accepts no writes"}
 		return nil
 	case r.Primary == nil && r.View.Told.Hold:
@@ -244,7 +244,8 @@ func (c *chooser) decidePrimary(r *nodes.Routes, q *query, why string, p *place)
 	}
 	*p = place{node: r.Primary, reason: why}
 	if !q.writes() {
-		if p.unlocated = c.ledger.LocateOnPrimary(q.session); p.unlocated != 0 {
+		p.unlocated = c.ledger.LocateOnPrimary(q.session)
+		if p.unlocated != 0 {
 			p.unflushed = q.session.MayBeUnflushed()
 		}
 	}
@@ -292,7 +293,7 @@ func (c *chooser) decideStrong(r *nodes.Routes, q *query, t *tries, p *place) er
 // must prove it.
 func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error {
 	// A tracked read needs the timeline of the data that it sees.
-	need := nodes.Need{OnTimeline: p.minLSN != 0 || q.tracked && len(r.Current) > 0, MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
+	need := nodes.Need{OnTimeline: p.minLSN != 0 || (q.tracked && len(r.Current) > 0), MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
 	p.node = c.nodes.Pick(r, &need, q.seed)
 	switch {
 	case p.node != nil:
@@ -318,7 +319,8 @@ func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) bool {
 	if need.Tenure == 0 {
 		return false
 	}
-	if p.node = c.nodes.Pick(r, &need, q.seed); p.node != nil {
+	p.node = c.nodes.Pick(r, &need, q.seed)
+	if p.node != nil {
 		p.shownBy = need.Tenure
 	}
 	return p.node != nil

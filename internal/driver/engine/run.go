@@ -101,7 +101,8 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			if outcome == share.Answered {
 				return pool.EventEnd, nil
 			}
-			if t.alone = true; outcome != share.Declined {
+			t.alone = true
+			if outcome != share.Declined {
 				continue // the cluster may have changed meanwhile
 			}
 		}
@@ -175,7 +176,8 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if r.place.replica && r.place.minLSN > n.Replayed() {
 		r.place.mustProve = true // a connection was made after decide, which voids the replay position that the node had proved
 	}
-	if r.place.checkVisible = !r.place.replica && r.dc.cluster.mustCheckVisible(&r.q); r.place.checkVisible && !r.q.repeatable() {
+	r.place.checkVisible = !r.place.replica && r.dc.cluster.mustCheckVisible(&r.q)
+	if r.place.checkVisible && !r.q.repeatable() {
 		if err := r.checkVisible(ctx); err != nil {
 			r.release()
 			return pool.EventEnd, err

@@ -72,7 +72,7 @@ func (r *run) autocommit() frame {
 		}
 	}
 	switch {
-	case (q.atomic() || all && r.fitsBlock()) && q.stmt.Verb != "LOCK":
+	case (q.atomic() || (all && r.fitsBlock())) && q.stmt.Verb != "LOCK":
 		// LOCK gets no BEGIN, because it must fail outside a transaction block of the application. In a
 		// block of the driver it would succeed and lock nothing.
 		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
@@ -164,10 +164,10 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.
 	call.Locks = q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock) && r.dc.tx == nil && conn.TxStatus() == 'I'
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
-	call.Shown = r.place.checkVisible || f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested()
+	call.Shown = r.place.checkVisible || (f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested())
 	call.Relaxed = q.hidesSet || // a deferred trigger runs after the question for the durability
-		f.separateSync && q.stmt.SetsLocal || (f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed ||
-		q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared() // the session must see commits that the functions have seen before their flush
+		(f.separateSync && q.stmt.SetsLocal) || ((f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed) ||
+		(q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared()) // the session must see commits that the functions have seen before their flush
 	call.Confirm = q.writes() && r.mustConfirmCommit()
 	switch {
 	case q.batch != nil:
@@ -211,7 +211,7 @@ func (r *run) markState() {
 			r.conn.DirtyLasting()
 		}
 	}
-	r.dc.ownPath = r.dc.ownPath && r.dc.held != nil || stmt.Is(router.MayChangeNames)
+	r.dc.ownPath = (r.dc.ownPath && r.dc.held != nil) || stmt.Is(router.MayChangeNames)
 	if stmt.Deallocates {
 		r.conn.DirtyStatements()
 	}
@@ -324,7 +324,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	case r.place.mustProve && (call.Err == nil || event != pool.EventEnd):
 		return event, errBehind
 	}
-	if lostcall.Failed(call) && (event == pool.EventEnd || r.conn.Idle() && r.resultsAreVoid(call.Err)) {
+	if lostcall.Failed(call) && (event == pool.EventEnd || (r.conn.Idle() && r.resultsAreVoid(call.Err))) {
 		return pool.EventEnd, call.Err
 	}
 	return event, nil
@@ -357,7 +357,7 @@ func (r *run) provedFresh(call *pool.Call) bool {
 		n.Probe()
 		return false
 	}
-	if !n.Vouches(r.conn, call) || r.conn.OneSnapshot() && !call.CheckApart {
+	if !n.Vouches(r.conn, call) || (r.conn.OneSnapshot() && !call.CheckApart) {
 		return false // or the read's snapshot was taken before the position was read
 	}
 	return n.Proved(call.Position, r.place.minLSN)
@@ -375,7 +375,7 @@ func (r *run) provedFresh(call *pool.Call) bool {
 // lock that replay holds. Behind a pooler, there is no early answer.
 func (r *run) checkApart() bool {
 	return r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt ||
-		!r.conn.Pooled() && (r.q.stmt.Count != 1 || r.q.oneShot() || !r.place.node.KeepsUp())
+		(!r.conn.Pooled() && (r.q.stmt.Count != 1 || r.q.oneShot() || !r.place.node.KeepsUp()))
 }
 
 // commitsNothing reports whether the statement certainly commits no write, so that it can be cancelled

@@ -34,7 +34,7 @@ func mayShare(r *run) bool {
 		!q.treatAsWrite && q.stmt.Is(router.HasPlan) && !q.stmt.Is(router.TouchesState)
 	plain := q.forRows && r.dc.tx == nil && q.options.Node == "" &&
 		q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
-	return pure && plain && (p.replica || p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q))
+	return pure && plain && (p.replica || (p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q)))
 }
 
 // try executes r in a group. Unless the outcome is Answered, the ordinary attempts must follow.
@@ -52,7 +52,8 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 	if outcome == share.Left {
 		return outcome
 	}
-	if r.shared, a.answered = a, outcome == share.Answered; !a.answered {
+	r.shared, a.answered = a, outcome == share.Answered
+	if !a.answered {
 		return outcome
 	}
 	if r.q.tracked {

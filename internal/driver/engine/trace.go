@@ -79,7 +79,8 @@ func (t *trace) connected(ctx context.Context, conn *pool.Conn, q *query) {
 	case q.batch == nil:
 		t.ctx = t.pgx.TraceQueryStart(ctx, t.conn, pgx.TraceQueryStartData{SQL: t.SQL, Args: slices.Clone(q.args)})
 	default:
-		if t.batch, _ = t.pgx.(pgx.BatchTracer); t.batch != nil {
+		t.batch, _ = t.pgx.(pgx.BatchTracer)
+		if t.batch != nil {
 			t.ctx = t.batch.TraceBatchStart(ctx, t.conn, pgx.TraceBatchStartData{Batch: q.batch.source})
 		}
 	}

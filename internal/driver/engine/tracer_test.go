@@ -26,7 +26,7 @@ func (t *traced) option() helios.ClusterOption {
 		if e.Err != nil {
 			text += " failed"
 		}
-		if ctx == nil || e.Begun.IsZero() || e.Waited > e.Took || e.Database != "shop" || e.Node != "" && (e.Reason == "" || e.Host+":5432" != e.Node || e.Port != 5432) {
+		if ctx == nil || e.Begun.IsZero() || e.Waited > e.Took || e.Database != "shop" || (e.Node != "" && (e.Reason == "" || e.Host+":5432" != e.Node || e.Port != 5432)) {
 			text = fmt.Sprintf("incomplete: %+v", e)
 		}
 		*t = append(*t, text)

@@ -262,12 +262,12 @@ func (t *tx) beforeSend(q *query) {
 	t.begun = true
 	t.wrote = t.wrote || q.writes()
 	t.setsLocal, t.hidesSet = t.setsLocal || q.setsLocal(), t.hidesSet || q.hidesSet
-	t.setsSession = t.setsSession || q.stmt.SetsLocal && q.stmt.UsesState && !q.stmt.EndsWithTx
-	t.invalidates = t.invalidates || q.stmt.Invalidates && q.stmt.Class != router.Session
+	t.setsSession = t.setsSession || (q.stmt.SetsLocal && q.stmt.UsesState && !q.stmt.EndsWithTx)
+	t.invalidates = t.invalidates || (q.stmt.Invalidates && q.stmt.Class != router.Session)
 	if t.asksIdentity(q) {
 		t.identity = pool.Identity{} // the known position may be before the WAL of this statement
 	} else {
-		t.unidentified = t.unidentified || q.writes() && !q.stmt.Is(router.Savepoint|router.PrecedesSnapshot)
+		t.unidentified = t.unidentified || (q.writes() && !q.stmt.Is(router.Savepoint|router.PrecedesSnapshot))
 	}
 	t.session = q.session
 	t.addFootprint(q)

@@ -58,7 +58,8 @@ func (r *run) isVisible(call *pool.Call) error {
 	session := r.q.session
 	l := session.OnReplica().Load()
 	if call.CommitTimeline <= l.Timeline {
-		if r.hiddenXIDs = l.HiddenBy(call.Snapshot); len(r.hiddenXIDs) > 0 {
+		r.hiddenXIDs = l.HiddenBy(call.Snapshot)
+		if len(r.hiddenXIDs) > 0 {
 			return errHidden
 		}
 	}

@@ -32,7 +32,8 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 			continue
 		}
 		if errors.Is(err, ledger.ErrUnknownPosition) {
-			if t.located = c.ledger.Locate(ctx, q.session, ledger.LongestTurn); t.located {
+			t.located = c.ledger.Locate(ctx, q.session, ledger.LongestTurn)
+			if t.located {
 				continue // the read can use a replica
 			}
 		}
@@ -68,7 +69,7 @@ func withNodes(err error, r *nodes.Routes) error {
 // of a write.
 func (c *chooser) worthWaiting(q *query, err error) bool {
 	if errors.Is(err, fault.ErrNoReplica) && c.config.NoFallback {
-		return errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition) && !q.session.HasOpenWrite()
+		return errors.Is(err, errStillBehind) || (errors.Is(err, ledger.ErrUnknownPosition) && !q.session.HasOpenWrite())
 	}
 	return errors.Is(err, fault.ErrNoPrimary) || errors.Is(err, fault.ErrNoReplica) || errors.Is(err, fault.ErrSplitBrain)
 }

@@ -55,7 +55,7 @@ type sessionName struct {
 
 // withSession adds the session of o, which may be nil.
 func withSession(all []sessionName, o *Options) []sessionName {
-	if o == nil || o.Session == nil && o.ID == "" || slices.Contains(all, sessionName{o.Session, o.ID}) {
+	if o == nil || (o.Session == nil && o.ID == "") || slices.Contains(all, sessionName{o.Session, o.ID}) {
 		return all
 	}
 	return append(all, sessionName{o.Session, o.ID})
@@ -106,7 +106,7 @@ func (w *Witness) begin(ctx context.Context, texts ...string) {
 		if !reads && stmt.Count > 0 && !stmt.Is(router.EndsWithSession) {
 			running = effectWrite
 		}
-		controls = controls || stmt.TxControl && !stmt.Is(router.Savepoint)
+		controls = controls || (stmt.TxControl && !stmt.Is(router.Savepoint))
 	}
 	if len(texts) == 0 {
 		running = effectWrite
@@ -155,7 +155,8 @@ func (w *Witness) followLocked(kind byte, body []byte) effect {
 	case 'A': // NotificationResponse
 		return effectNotified
 	case 'Z': // ReadyForQuery: the server commits an implicit transaction just before it
-		if w.inBlock = string(body) != "I"; w.inBlock || !w.written {
+		w.inBlock = string(body) != "I"
+		if w.inBlock || !w.written {
 			return effectUnknown
 		}
 		w.written = false
@@ -171,7 +172,8 @@ func (w *Witness) followLocked(kind byte, body []byte) effect {
 	if w.running == effectRead || w.standby {
 		return effectRead
 	}
-	if w.written = true; w.inBlock {
+	w.written = true
+	if w.inBlock {
 		return effectRead
 	}
 	return effectWrite
@@ -214,7 +216,7 @@ func (w *Witness) Failed(err error) {
 	if w.standby {
 		return
 	}
-	if w.written || w.running == effectWrite || w.running == effectUnknown && !errors.Is(err, os.ErrDeadlineExceeded) {
+	if w.written || w.running == effectWrite || (w.running == effectUnknown && !errors.Is(err, os.ErrDeadlineExceeded)) {
 		w.eachSessionLocked(func(s *session.State) { w.cluster.ledger.LostOutside(w.node, s) })
 	}
 }

@@ -242,7 +242,7 @@ func TestStatementEndedByAShutdownIsRetriedUnlessItMayHaveCommittedInPart(t *tes
 				}
 				s.Node(1).Inject(last, 1, shutDown)
 				_, err := s.db.Exec(text)
-				if again && err != nil || !again && !errors.Is(err, helios.ErrOutcomeUnknown) {
+				if (again && err != nil) || (!again && !errors.Is(err, helios.ErrOutcomeUnknown)) {
 					s.Errorf("Exec = %v", err)
 				}
 				s.wantTried(last, map[bool]int{true: 2, false: 1}[again])

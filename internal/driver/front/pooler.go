@@ -39,7 +39,7 @@ func poolerOf(conn *pgconn.PgConn, pid uint32, stated Mode) Pooler {
 	}
 	mode := conn.ParameterStatus("pgbouncer.pool_mode")
 	p := Pooler{Found: true, Version: conn.ParameterStatus("pgbouncer.version"), Assumed: mode == "" && stated == Auto}
-	p.Shares = stated == Transaction || mode != "session" && (mode != "" || stated != Session)
+	p.Shares = stated == Transaction || (mode != "session" && (mode != "" || stated != Session))
 	p.Unnamed = p.Shares && cmp.Or(conn.ParameterStatus("pgbouncer.max_prepared_statements"), "0") == "0"
 	return p
 }
@@ -80,7 +80,7 @@ func (p Pooler) Guard(config *pgx.ConnConfig) {
 	if !p.Shares {
 		return
 	}
-	if mode := config.DefaultQueryExecMode; mode == pgx.QueryExecModeDescribeExec || mode == pgx.QueryExecModeCacheStatement && p.Unnamed {
+	if mode := config.DefaultQueryExecMode; mode == pgx.QueryExecModeDescribeExec || (mode == pgx.QueryExecModeCacheStatement && p.Unnamed) {
 		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 		config.DescriptionCacheCapacity = max(config.DescriptionCacheCapacity, 1)
 	}

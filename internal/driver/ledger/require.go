@@ -51,7 +51,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 	case !unlocated || read.Located:
 	case r.Primary != nil || r.ReadablePrimary != nil:
 		return 0, errNoPosition
-	case s.MustLocate() || s == &l.shared && l.relativesArePending():
+	case s.MustLocate() || (s == &l.shared && l.relativesArePending()):
 		if all = l.verdict.allWrites(r.View); all == 0 {
 			return 0, errNoPosition
 		}

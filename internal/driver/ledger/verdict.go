@@ -79,7 +79,7 @@ func (v *verdict) keeps(view *topology.View, old wal.Timeline) bool {
 		return false
 	}
 	t := v.unconfirmed.Token()
-	return !v.unconfirmed.HasUnlocated() && (t.Timeline < old || t.Timeline == old && view.History.Holds(wal.Position{Timeline: old, LSN: t.LSN}, view.Timeline) == wal.Kept)
+	return !v.unconfirmed.HasUnlocated() && (t.Timeline < old || (t.Timeline == old && view.History.Holds(wal.Position{Timeline: old, LSN: t.LSN}, view.Timeline) == wal.Kept))
 }
 
 // excuses reports whether s has lost nothing. A replica can show a commit that was never confirmed, so a read
@@ -93,7 +93,7 @@ func (v *verdict) excuses(view *topology.View, s *session.State, loss *session.L
 func (v *verdict) allWrites(view *topology.View) wal.LSN {
 	end := view.Told.Acknowledged
 	t := v.unconfirmed.Token()
-	if v.unconfirmed.HasUnlocated() || view.Told.Timeline != view.Timeline || t.Timeline == view.Timeline && t.LSN > end {
+	if v.unconfirmed.HasUnlocated() || view.Told.Timeline != view.Timeline || (t.Timeline == view.Timeline && t.LSN > end) {
 		return 0
 	}
 	return end

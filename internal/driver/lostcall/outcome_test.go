@@ -58,7 +58,7 @@ func TestOutcomeOfACallWithoutACompleteAnswer(t *testing.T) {
 			if !errors.Is(got, want) {
 				t.Errorf("%s, %s: %v, want %v", name, kind, got, want)
 			}
-			if tt.safe && !fault.SafeToRetry(got) || errors.Is(want, fault.ErrOutcomeUnknown) && fault.SafeToRetry(got) {
+			if (tt.safe && !fault.SafeToRetry(got)) || (errors.Is(want, fault.ErrOutcomeUnknown) && fault.SafeToRetry(got)) {
 				t.Errorf("%s, %s: SafeToRetry(%v) = %t", name, kind, got, fault.SafeToRetry(got))
 			}
 		}

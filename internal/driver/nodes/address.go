@@ -130,7 +130,7 @@ func (n *Node) full(err error) {
 	n.fitness.full(now)
 	n.counts.failures.Add(1)
 	last := n.warned.Load()
-	if last != 0 && now.UnixNano()-last < int64(warnEvery) || !n.warned.CompareAndSwap(last, now.UnixNano()) {
+	if (last != 0 && now.UnixNano()-last < int64(warnEvery)) || !n.warned.CompareAndSwap(last, now.UnixNano()) {
 		return
 	}
 	n.set.cfg.Log.Warn("node accepts no further connection: lower pool_max_conns or raise the limit in the error",

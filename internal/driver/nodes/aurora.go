@@ -67,7 +67,8 @@ func (l *auroraLink) ask(ctx context.Context, n *Node) (front.Listing, error) {
 		}
 		config.OnNotice, config.OnNotification = nil, nil
 		config.RuntimeParams["application_name"] = watch.ApplicationName
-		if l.conn, err = pgconn.ConnectConfig(ctx, &config.Config); err != nil {
+		l.conn, err = pgconn.ConnectConfig(ctx, &config.Config)
+		if err != nil {
 			return front.Listing{}, err
 		}
 		l.node = n

@@ -135,7 +135,7 @@ func (c *companions) probeIfChanged(view *topology.View, b *topology.Bulletin, n
 		c.reported[r.Name] = heard
 		switch {
 		case j >= 0:
-			if v := &view.Nodes[j]; !v.StartedAt.Equal(r.StartedAt) || v.State == topology.StateUp && r.State != "up" {
+			if v := &view.Nodes[j]; !v.StartedAt.Equal(r.StartedAt) || (v.State == topology.StateUp && r.State != "up") {
 				c.set.prober.Kick(v.Name)
 			}
 		case r.Role != "witness" && !c.cfg.Members:

@@ -102,7 +102,7 @@ func (e *entrance) watch() {
 // troubled reports whether the primary is missing, or one of several nodes is down.
 func (e *entrance) troubled() bool {
 	all := e.nodes()
-	return e.set.Routes().Primary == nil && !e.set.cfg.ReplicasOnly || len(all) > 1 && slices.ContainsFunc(all, (*Node).isDown)
+	return (e.set.Routes().Primary == nil && !e.set.cfg.ReplicasOnly) || (len(all) > 1 && slices.ContainsFunc(all, (*Node).isDown))
 }
 
 // searchFirst finds the servers that exist at the start. Statements wait for it, because one of them may be the primary.
@@ -234,7 +234,7 @@ func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 		case started != 0 && !p.Shares() && slices.ContainsFunc(kept, func(k *Node) bool { return k.started.Load() == started }):
 			gone[n] = errors.New("another node is the same server")
 		default:
-			kept, changed = append(kept, n), changed || e.absent[p.Addr] > 0 && !e.rotating
+			kept, changed = append(kept, n), changed || (e.absent[p.Addr] > 0 && !e.rotating)
 		}
 	}
 	if len(kept) == 0 {

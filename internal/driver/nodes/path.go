@@ -47,7 +47,7 @@ func (n *Node) isDown() bool { return n.down.Load() }
 // leadsTo reports whether n stands for the server that a search has found.
 func (n *Node) leadsTo(f *find) bool {
 	p := n.path.Load()
-	return p != nil && (n.started.Load() == f.started && !n.isDown() || p.Addr == f.path.Addr && p.Started == f.path.Started)
+	return p != nil && ((n.started.Load() == f.started && !n.isDown()) || (p.Addr == f.path.Addr && p.Started == f.path.Started))
 }
 
 // triesPerServer is the number of attempts to reach a server through a balancer, for each server behind it. With random
@@ -141,7 +141,8 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	}
 	p := trail.Path(conn, a, s.cfg.Pooler)
 	if o.Timeline == front.Timeline {
-		if p.Proof = front.ByXID; o.XMax == 0 {
+		p.Proof = front.ByXID
+		if o.XMax == 0 {
 			p.Proof = front.NoProof
 		}
 	}
@@ -153,7 +154,7 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	if p.Shares() {
 		n.probedBehindPooler(a.Started, o)
 	}
-	if !p.Direct || trail.Records() > 1 && n.entrance.named() {
+	if !p.Direct || (trail.Records() > 1 && n.entrance.named()) {
 		n.entrance.start()
 		n.entrance.searchFirst()
 	}

@@ -46,8 +46,8 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 func (want *Need) exclude(nodes []*Node, need *router.Need) {
 	now := int64(0)
 	for i, n := range nodes {
-		if want.Prove && n.fitness.rests(want.MinLSN, &now) || slices.Contains(want.Tried, n) || want.Tenure != 0 && want.Tenure != n.Tenure() ||
-			want.FallsBack && n.fitness.refusing(need.Now) {
+		if (want.Prove && n.fitness.rests(want.MinLSN, &now)) || slices.Contains(want.Tried, n) || (want.Tenure != 0 && want.Tenure != n.Tenure()) ||
+			(want.FallsBack && n.fitness.refusing(need.Now)) {
 			need.Tried.Add(i)
 		}
 	}

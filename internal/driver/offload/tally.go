@@ -96,7 +96,7 @@ func (t *Tally) endPeriod(now time.Time) (v verdict, warn bool) {
 		return v, false
 	}
 	t.since, t.before = now, total
-	if 2*v.onReplicas >= v.possible || !t.healthy() || !t.warnedAt.IsZero() && now.Sub(t.warnedAt) < warnEvery {
+	if 2*v.onReplicas >= v.possible || !t.healthy() || (!t.warnedAt.IsZero() && now.Sub(t.warnedAt) < warnEvery) {
 		return v, false
 	}
 	t.warnedAt = now

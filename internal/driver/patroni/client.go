@@ -57,10 +57,12 @@ func (c *Client) List(ctx context.Context) (front.Listing, error) {
 func (c *Client) ask(ctx context.Context, url string) (listing front.Listing, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, fmt.Errorf("no answer within probe_timeout (%v)", c.timeout))
 	defer cancel()
-	if listing.Members, err = get(ctx, c, url+"/cluster", parseCluster); err != nil {
+	listing.Members, err = get(ctx, c, url+"/cluster", parseCluster)
+	if err != nil {
 		return listing, fmt.Errorf("GET /cluster: %w", cmp.Or(context.Cause(ctx), err))
 	}
-	if listing.SystemID, err = get(ctx, c, url+"/patroni", parseSystemID); err != nil {
+	listing.SystemID, err = get(ctx, c, url+"/patroni", parseSystemID)
+	if err != nil {
 		return listing, fmt.Errorf("GET /patroni: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	return listing, nil

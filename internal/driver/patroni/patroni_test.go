@@ -37,7 +37,7 @@ func TestParseCluster(t *testing.T) {
 		for _, m := range members {
 			got = append(got, m.Addr+map[bool]string{true: "!"}[m.NoReads])
 		}
-		if err == nil && strings.Join(got, " ") != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
+		if (err == nil && strings.Join(got, " ") != tt.want) || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 			t.Errorf("%s: parseCluster() = %v, %v, want %s", name, got, err, tt.want)
 		}
 	}

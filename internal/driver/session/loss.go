@@ -56,7 +56,7 @@ func (l *Loss) Err() error {
 // Afterwards the session continues with the part that was kept.
 func (s *State) RequiredLSN(view *topology.View) (wal.LSN, wal.Verdict, *Loss) {
 	cur := s.seen.Load()
-	if cur == nil || cur.systemID != view.SystemID && cur.systemID != 0 && view.SystemID != 0 {
+	if cur == nil || (cur.systemID != view.SystemID && cur.systemID != 0 && view.SystemID != 0) {
 		return 0, wal.Kept, nil // the session has seen nothing of this cluster
 	}
 	at := cur.position()

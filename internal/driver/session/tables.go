@@ -102,7 +102,8 @@ func (b *ByTable) clone() *ByTable {
 	copySlot := func(to, from *slot) {
 		to.lsn.Store(from.lsn.Load())
 		to.unlocated.Store(from.unlocated.Load())
-		if to.open = from.open; to.open {
+		to.open = from.open
+		if to.open {
 			c.open = append(c.open, to)
 		}
 	}

@@ -145,7 +145,8 @@ func (g *group) exchange(ctx context.Context) error {
 	conn, prove, look, primary := g.conn, false, false, false
 	begun := time.Now()
 	for i, r := range g.reads {
-		if r.spoilt = !r.bind(conn, g.prepared[i]); !r.spoilt {
+		r.spoilt = !r.bind(conn, g.prepared[i])
+		if !r.spoilt {
 			g.sent, g.batch = append(g.sent, r), append(g.batch, &r.bound)
 			prove, look, primary = prove || g.mustProve(r), look || r.Look, primary || r.OnPrimary
 		}
@@ -163,7 +164,8 @@ func (g *group) exchange(ctx context.Context) error {
 		err = g.receive(ctx, call)
 	}
 	g.took, g.timed = time.Since(begun), err == nil || errors.Is(err, errSlow)
-	if g.sight = call.Sight; err == nil && prove {
+	g.sight = call.Sight
+	if err == nil && prove {
 		return g.checkProof(call)
 	}
 	return err
@@ -225,7 +227,7 @@ func (g *group) checkProof(call *pool.Call) error {
 		n.Probe()
 		return errUnproved
 	}
-	if !n.Vouches(g.conn, call) || g.conn.OneSnapshot() && !call.CheckApart {
+	if !n.Vouches(g.conn, call) || (g.conn.OneSnapshot() && !call.CheckApart) {
 		return errUnproved // or the snapshot was taken before the position was read
 	}
 	var highest wal.LSN

@@ -36,7 +36,8 @@ func (l *line) join(r *Read) *group {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if g := l.open; g != nil {
-		if g.reads = append(g.reads, r); len(g.reads) >= l.pace.width() {
+		g.reads = append(g.reads, r)
+		if len(g.reads) >= l.pace.width() {
 			l.open = nil
 			l.admitLocked(g)
 		}

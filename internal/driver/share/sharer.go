@@ -31,7 +31,7 @@ func New(set *nodes.Set, conns int, schema func() uint64) *Sharer {
 // Such a group takes only the reads that are ready, and waits for no other.
 func (s *Sharer) Crowded(n *nodes.Node) bool {
 	running := n.Running()
-	return running >= s.conns || running > 0 && n.Path().Shares()
+	return running >= s.conns || (running > 0 && n.Path().Shares())
 }
 
 // A Caller encodes the arguments of a read and keeps its rows. The goroutine of the leader calls it. After an

@@ -41,7 +41,7 @@ func (p *Primary) Update(timeline wal.Timeline, text []byte) {
 		return
 	}
 	defer p.mu.Unlock()
-	if timeline > p.timeline || timeline == p.timeline && xmaxOf(text) >= xmaxOf(p.text) {
+	if timeline > p.timeline || (timeline == p.timeline && xmaxOf(text) >= xmaxOf(p.text)) {
 		p.timeline, p.text = timeline, append(p.text[:0], text...)
 	}
 }

@@ -90,7 +90,7 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 // chosenTLS returns the TLS configuration if o or the environment requires TLS, and nil otherwise.
 func chosenTLS(o Options) (*TLS, error) {
 	everywhere, err := TLSWanted()
-	if err != nil || !everywhere && !o.TLS {
+	if err != nil || (!everywhere && !o.TLS) {
 		return nil, err
 	}
 	return run.sharedTLS()
@@ -136,7 +136,8 @@ func (c *Cluster) launchNode(ctx context.Context, n int, o Options) (*Node, erro
 		spec.Upstream = c.Nodes[0].server
 	}
 	var err error
-	if node.server, err = c.fleet.Launch(ctx, spec); err != nil {
+	node.server, err = c.fleet.Launch(ctx, spec)
+	if err != nil {
 		return nil, err
 	}
 	c.Nodes[n] = node

@@ -153,7 +153,7 @@ func (l *link) read(queue chan<- chunk, src *net.TCPConn) {
 		case <-l.closed:
 			return
 		}
-		if err != nil || !free.IsZero() && !l.await(free.Add(-paceSlack)) {
+		if err != nil || (!free.IsZero() && !l.await(free.Add(-paceSlack))) {
 			return
 		}
 	}

@@ -129,7 +129,7 @@ func expectEnd(t *testing.T, conn net.Conn) {
 	t.Helper()
 	OK(t, conn.SetReadDeadline(time.Now().Add(20*time.Second)))
 	n, err := conn.Read(make([]byte, 1))
-	if n != 0 || !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
+	if n != 0 || (!errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET)) {
 		t.Fatalf("Read = %d, %v; want the end of the connection", n, err)
 	}
 }

@@ -34,13 +34,16 @@ func (c *Client) Identify(ctx context.Context) (Identity, error) {
 		return Identity{}, err
 	}
 	id := Identity{System: string(row[0]), Version: parseVersion(c.parameters["server_version"])}
-	if id.Timeline, err = parseTimeline(row[1]); err != nil {
+	id.Timeline, err = parseTimeline(row[1])
+	if err != nil {
 		return Identity{}, err
 	}
-	if id.Flush, err = wal.ParseLSN(string(row[2])); err != nil {
+	id.Flush, err = wal.ParseLSN(string(row[2]))
+	if err != nil {
 		return Identity{}, err
 	}
-	if id.InRecovery, err = c.inRecovery(ctx); err != nil {
+	id.InRecovery, err = c.inRecovery(ctx)
+	if err != nil {
 		return Identity{}, err
 	}
 	id.SegmentSize, err = c.walSegmentSize(ctx)
@@ -112,7 +115,8 @@ func (c *Client) ReadSlot(ctx context.Context, name string) (Slot, error) {
 	}
 	slot := Slot{Type: string(row[0])}
 	if row[1] != nil {
-		if slot.Restart.LSN, err = wal.ParseLSN(string(row[1])); err != nil {
+		slot.Restart.LSN, err = wal.ParseLSN(string(row[1]))
+		if err != nil {
 			return Slot{}, err
 		}
 	}

@@ -121,7 +121,7 @@ func TestCertificateAuthentication(t *testing.T) {
 		if tt.ok && shown.Load() != tt.user {
 			t.Errorf("%s: the certificate is that of %v, want %s", name, shown.Load(), tt.user)
 		}
-		if tt.ok != (err == nil) || !tt.ok && (pg == nil || pg.Code != "28000") {
+		if tt.ok != (err == nil) || (!tt.ok && (pg == nil || pg.Code != "28000")) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -218,7 +218,7 @@ func TestInvalidStartupIsRefused(t *testing.T) {
 		pgtest.OK(t, err)
 		answer, err := io.ReadAll(conn)
 		answer = bytes.TrimLeft(answer, "N")
-		if err != nil && !errors.Is(err, syscall.ECONNRESET) || len(answer) > 0 && answer[0] != 'E' {
+		if (err != nil && !errors.Is(err, syscall.ECONNRESET)) || (len(answer) > 0 && answer[0] != 'E') {
 			t.Errorf("%s: the reply is %q, %v; want an error message and the end of the connection", name, answer, err)
 		}
 	}

@@ -119,7 +119,7 @@ func TestReadCopyReportsHowTheStreamEnded(t *testing.T) {
 					got <- err
 					return
 				}
-				if len(payload) != 7000 && len(payload) != 3 || payload[0] != 'x' {
+				if (len(payload) != 7000 && len(payload) != 3) || payload[0] != 'x' {
 					t.Errorf("%s: unexpected payload of %d bytes", name, len(payload))
 				}
 			}
@@ -128,7 +128,7 @@ func TestReadCopyReportsHowTheStreamEnded(t *testing.T) {
 		say(t, f, &pgproto3.CopyData{Data: []byte("xyz")}, &pgproto3.CopyData{Data: bytes.Repeat([]byte("x"), 7000)}, &pgproto3.CopyData{Data: []byte("xyz")})
 		say(t, f, tt.say...)
 		err := <-got
-		if tt.want != nil && !errors.Is(err, tt.want) || tt.want == nil && (err == nil || errors.Is(err, io.EOF) || errors.Is(err, replication.ErrCopyDone)) {
+		if (tt.want != nil && !errors.Is(err, tt.want)) || (tt.want == nil && (err == nil || errors.Is(err, io.EOF) || errors.Is(err, replication.ErrCopyDone))) {
 			t.Errorf("%s: ReadCopy() = %v, want %v", name, err, tt.want)
 		}
 	}
@@ -215,10 +215,10 @@ func TestConcurrentWritesKeepMessagesWhole(t *testing.T) {
 		for range writers * messages {
 			e := next(t, c)
 			body := make([]byte, e.Size)
-			if n, err := c.Read(body); n != e.Size || err != nil && e.Size > 0 {
+			if n, err := c.Read(body); n != e.Size || (err != nil && e.Size > 0) {
 				t.Fatalf("Read() = %d, %v; want %d", n, err, e.Size)
 			}
-			if e.Kind != replication.KindData || len(body) > 0 && !bytes.Equal(body, bytes.Repeat(body[:1], len(body))) {
+			if e.Kind != replication.KindData || (len(body) > 0 && !bytes.Equal(body, bytes.Repeat(body[:1], len(body)))) {
 				t.Fatalf("the data of several messages is mixed: %+v", e)
 			}
 		}

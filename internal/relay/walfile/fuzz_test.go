@@ -100,7 +100,7 @@ func FuzzDamagedSpool(f *testing.F) {
 		}
 		defer s.Close()
 		pos := s.Position()
-		if pos.LSN > l.end() || pos.LSN != 0 && pos.LSN < third {
+		if pos.LSN > l.end() || (pos.LSN != 0 && pos.LSN < third) {
 			t.Fatalf("Position = %s, want %s at most", pos, l.end())
 		}
 		buf := make([]byte, 1<<20)

@@ -111,7 +111,7 @@ func (m *model) check() {
 		m.t.Fatalf("Flushed() = %s, want from %s to %s", got, m.flushed, m.log.end())
 	}
 	st := m.spool.Stats()
-	if st.Lost != 0 || st.Stuck != nil && m.inject == nil {
+	if st.Lost != 0 || (st.Stuck != nil && m.inject == nil) {
 		m.t.Fatalf("Stats() = %+v, want no lost bytes", st)
 	}
 	oldest := m.spool.oldest()
@@ -125,7 +125,7 @@ func (m *model) check() {
 		before = s.Timeline
 	}
 	wantNotKept(m.t, m.spool.Dir(), m.log.end(), m.log.timeline)
-	if got, found, err := m.spool.Dir().Oldest(m.log.timeline); err != nil || found && got != oldest {
+	if got, found, err := m.spool.Dir().Oldest(m.log.timeline); err != nil || (found && got != oldest) {
 		m.t.Fatalf("Oldest(%s) = %s, %v, %v; want %s", m.log.timeline, got, found, err, oldest)
 	}
 	m.checkWhole()

@@ -64,7 +64,8 @@ func openSpool(d *disk, cfg SpoolConfig) (_ *Spool, err error) {
 	}
 	s := &Spool{cfg: cfg, disk: d, dir: OpenDir(d.path, cfg.SegmentSize, cfg.System)}
 	s.dir.end = &s.end
-	if s.lock, err = d.lock(); err != nil {
+	s.lock, err = d.lock()
+	if err != nil {
 		return nil, failed(err)
 	}
 	err = d.removeTemporary()

@@ -52,7 +52,8 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		return err
 	}
 	o.run, o.within, _ = strings.Cut(o.run, "/")
-	if o.packages = fs.Args(); len(o.packages) == 0 {
+	o.packages = fs.Args()
+	if len(o.packages) == 0 {
 		return errors.New("no packages: name the packages whose tests start servers, such as ./integration_test")
 	}
 	templates, err := pgtest.KeepTemplates()

@@ -56,7 +56,7 @@ func TestPgBouncerChangesBackendsOnlyInTransactionMode(t *testing.T) {
 			addr := tt.pooler.Start(t, c.Primary().Addr())
 			conn, other := connect(t, addr, nil), connect(t, addr, nil)
 			mode, prepared := conn.PgConn().ParameterStatus("pgbouncer.pool_mode"), conn.PgConn().ParameterStatus("pgbouncer.max_prepared_statements")
-			if mode != tt.mode || !tt.pooler.Session && prepared != tt.prepared {
+			if mode != tt.mode || (!tt.pooler.Session && prepared != tt.prepared) {
 				t.Errorf("reported mode %q and max_prepared_statements %q, want %q and %q", mode, prepared, tt.mode, tt.prepared)
 			}
 			// The pool has at least two backends after a query during an open transaction.

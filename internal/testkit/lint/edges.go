@@ -268,6 +268,6 @@ func matches(importPath string, patterns []string) bool {
 			pattern = Module + pattern[1:]
 		}
 		tree, below := strings.CutSuffix(pattern, "/...")
-		return importPath == tree || below && strings.HasPrefix(importPath, tree+"/")
+		return importPath == tree || (below && strings.HasPrefix(importPath, tree+"/"))
 	})
 }

@@ -151,7 +151,7 @@ func TestEdgesFollowImportsThroughOtherPackages(t *testing.T) {
 
 func TestEveryEdgeSaysWhy(t *testing.T) {
 	for _, e := range Edges() {
-		if e.Why == "" || len(e.From) == 0 || e.Never == nil && e.Only == nil {
+		if e.Why == "" || len(e.From) == 0 || (e.Never == nil && e.Only == nil) {
 			t.Errorf("an edge has no reason, no From, or neither Never nor Only: %+v", e)
 		}
 	}

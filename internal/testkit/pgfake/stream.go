@@ -121,7 +121,8 @@ func (s *stream) takeLocked(p []byte) int {
 		s.taken++
 	}
 	n := copy(p, c.data)
-	if c.data = c.data[n:]; len(c.data) == 0 {
+	c.data = c.data[n:]
+	if len(c.data) == 0 {
 		s.chunks = s.chunks[1:]
 	}
 	return n

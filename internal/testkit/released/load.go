@@ -105,7 +105,7 @@ func shipped(all map[string]listed) []string {
 	}
 	for path, p := range all {
 		name := short(path)
-		if p.Name == "main" && strings.HasPrefix(name, "cmd/") || p.Name != "main" && !isInternal(name) {
+		if (p.Name == "main" && strings.HasPrefix(name, "cmd/")) || (p.Name != "main" && !isInternal(name)) {
 			ship(path)
 		}
 	}

@@ -118,7 +118,7 @@ func (l *Log) Pad(n int) {
 	l.align()
 	l.begin()
 	room := int(wal.PageSize-l.At()%wal.PageSize) - n
-	if room < 0 || room > 0 && room < 32 {
+	if room < 0 || (room > 0 && room < 32) {
 		room += wal.PageSize - 24 // continue on the next page
 	}
 	for room > 0 {

@@ -74,7 +74,8 @@ func (r *Runner) Run(ctx context.Context, look func() Facts) {
 		}
 	}
 	final := look()
-	if final.Role = None; final != last || !done {
+	final.Role = None
+	if final != last || !done {
 		r.call(context.WithoutCancel(ctx), final) //nolint:errcheck // call has logged it
 	}
 }

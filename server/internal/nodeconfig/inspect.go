@@ -84,7 +84,7 @@ func (k *Keeper) awaitRevision(ctx context.Context, revision uint64) {
 	defer cancel()
 	_ = wait.Until(ctx, 20*time.Millisecond, func() (bool, error) { // the View shows the result
 		k.mu.Lock()
-		done := revision == 0 || k.applied != nil && k.applied.wanted.Revision >= revision
+		done := revision == 0 || (k.applied != nil && k.applied.wanted.Revision >= revision)
 		k.mu.Unlock()
 		if done || k.cfg.Server.Status() != "ready" {
 			return true, nil

@@ -78,7 +78,7 @@ func (k *Keeper) outdated() (failover.PostgresConfig, bool) {
 	defer k.mu.Unlock()
 	p := k.plan
 	return wanted, current && wanted.Revision > 0 && (p == nil || p.wanted.Revision != wanted.Revision ||
-		p.major != k.cfg.Server.Binaries().Major() || p.incomplete && time.Since(p.at) > retryInterval)
+		p.major != k.cfg.Server.Binaries().Major() || (p.incomplete && time.Since(p.at) > retryInterval))
 }
 
 // updatePlan makes a new plan if one is needed, and reports whether it did.
@@ -158,7 +158,7 @@ func (k *Keeper) write(ctx context.Context, starting bool) {
 	k.mu.Lock()
 	p, unloaded := k.plan, k.unloaded
 	routine := !starting && k.applied != nil && p.wanted.Revision == k.applied.wanted.Revision
-	skip := p == nil || routine && p == k.applied && time.Since(k.lookedAt) < lookInterval
+	skip := p == nil || (routine && p == k.applied && time.Since(k.lookedAt) < lookInterval)
 	k.mu.Unlock()
 	if skip {
 		return
@@ -212,7 +212,7 @@ func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
 	} else if err := cmp.Or(p.hbaErr, file.CheckLogins(k.logins())); err != nil {
 		return false, err
 	}
-	if slices.Equal(old, file.Rules) || routine && time.Since(editedAt).Abs() < lookInterval { // an editor may still be writing
+	if slices.Equal(old, file.Rules) || (routine && time.Since(editedAt).Abs() < lookInterval) { // an editor may still be writing
 		return false, err
 	}
 	if err := k.cfg.Server.WriteHBA(file.String()); err != nil {

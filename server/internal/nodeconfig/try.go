@@ -59,7 +59,7 @@ func (k *Keeper) acceptable(c Change) (map[string]string, Verdict) {
 		old, stored := c.From.Parameters[name]
 		err := k.allows(name, value)
 		switch unchanged := stored && old == value; {
-		case unchanged && (err != nil || p != nil && p.left[name] != ""):
+		case unchanged && (err != nil || (p != nil && p.left[name] != "")):
 		case err == nil:
 			parameters[name] = value
 		case pgconfig.Suggest(name) != "":

@@ -55,7 +55,8 @@ func (r *recorder) add(b *topology.Bulletin, arrived, now time.Time) {
 		r.beginStepLocked(end)
 	}
 	last := r.last
-	if r.last = (walSample{}); now.Sub(arrived) > r.silentAfter {
+	r.last = (walSample{})
+	if now.Sub(arrived) > r.silentAfter {
 		return
 	}
 	if b.SystemID != r.cluster { // a major upgrade begins the positions again

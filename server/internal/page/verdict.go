@@ -175,7 +175,7 @@ func archive(b *topology.Bulletin, dates dater, now time.Time) judgment {
 	switch {
 	case a != nil && !a.Enabled():
 		return judgment{Level: levelNeutral, Text: "No WAL archive", Detail: "archive_mode is off."}
-	case a == nil || a.Complete.Timeline == 0 && a.Problem == "":
+	case a == nil || (a.Complete.Timeline == 0 && a.Problem == ""):
 		return judgment{Level: levelNeutral, Text: "State of the archive unknown"}
 	case len(a.Missing) > 0:
 		return judgment{Level: levelBad, Text: "The archive has gaps", Detail: "It lacks " + strings.Join(a.Missing, ", ") + "."}

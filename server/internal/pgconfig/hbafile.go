@@ -103,8 +103,8 @@ func (f HBAFile) decidesAbove(l Login, database string) bool {
 		if !ok {
 			return false // the next line may be a part of this one
 		}
-		if r.isHost() && (r[0][0] == "host" || r[0][0] == "hostssl" && l.TLS) && r[3][0] == "all" &&
-			(slices.Contains(r[1], database) || database != "replication" && slices.Contains(r[1], "all")) &&
+		if r.isHost() && (r[0][0] == "host" || (r[0][0] == "hostssl" && l.TLS)) && r[3][0] == "all" &&
+			(slices.Contains(r[1], database) || (database != "replication" && slices.Contains(r[1], "all"))) &&
 			(slices.Contains(r[2], l.Role) || slices.Contains(r[2], "all")) {
 			return true
 		}

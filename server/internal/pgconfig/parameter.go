@@ -121,10 +121,10 @@ func CheckPattern(pattern string) error {
 
 // Allows reports whether the node accepts a parameter from the cluster.
 func (p Policy) Allows(name string) bool {
-	return IsOpen(name) || !IsPerNode(name) && slices.ContainsFunc(p.Parameters, func(pattern string) bool {
+	return IsOpen(name) || (!IsPerNode(name) && slices.ContainsFunc(p.Parameters, func(pattern string) bool {
 		prefix, wild := strings.CutSuffix(strings.ToLower(pattern), "*")
-		return name == prefix || wild && strings.HasPrefix(name, prefix)
-	})
+		return name == prefix || (wild && strings.HasPrefix(name, prefix))
+	}))
 }
 
 // Suggest returns an open parameter whose name is close to the given one; "" if there is none.

@@ -97,7 +97,8 @@ func TestRulesGoAfterThoseOfTheCompanions(t *testing.T) {
 		t.Error("a file without the last line of the rules is accepted")
 	}
 	f, err := ParseHBAFile(f.String(), "helios")
-	if f.Rules = nil; err != nil || f.String() != fileWithTLS {
+	f.Rules = nil
+	if err != nil || f.String() != fileWithTLS {
 		t.Errorf("without rules the file is\n%s%v", f, err)
 	}
 }

@@ -125,7 +125,8 @@ func (t *turn) begin() Decision {
 	step.Attempts++
 	t.order.Mark = t.primary().LSN
 	d := t.commit()
-	if d.Check = step.Node; step.Method != failover.RestartReplica {
+	d.Check = step.Node
+	if step.Method != failover.RestartReplica {
 		d.Change.Primary = step.Method
 	}
 	return d

@@ -24,7 +24,8 @@ func Plan(o failover.Restart, c Cluster) (failover.Restart, *Refusal) {
 		return o, refuse("helios status lists the nodes", "%s is not a member with a PostgreSQL server", o.Node)
 	}
 	var why *Refusal
-	if o.Steps, why = c.arrange(o, nodes); why != nil {
+	o.Steps, why = c.arrange(o, nodes)
+	if why != nil {
 		return o, why
 	}
 	o.Status, o.Mark, o.Revision = failover.RestartDone, c.primary().LSN, 1

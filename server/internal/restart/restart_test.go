@@ -69,7 +69,8 @@ func (w *world) start(node string) {
 		r.Postgres, r.StartedAt, r.NextStart.Pending = failover.ServerUp, r.StartedAt.Add(time.Second), nil
 		r.Primary, r.Streaming = node == w.State.Primary, node != w.State.Primary
 		for name, limit := range r.NextStart.Limits {
-			if limit.Running = limit.Configured; !r.Primary {
+			limit.Running = limit.Configured
+			if !r.Primary {
 				limit.Running = max(limit.Running, limitsOf(w.primary())[name].Running)
 			}
 			r.NextStart.Limits[name] = limit

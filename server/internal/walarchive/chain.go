@@ -119,7 +119,7 @@ func timelineOfName(name string) wal.Timeline {
 // isWAL reports whether name is that of a segment or of a history file.
 func isWAL(name string) bool {
 	base, history := strings.CutSuffix(name, ".history")
-	return (len(name) == 24 || history && len(base) == 8) && strings.Trim(base, "0123456789ABCDEF") == ""
+	return (len(name) == 24 || (history && len(base) == 8)) && strings.Trim(base, "0123456789ABCDEF") == ""
 }
 
 // covers reports whether a node that has archived its timeline up to p has archived the file with
@@ -129,5 +129,5 @@ func covers(p wal.Position, size wal.SegmentSize, name string) bool {
 		return false
 	}
 	_, start, err := size.Parse(name)
-	return name == p.Timeline.HistoryFile() || err == nil && start < p.LSN
+	return name == p.Timeline.HistoryFile() || (err == nil && start < p.LSN)
 }

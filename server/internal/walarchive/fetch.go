@@ -34,7 +34,7 @@ func (k *Keeper) fetch(ctx context.Context, r *round, files []file) (hopeless bo
 			return false
 		}
 		// Only on such a node do the files surely contain the WAL of this chain.
-		if n.Timeline != r.chain.newest().Timeline || !n.Streaming && n.Name != r.bulletin.Primary {
+		if n.Timeline != r.chain.newest().Timeline || (!n.Streaming && n.Name != r.bulletin.Primary) {
 			hopeless = false
 			continue
 		}
@@ -115,7 +115,8 @@ type chunks struct {
 // Read implements io.Reader.
 func (c *chunks) Read(p []byte) (n int, err error) {
 	if len(c.rest) == 0 {
-		if c.rest, err = c.next(); err != nil {
+		c.rest, err = c.next()
+		if err != nil {
 			return 0, err
 		}
 		if len(c.rest) == 0 {

@@ -188,11 +188,13 @@ func (k *Keeper) step(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, roundTimeout, errors.New("not done within 5 minutes"))
 	defer cancel()
 	if k.conn == nil || k.conn.IsClosed() {
-		if k.conn, err = k.cfg.Server.ConnectSafely(ctx); err != nil {
+		k.conn, err = k.cfg.Server.ConnectSafely(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if r.server, err = readServer(ctx, k.conn); err != nil || r.server.standby != r.node.Standby {
+	r.server, err = readServer(ctx, k.conn)
+	if err != nil || r.server.standby != r.node.Standby {
 		return err // without an error, the server is being promoted
 	}
 	r.result.Mode, k.offSince = r.server.mode, time.Time{}
@@ -220,10 +222,12 @@ func (k *Keeper) step(ctx context.Context) (err error) {
 // look reads the files, and finds the furthest position up to which any node knows the archive to be
 // complete.
 func (k *Keeper) look(r *round) (err error) {
-	if r.chain, err = readChain(k.cfg.Server.WALDir(), r.node.Timeline, r.server.segmentSize); err != nil {
+	r.chain, err = readChain(k.cfg.Server.WALDir(), r.node.Timeline, r.server.segmentSize)
+	if err != nil {
 		return err
 	}
-	if r.dir, err = k.cfg.Server.WALFiles(); err != nil {
+	r.dir, err = k.cfg.Server.WALFiles()
+	if err != nil {
 		return err
 	}
 	r.bulletin = k.cfg.Bulletin()
@@ -240,7 +244,7 @@ func (k *Keeper) look(r *round) (err error) {
 		r.others = append(r.others, n)
 		// For its own timeline a primary has better evidence. After a forced failover, another node
 		// may even know a different timeline with that number.
-		if n.Archive == nil || !r.server.standby && n.Archive.Complete.Timeline == r.node.Timeline {
+		if n.Archive == nil || (!r.server.standby && n.Archive.Complete.Timeline == r.node.Timeline) {
 			continue
 		}
 		if at := r.chain.clamp(n.Archive.Complete); at.Compare(r.complete) > 0 {

@@ -194,7 +194,7 @@ func (k *Keeper) gather(ctx context.Context, r *round, open []file) error {
 	case b.lackingSince.IsZero():
 		b.lackingSince = r.server.now
 	}
-	if waited := r.server.now.Sub(b.lackingSince); waited < settleTime || !hopeless && waited < lackLimit {
+	if waited := r.server.now.Sub(b.lackingSince); waited < settleTime || (!hopeless && waited < lackLimit) {
 		r.result.Problem = open[0].name + " is not archived, and no node that answers has it"
 		return nil
 	}
@@ -288,7 +288,8 @@ func (k *Keeper) advance(r *round, files []file) (err error) {
 // describe adds the waiting files to the result of a round.
 func (k *Keeper) describe(r *round, waiting []file) {
 	b, s := k.backlog, &r.server
-	if r.result.Waiting = len(waiting); len(waiting) == 0 {
+	r.result.Waiting = len(waiting)
+	if len(waiting) == 0 {
 		b.waitingSince = time.Time{}
 		return
 	}

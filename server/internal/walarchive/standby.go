@@ -36,7 +36,7 @@ func (k *Keeper) asStandby(ctx context.Context, r *round) error {
 		err = errors.Join(err, k.notes.setGaps(a.Missing))
 	}
 	switch {
-	case r.server.mode == "always" || primary.Archive != nil && !primary.Archive.Enabled(),
+	case r.server.mode == "always" || (primary.Archive != nil && !primary.Archive.Enabled()),
 		r.complete.Timeline == 0 && !k.unreported.IsZero():
 		return errors.Join(err, release(ctx, k.conn, standbySlot, primarySlot))
 	case r.complete.Timeline == 0: // a promotion may have made primarySlot

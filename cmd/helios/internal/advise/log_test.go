@@ -129,7 +129,7 @@ func FuzzRouteFiles(f *testing.F) {
 		for _, asJSON := range []bool{false, true} {
 			var out strings.Builder
 			must.OK(t, w.report(&out, asJSON))
-			if strings.ContainsFunc(out.String(), func(r rune) bool { return r != '\n' && !asJSON && cli.Printable(string(r)) != string(r) }) || asJSON && !json.Valid([]byte(out.String())) {
+			if strings.ContainsFunc(out.String(), func(r rune) bool { return r != '\n' && !asJSON && cli.Printable(string(r)) != string(r) }) || (asJSON && !json.Valid([]byte(out.String()))) {
 				t.Errorf("report of %q: %q", text, out.String())
 			}
 		}

@@ -54,11 +54,12 @@ func (j *joiner) add(it logItem) error {
 	first, more, several := strings.Cut(strings.TrimLeft(it.Text, "\x00"), "\n") // logrotate's copytruncate leaves zeros
 	l := logLine{text: first, source: it.Source, prefixed: it.Wrapped, partial: it.Partial, syslog: it.Syslog, pid: it.Session}
 	l.cutPrefixes()
-	if isIndented(l.text) && (!l.prefixed || j.entries[l.source] == nil && strings.HasPrefix(j.last, l.source)) { // log_line_prefix may look like a source
+	if isIndented(l.text) && (!l.prefixed || (j.entries[l.source] == nil && strings.HasPrefix(j.last, l.source))) { // log_line_prefix may look like a source
 		l.source = j.last
 	}
 	j.last = l.source
-	if l.text = j.partial[l.source] + l.text; l.partial {
+	l.text = j.partial[l.source] + l.text
+	if l.partial {
 		j.partial[l.source] = l.text
 		return nil
 	}
@@ -67,7 +68,7 @@ func (j *joiner) add(it logItem) error {
 		return err
 	}
 	for text := range strings.SplitSeq(more, "\n") {
-		if e := j.entries[l.source]; e != nil && (e.csv && e.quotes%2 == 1 || e.strays == "" && !beginsEntry(text)) {
+		if e := j.entries[l.source]; e != nil && ((e.csv && e.quotes%2 == 1) || (e.strays == "" && !beginsEntry(text))) {
 			e.addLine(text)
 		} else if err := j.line(logLine{text: text, source: l.source}); err != nil {
 			return err

@@ -90,7 +90,7 @@ func (o *orderer) decide() {
 	}
 	first := o.block[0]
 	vote := cmp.Or(votes[1], votes[0], votes[2])
-	o.reverse = vote > 0 || vote == 0 && first.Wrapped && isIndented(first.Text)
+	o.reverse = vote > 0 || (vote == 0 && first.Wrapped && isIndented(first.Text))
 }
 
 // position returns the source of an item, and three texts that grow within a source: the time of its
@@ -131,7 +131,8 @@ func (o *orderer) passBlock() error {
 // saveBlock moves the items in memory to the file.
 func (o *orderer) saveBlock() (err error) {
 	if o.file == nil {
-		if o.file, err = os.CreateTemp("", "helios-route"); err != nil {
+		o.file, err = os.CreateTemp("", "helios-route")
+		if err != nil {
 			return err
 		}
 		os.Remove(o.file.Name()) //nolint:errcheck // so that nothing remains after Ctrl-C; on Windows, close removes it

@@ -54,7 +54,7 @@ func (l *logLine) cutPrefixes() {
 
 // cutPrefix removes one prefix, and reports whether there was one.
 func (l *logLine) cutPrefix() bool {
-	if len(l.text) > 10 && l.text[4] == '-' && l.text[10] == ' ' || isIndented(l.text) { // PostgreSQL's own timestamp
+	if (len(l.text) > 10 && l.text[4] == '-' && l.text[10] == ' ') || isIndented(l.text) { // PostgreSQL's own timestamp
 		return false
 	}
 	start := l.text[:min(len(l.text), 400)]
@@ -70,7 +70,7 @@ func (l *logLine) cutPrefix() bool {
 			continue
 		}
 		l.text, l.source = l.text[len(found[0]):], l.source+strings.Join(found[1:], " ")
-		l.partial = l.partial || p.sign == " std" && strings.HasSuffix(found[0], " P ")
+		l.partial = l.partial || (p.sign == " std" && strings.HasSuffix(found[0], " P "))
 		if p.syslog {
 			l.syslog, l.pid = true, found[len(found)-1]
 		}
@@ -99,7 +99,7 @@ func cutChunk(text string) (rest string, continues, found bool) {
 	}
 	rest = text[len(numbers[0]):]
 	_, severity, _ := cutSeverity(rest)
-	return rest, isIndented(rest) && severity == "" || strings.HasPrefix(rest, "\t") || severity == "" && numbers[2] != "1", true
+	return rest, (isIndented(rest) && severity == "") || strings.HasPrefix(rest, "\t") || (severity == "" && numbers[2] != "1"), true
 }
 
 // chunkSize is a little less than PG_SYSLOG_LIMIT, at which PostgreSQL divides a line.

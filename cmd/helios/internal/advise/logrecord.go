@@ -80,7 +80,8 @@ func (rr *recordReader) read(r record) error {
 	it.Text = strings.TrimSuffix(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
 	bare := logMessage{text: it.Text}
 	_, isStatement := bare.statement()
-	if it.Whole = r["error_severity"] != "" || isStatement || bare.bounds(); text == "" || it.Whole && cmp.Or(r["error_severity"], r["errorlevel"], "LOG") != "LOG" {
+	it.Whole = r["error_severity"] != "" || isStatement || bare.bounds()
+	if text == "" || (it.Whole && cmp.Or(r["error_severity"], r["errorlevel"], "LOG") != "LOG") {
 		return nil
 	}
 	return rr.add(it)

@@ -184,7 +184,7 @@ func (t table) readAligned(in *bufio.Reader, records *recordReader) error {
 	text, ended := t.text(), false
 	var open record
 	err := eachLine(in, func(line string) error {
-		if ended = ended || footer.MatchString(line); line == "" || rule.MatchString(line) || ended && !strings.ContainsRune(line, t.delimiter) {
+		if ended = ended || footer.MatchString(line); line == "" || rule.MatchString(line) || (ended && !strings.ContainsRune(line, t.delimiter)) {
 			return nil
 		}
 		r, err := t.row(strings.Split(line, string(t.delimiter)))

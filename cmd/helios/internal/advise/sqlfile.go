@@ -167,7 +167,7 @@ func (s *script) quoted(line string) int {
 }
 
 func isWordByte(c byte) bool {
-	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c == '$' || c >= 0x80
+	return (c|0x20 >= 'a' && c|0x20 <= 'z') || (c >= '0' && c <= '9') || c == '_' || c == '$' || c >= 0x80
 }
 
 // token returns the length of the word, sign or opening quote at the start of line.
@@ -195,7 +195,7 @@ var verbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "CREATE", 
 
 // follow takes the next token. first tells whether it begins its line.
 func (s *script) follow(token string, first bool) error {
-	if at := s.now.nameAt; at > 0 && (s.now.named && s.now.last != "," || token == "WITH" || slices.Contains(verbs, token)) {
+	if at := s.now.nameAt; at > 0 && ((s.now.named && s.now.last != ",") || token == "WITH" || slices.Contains(verbs, token)) {
 		if err := s.end(at); err != nil {
 			return err
 		}
@@ -213,7 +213,7 @@ func (s *script) follow(token string, first bool) error {
 	case "FUNCTION", "PROCEDURE":
 		now.routine = now.verb == "CREATE"
 	case "ATOMIC", "CASE":
-		if now.routine && (now.last == "BEGIN" || token == "CASE" && now.blocks > 0) {
+		if now.routine && (now.last == "BEGIN" || (token == "CASE" && now.blocks > 0)) {
 			now.blocks++
 		}
 	case "END":

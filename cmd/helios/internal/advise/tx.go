@@ -30,7 +30,7 @@ type txFinding struct {
 
 // set records the properties in a statement such as BEGIN READ ONLY.
 func (tx *openTx) set(words string) {
-	tx.readOnly = tx.readOnly && !strings.Contains(words, "READ WRITE") || strings.Contains(words, "READ ONLY")
+	tx.readOnly = (tx.readOnly && !strings.Contains(words, "READ WRITE")) || strings.Contains(words, "READ ONLY")
 	tx.serializable = tx.serializable || strings.Contains(words, "SERIALIZABLE")
 }
 
@@ -39,7 +39,7 @@ func (tx *openTx) add(stmt *router.Statement, f routeFinding) bool {
 	tx.statements++
 	reads := routeOf(stmt).Route == "replica"
 	switch {
-	case tx.onReplica && (reads || stmt.EndsWithTx || len(stmt.Functions) > 0 || stmt.Class == router.PrimaryRead && !stmt.PerServer):
+	case tx.onReplica && (reads || stmt.EndsWithTx || len(stmt.Functions) > 0 || (stmt.Class == router.PrimaryRead && !stmt.PerServer)):
 		return true
 	case reads || stmt.EndsWithTx:
 		if tx.readOnly && !tx.serializable && !tx.others {

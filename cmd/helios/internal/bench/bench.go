@@ -170,7 +170,7 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 		return nil, refuse("want one DSN, or --local, or --canned")
 	case b.duration <= 0:
 		return nil, refuse("--duration must be more than 0")
-	case b.link < 0 || b.link > 0 && !b.local:
+	case b.link < 0 || (b.link > 0 && !b.local):
 		return nil, refuse("--link needs --local, and must not be negative")
 	case b.conns < 1 || b.conns > maxConns:
 		return nil, refuse("--conns must be from 1 to %d", maxConns)
@@ -178,7 +178,8 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 		return nil, refuse("--goroutines must be from 1 to %d", maxGoroutines)
 	}
 	var err error
-	if b.workloads, err = chosen(b.workload, b.canned); err != nil {
+	b.workloads, err = chosen(b.workload, b.canned)
+	if err != nil {
 		return nil, refuse("%v", err)
 	}
 	if want == 1 {

@@ -146,7 +146,8 @@ func (r *OffloadReport) measure(ctx context.Context, d time.Duration, says io.Wr
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	if r.Server, err = pgtest.Value[string](ctx, c.Primary(), "SELECT 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1)"); err != nil {
+	r.Server, err = pgtest.Value[string](ctx, c.Primary(), "SELECT 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1)")
+	if err != nil {
 		return err
 	}
 	for _, lag := range offloadLags {

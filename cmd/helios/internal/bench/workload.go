@@ -48,7 +48,7 @@ func workloads() []workload {
 func chosen(list string, canned bool) ([]workload, error) {
 	all := workloads()
 	if list == "all" {
-		return slices.DeleteFunc(all, func(w workload) bool { return w.named || w.crowded && canned }), nil
+		return slices.DeleteFunc(all, func(w workload) bool { return w.named || (w.crowded && canned) }), nil
 	}
 	var found []workload
 	for name := range strings.SplitSeq(list, ",") {

@@ -46,7 +46,8 @@ const clientHost = "app"
 func (s *companionScene) start(ctx context.Context) (err error) {
 	s.demo.screen.say("starting %d companions, each with its own PostgreSQL, in a temporary directory ...", demoNodes)
 	if path := s.demo.logFile; path != "" {
-		if s.log, err = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
+		s.log, err = os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+		if err != nil {
 			return err
 		}
 	}
@@ -64,7 +65,8 @@ func (s *companionScene) start(ctx context.Context) (err error) {
 	}
 	starting, cancel := context.WithTimeoutCause(ctx, 2*patience, fmt.Errorf("the cluster was not ready within %v", 2*patience))
 	defer cancel()
-	if s.cluster, err = companions.Start(starting, options); err != nil {
+	s.cluster, err = companions.Start(starting, options)
+	if err != nil {
 		return errors.Join(err, s.removeRest())
 	}
 	return nil
@@ -83,7 +85,8 @@ func (s *companionScene) createNetwork(o *companions.Options) (err error) {
 	for n := range demoNodes {
 		hosts = append(hosts, fmt.Sprintf("n%d", n+1))
 	}
-	if s.network, err = netns.New(hosts...); err != nil {
+	s.network, err = netns.New(hosts...)
+	if err != nil {
 		return fmt.Errorf("%w: %w", companions.ErrRemains, err)
 	}
 	o.Dial, o.Trust = s.network.Dial(clientHost), netns.Subnet

@@ -237,11 +237,13 @@ func (d *demo) play(ctx context.Context) (err error) {
 		d.remains = d.scene.close()
 		err = errors.Join(err, d.remains)
 	}()
-	if d.db, err = d.scene.open(); err != nil {
+	d.db, err = d.scene.open()
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.db.Close()) }()
-	if d.driver, err = helios.ClusterOf(d.db); err != nil {
+	d.driver, err = helios.ClusterOf(d.db)
+	if err != nil {
 		return err
 	}
 	d.load = newLoad(d.db, d.writers, d.readers)

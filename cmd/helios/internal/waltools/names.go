@@ -34,7 +34,8 @@ type catalog struct {
 func newCatalog(ctx context.Context, cfg *helios.Config, host helios.Host, complain func(error)) *catalog {
 	c := &catalog{complain: complain, databases: map[uint32]*pgx.Conn{}, names: map[wal.RelFile]string{}, unknown: map[wal.RelFile]time.Time{}}
 	var err error
-	if c.config, err = cfg.ConnConfig(host); err == nil {
+	c.config, err = cfg.ConnConfig(host)
+	if err == nil {
 		pgctl.SafeSession(&c.config.Config)
 		c.first, err = pgx.ConnectConfig(ctx, c.config)
 	}

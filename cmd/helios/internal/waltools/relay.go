@@ -188,7 +188,7 @@ func plainWAL(err error) error {
 // authentication.
 func (w *walRelay) guard(l net.Listener) error {
 	tcp, ok := l.Addr().(*net.TCPAddr)
-	if !ok || tcp.IP.IsLoopback() || len(w.cfg.Users) > 0 || w.cfg.TLS != nil && w.cfg.TLS.ClientCAs != nil {
+	if !ok || tcp.IP.IsLoopback() || len(w.cfg.Users) > 0 || (w.cfg.TLS != nil && w.cfg.TLS.ClientCAs != nil) {
 		return nil
 	}
 	return cli.UsageError(fmt.Sprintf("wal relay: %s can be reached from other machines, and every client there would get the WAL", l.Addr()),
@@ -206,11 +206,13 @@ func (w *walRelay) configure(log io.Writer) error {
 		return errors.New("no --source: name the server to stream from")
 	}
 	var err error
-	if w.cfg.Source, err = walSource(w.source); err != nil {
+	w.cfg.Source, err = walSource(w.source)
+	if err != nil {
 		return err
 	}
 	if w.users != "" {
-		if w.cfg.Users, err = readUsers(w.users); err != nil {
+		w.cfg.Users, err = readUsers(w.users)
+		if err != nil {
 			return err
 		}
 	}

@@ -90,7 +90,7 @@ func (a User) take(f *os.File) error {
 		return err
 	}
 	of := info.Sys().(*syscall.Stat_t)
-	if of.Uid != 0 || !info.IsDir() && of.Nlink > 1 {
+	if of.Uid != 0 || (!info.IsDir() && of.Nlink > 1) {
 		return nil
 	}
 	return f.Chown(a.UID, a.GID)

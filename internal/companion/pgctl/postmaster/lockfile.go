@@ -53,7 +53,8 @@ func ParseLockFile(content []byte) (l LockFile, err error) {
 		return strings.TrimSpace(lines[n-1])
 	}
 	l = LockFile{dir: line(2), SocketDir: line(5), listen: line(6), Status: line(8)}
-	if l.PID, err = strconv.Atoi(line(1)); err != nil || l.PID == 0 {
+	l.PID, err = strconv.Atoi(line(1))
+	if err != nil || l.PID == 0 {
 		return LockFile{}, fmt.Errorf("postmaster.pid has no process ID but %q in its first line", line(1))
 	}
 	if start, err := strconv.ParseInt(line(3), 10, 64); err == nil {

@@ -62,7 +62,7 @@ func awaitGroup(leader int) {
 
 // EndOrphans kills the process group of a tool that has ended. It does nothing while the tool runs.
 func EndOrphans(pid int) {
-	if tree, err := Tree(pid); err != nil || len(tree) > 0 && !tree[0].Dead() {
+	if tree, err := Tree(pid); err != nil || (len(tree) > 0 && !tree[0].Dead()) {
 		return
 	}
 	_ = syscall.Kill(-pid, syscall.SIGKILL) // each tool has a process group of its own

@@ -83,6 +83,6 @@ func watchByStart(pid int) (*Process, error) {
 	}
 	return watchByPolling(pid, func() bool {
 		now, ok, err := readProc(pid)
-		return err != nil || ok && !now.Dead() && now.start == q.start
+		return err != nil || (ok && !now.Dead() && now.start == q.start)
 	}), nil
 }
