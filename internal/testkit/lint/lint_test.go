@@ -2,6 +2,7 @@ package lint
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,6 +47,7 @@ func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 		"sleeps":     TestsDoNotSleep,
 		"documented": PackagesSayWhatTheyAreFor,
 		"runbook":    TheRunbookExplainsWarnings,
+		"conditions": ConditionsCanBeReadAloud,
 	} {
 		t.Run(dir, func(t *testing.T) {
 			tree, err := Load(filepath.Join("testdata", dir))
@@ -75,8 +77,44 @@ func golden(t *testing.T, file, got string) {
 func TestEveryRuleHasAFixture(t *testing.T) {
 	dirs, err := filepath.Glob("testdata/*.txt")
 	must.OK(t, err)
-	if len(dirs) != len(Rules()) {
+	const counting = 2 // TestRulesThatCountAllowTheirLimit generates the sources for these
+	if len(dirs)+counting != len(Rules()) {
 		t.Errorf("there are %d rules, but %d fixtures in testdata: %v", len(Rules()), len(dirs), dirs)
+	}
+}
+
+func TestRulesThatCountAllowTheirLimit(t *testing.T) {
+	for name, tt := range map[string]struct {
+		check func(*Tree) []Finding
+		limit int
+		file  func(i int) (path, text string)
+	}{
+		"methods": {TypesAreSmall, maxMethods, func(i int) (string, string) {
+			return fmt.Sprintf("big/%d.go", i), fmt.Sprintf("package big\nfunc (*T[E]) m%d() {}\nfunc (other) m() {}", i)
+		}},
+		"entries of internal": {InternalShowsTheParts, maxInternalEntries, func(i int) (string, string) {
+			return fmt.Sprintf("internal/%d/below/doc.go", i), "package below"
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			findingsAfter := func(from, to int) []Finding {
+				for i := from; i < to; i++ {
+					path, text := tt.file(i)
+					must.OK(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, path)), 0o700))
+					must.OK(t, os.WriteFile(filepath.Join(dir, path), []byte(text), 0o600))
+				}
+				tree, err := Load(dir)
+				must.OK(t, err)
+				return tt.check(tree)
+			}
+			if got := findingsAfter(0, tt.limit); len(got) != 0 {
+				t.Errorf("findings at the limit = %v, want none", got)
+			}
+			if got := findingsAfter(tt.limit, tt.limit+1); len(got) != 1 {
+				t.Errorf("findings past the limit = %v, want one", got)
+			}
+		})
 	}
 }
 

@@ -18,6 +18,9 @@ func Rules() []Rule {
 		{"tests do not sleep", TestsDoNotSleep},
 		{"packages say what they are for", PackagesSayWhatTheyAreFor},
 		{"the runbook explains warnings", TheRunbookExplainsWarnings},
+		{"types are small", TypesAreSmall},
+		{"conditions can be read aloud", ConditionsCanBeReadAloud},
+		{"internal shows the parts", InternalShowsTheParts},
 	}
 }
 
