@@ -11,9 +11,9 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/ledger"
-	"github.com/heliosdb/helios/internal/driver/lostcall"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/internal/driver/share"
 	"github.com/heliosdb/helios/internal/driver/strong"
@@ -59,7 +59,7 @@ type Cluster struct {
 	ledger  *ledger.Ledger
 	chooser chooser
 	strong  *strong.Checker
-	lost    *lostcall.Resolver
+	lost    *outcome.Resolver
 	sharing sharing
 	tally   *offload.Tally
 	names   *preparedNames
@@ -111,7 +111,7 @@ func New(cfg *Config) *Cluster {
 	if cfg.ShareReads && cfg.PrepareConn == nil && cfg.AfterRelease == nil && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
 		c.sharing.Sharer = share.New(c.nodes, cfg.Pool.MaxConns, c.catalog.Version)
 	}
-	c.lost = lostcall.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
+	c.lost = outcome.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
 	c.tally = offload.NewTally(cfg.Log, func() bool { return c.nodes.Routes().Healthy(cfg.MaxLag) > 0 })
 	return c
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
-	"github.com/heliosdb/helios/internal/driver/lostcall"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -131,7 +131,7 @@ func (t *tx) commit(ctx context.Context) error {
 		result := t.lostCommit(ctx, n, call, mode, err)
 		t.invalidatePrepared(n, call)
 		return result
-	case lostcall.Failed(call):
+	case outcome.Failed(call):
 		dc.ownBlock = call.CommitApart
 		return call.Err
 	case call.EndTag != "COMMIT":
@@ -148,9 +148,9 @@ func (t *tx) commit(ctx context.Context) error {
 // lostCommit returns the result of a COMMIT that ended with err, without its complete answer.
 func (t *tx) lostCommit(ctx context.Context, n *nodes.Node, call *pool.Call, mode pool.CommitMode, err error) error {
 	c := t.dc.cluster
-	l := lostcall.Call{Node: n, Session: t.session, Answers: call, Effect: lostcall.CommitsAtEnd, EndsTx: true, PID: t.dc.held.PID(), OwnSyncCommit: t.setsLocal, Mode: mode}
+	l := outcome.Call{Node: n, Session: t.session, Answers: call, Effect: outcome.CommitsAtEnd, EndsTx: true, PID: t.dc.held.PID(), OwnSyncCommit: t.setsLocal, Mode: mode}
 	if !t.wrote {
-		l.Effect = lostcall.CommitsNothing
+		l.Effect = outcome.CommitsNothing
 	}
 	switch {
 	case call.Identify:

@@ -8,7 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
-	"github.com/heliosdb/helios/internal/driver/lostcall"
+	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
@@ -53,7 +53,7 @@ func (r *run) finish(ctx context.Context, err error) error {
 // outcome returns the result of a statement whose answer is complete. It records what the session
 // has written and read.
 func (r *run) outcome(call *pool.Call) error {
-	if lostcall.Failed(call) {
+	if outcome.Failed(call) {
 		if r.place.replica && fault.RefusedByStandby(call.Err) {
 			r.q.stmt.Learn() // too late for this call
 		}
@@ -193,11 +193,11 @@ func (r *run) broke(ctx context.Context, err error) error {
 	}
 }
 
-// lostCall describes the statement for package lostcall. Call it before the connection is given back.
-func (r *run) lostCall() lostcall.Call {
+// lostCall describes the statement for package outcome. Call it before the connection is given back.
+func (r *run) lostCall() outcome.Call {
 	stmt, call := r.q.stmt, r.conn.Result()
-	l := lostcall.Call{
-		Node: r.place.node, Session: r.q.session, Answers: call, Effect: lostcall.CommitsAtEnd, Listens: r.touchedBefore || stmt.UsesState,
+	l := outcome.Call{
+		Node: r.place.node, Session: r.q.session, Answers: call, Effect: outcome.CommitsAtEnd, Listens: r.touchedBefore || stmt.UsesState,
 		ID: call.Identity, PID: r.conn.PID(), OwnSyncCommit: r.conn.Touched(), Mode: commitMode(r.conn, call, r.q.setsLocal()),
 	}
 	if l.ID.XID == 0 && stmt.Is(router.MayNotify) {
@@ -205,13 +205,13 @@ func (r *run) lostCall() lostcall.Call {
 	}
 	switch {
 	case r.q.repeatable():
-		l.Effect = lostcall.ReadsOnly
+		l.Effect = outcome.ReadsOnly
 	case r.inOpenTx():
-		l.Effect = lostcall.CommitsNothing
+		l.Effect = outcome.CommitsNothing
 	case stmt.Is(router.EndsWithSession):
-		l.Effect = lostcall.ChangesSession
+		l.Effect = outcome.ChangesSession
 	case call.End == pool.HelperNone && mayCommitEarly(stmt, call):
-		l.Effect = lostcall.CommitsOnTheWay
+		l.Effect = outcome.CommitsOnTheWay
 	}
 	return l
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
-	"github.com/heliosdb/helios/internal/driver/lostcall"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/internal/driver/share"
 	"github.com/heliosdb/helios/internal/driver/strong"
@@ -36,14 +36,14 @@ type run struct {
 	watchdog      *nodes.Watchdog // watches conn if the node is down; nil if the node is up
 	shared        *sharedRead     // nil unless the read has tried to join a group
 
-	tag        string            // the command tag, for heliospgx and the tracers; set by finish
-	committed  bool              // whether the statement has committed although its answer was lost
-	resultLost bool              // whether its rows and their number were lost, too
-	absentFrom *lostcall.History // set after a lost attempt: the statement may be repeated only on a primary with this history
-	recorded   bool              // whether announce has recorded the outcome
-	result     error             // the outcome, if recorded is true
-	openIn     []*session.State  // sessions whose reads use the primary until this write has ended
-	hiddenXIDs []uint64          // transactions for which the last attempt failed with errHidden
+	tag        string           // the command tag, for heliospgx and the tracers; set by finish
+	committed  bool             // whether the statement has committed although its answer was lost
+	resultLost bool             // whether its rows and their number were lost, too
+	absentFrom *outcome.History // set after a lost attempt: the statement may be repeated only on a primary with this history
+	recorded   bool             // whether announce has recorded the outcome
+	result     error            // the outcome, if recorded is true
+	openIn     []*session.State // sessions whose reads use the primary until this write has ended
+	hiddenXIDs []uint64         // transactions for which the last attempt failed with errHidden
 }
 
 // execute sends q and waits for the first event for the application: a row, a result or the end.
@@ -89,7 +89,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 		}
 		if n := r.place.node; r.absentFrom != nil && !r.absentFrom.Matches(n, dc.cluster.nodes.Routes()) {
 			dc.cluster.ledger.MayHaveWritten(n, r.q.session)
-			return pool.EventEnd, fault.Unknown(n.Name(), lostcall.ErrOtherHistory)
+			return pool.EventEnd, fault.Unknown(n.Name(), outcome.ErrOtherHistory)
 		}
 		if r.place.replica && r.q.stmt.Count > 1 && r.q.batch == nil && r.place.minLSN != 0 && r.place.node.Path().Shares() {
 			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
@@ -97,12 +97,12 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 		}
 		r.q.placed(r.place.replica)
 		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r) {
-			outcome := s.try(ctx, r)
-			if outcome == share.Answered {
+			result := s.try(ctx, r)
+			if result == share.Answered {
 				return pool.EventEnd, nil
 			}
 			t.alone = true
-			if outcome != share.Declined {
+			if result != share.Declined {
 				continue // the cluster may have changed meanwhile
 			}
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
-	"github.com/heliosdb/helios/internal/driver/lostcall"
+	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
@@ -324,7 +324,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	case r.place.mustProve && (call.Err == nil || event != pool.EventEnd):
 		return event, errBehind
 	}
-	if lostcall.Failed(call) && (event == pool.EventEnd || (r.conn.Idle() && r.resultsAreVoid(call.Err))) {
+	if outcome.Failed(call) && (event == pool.EventEnd || (r.conn.Idle() && r.resultsAreVoid(call.Err))) {
 		return pool.EventEnd, call.Err
 	}
 	return event, nil

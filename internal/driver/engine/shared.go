@@ -48,13 +48,13 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 	read, n, c := &a.read, r.place.node, r.dc.cluster
 	read.SQL, read.MinLSN, read.MustProve, read.Look = r.q.stmt.SQL, r.place.minLSN, r.place.mustProve, r.q.tracked
 	read.ShownBy, read.OnPrimary = r.place.shownBy, !r.place.replica
-	outcome := s.counted(ctx, r, read)
-	if outcome == share.Left {
-		return outcome
+	result := s.counted(ctx, r, read)
+	if result == share.Left {
+		return result
 	}
-	r.shared, a.answered = a, outcome == share.Answered
+	r.shared, a.answered = a, result == share.Answered
 	if !a.answered {
-		return outcome
+		return result
 	}
 	if r.q.tracked {
 		c.ledger.Read(n, read.Tenure, r.q.session, &read.Sight)
@@ -66,7 +66,7 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 		r.trace.completed(r.tag)
 		r.trace.end(ctx, nil)
 	}
-	return outcome
+	return result
 }
 
 // counted calls Do, and counts the read for the balancer.
@@ -74,11 +74,11 @@ func (s *sharing) counted(ctx context.Context, r *run, read *share.Read) share.O
 	var took time.Duration
 	r.place.node.Begin()
 	defer func() { r.place.node.End(took) }()
-	outcome := s.Do(ctx, r.place.node, read)
-	if outcome == share.Answered && r.dc.cluster.config.Balance == router.Latency {
+	result := s.Do(ctx, r.place.node, read)
+	if result == share.Answered && r.dc.cluster.config.Balance == router.Latency {
 		took = read.Took
 	}
-	return outcome
+	return result
 }
 
 // recycle keeps a for another read.

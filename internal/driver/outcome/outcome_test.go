@@ -1,4 +1,4 @@
-package lostcall
+package outcome
 
 import (
 	"context"

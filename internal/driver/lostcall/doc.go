@@ -1,3 +1,0 @@
-// Package lostcall decides the result of a call that ended without its complete answer, because the
-// connection broke or a time limit has passed. It never guesses: see "Lost commits" in docs/design.md.
-package lostcall
