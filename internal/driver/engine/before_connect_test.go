@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // Only the function of WithBeforeConnect knows how to reach the servers. So a connection that the
@@ -19,22 +20,22 @@ import (
 func TestBeforeConnectAppliesToEveryConnection(t *testing.T) {
 	errForgotten := errors.New("WithBeforeConnect was not called")
 	forgotten := func(context.Context, string, string) (net.Conn, error) { return nil, errForgotten }
-	var s *stage
+	var s *stage.Stage
 	before := func(_ context.Context, config *pgx.ConnConfig) error {
 		config.DialFunc = s.Dial
 		return nil
 	}
-	playPrepared(t, "15.18", 2, "", func(opened *stage) { s = opened }, func(s *stage) {
-		s.exec(s.Context(), s.db, insert)
-		s.wantHealthy()
+	stage.PlayPrepared(t, "15.18", 2, "", func(opened *stage.Stage) { s = opened }, func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		s.WantHealthy()
 		s.Node(1).Reset() // the next connections are made while the cluster is known
 		s.Node(2).Reset()
-		s.pass(time.Second)
-		s.exec(s.Context(), s.db, insert)
+		s.Pass(time.Second)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
 		defer cancel()
 		listening := false
-		err := helios.Listen(ctx, s.db, "jobs", func(context.Context, helios.Notification) error { listening = true; return nil })
+		err := helios.Listen(ctx, s.DB, "jobs", func(context.Context, helios.Notification) error { listening = true; return nil })
 		if !listening || errors.Is(err, errForgotten) {
 			s.Errorf("Listen = %v before it has listened", err)
 		}
@@ -50,14 +51,14 @@ func TestErrorOfBeforeConnectReachesTheStatement(t *testing.T) {
 		}
 		return nil
 	}
-	play(t, 1, "probe_timeout=1s", func(s *stage) {
-		_, err := s.db.Exec(insert)
-		s.wantError("Exec", err, errSealed)
+	stage.Play(t, 1, "probe_timeout=1s", func(s *stage.Stage) {
+		_, err := s.DB.Exec(stage.Insert)
+		s.WantError("Exec", err, errSealed)
 		if !helios.SafeToRetry(err) || !strings.Contains(err.Error(), "WithBeforeConnect: the vault is sealed") {
 			s.Errorf("Exec = %v, want an error that names WithBeforeConnect, with SafeToRetry", err)
 		}
 		sealed = false
-		s.exec(s.Context(), s.db, insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	}, helios.WithBeforeConnect(before))
 }
 
@@ -83,17 +84,17 @@ func TestBeforeConnectHasAllOfConnectTimeout(t *testing.T) {
 	} {
 		t.Run(params, func(t *testing.T) {
 			var cancelled atomic.Int32
-			play(t, 2, params, func(s *stage) {
-				s.exec(s.Context(), s.db, insert)
-				s.node(s.Context(), s.db)
-				s.pass(d + time.Second)
-				if got := s.node(s.Context(), s.db); got != "n2" {
+			stage.Play(t, 2, params, func(s *stage.Stage) {
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				s.ReadNode(s.Context(), s.DB)
+				s.Pass(d + time.Second)
+				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
 					s.Errorf("the read went to %s, want n2", got)
 				}
 				s.Node(1).Reset() // the prober must connect again, which says nothing about the node
 				for range 2 * d / time.Second {
-					s.pass(time.Second)
-					s.wantHealthy()
+					s.Pass(time.Second)
+					s.WantHealthy()
 				}
 				if n := cancelled.Load(); n != 0 {
 					s.Errorf("the function was cancelled %d times", n)
@@ -117,10 +118,10 @@ func TestErrorsNameBeforeConnect(t *testing.T) {
 		"service unreachable": {unreachable, time.Minute, "WithBeforeConnect: dial tcp"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 1, "", func(s *stage) {
+			stage.Play(t, 1, "", func(s *stage.Stage) {
 				ctx, cancel := context.WithTimeout(s.Context(), tt.deadline)
 				defer cancel()
-				if _, err := s.db.ExecContext(ctx, insert); err == nil || !strings.Contains(err.Error(), tt.want) {
+				if _, err := s.DB.ExecContext(ctx, stage.Insert); err == nil || !strings.Contains(err.Error(), tt.want) {
 					s.Errorf("Exec = %v, want an error with %q", err, tt.want)
 				}
 			}, tt.option)

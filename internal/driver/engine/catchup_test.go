@@ -4,46 +4,25 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
-
-// writing starts a background goroutine that writes without a session, with the given pause between
-// two writes. The returned function stops the goroutine.
-func (s *stage) writing(pause time.Duration) (stop func()) {
-	ended := make(chan struct{})
-	var writer sync.WaitGroup
-	writer.Go(func() {
-		for {
-			select {
-			case <-ended:
-				return
-			case <-time.After(pause):
-				s.exec(s.Context(), s.db, insert)
-			}
-		}
-	})
-	return func() {
-		close(ended)
-		writer.Wait()
-	}
-}
 
 // replicaShare makes n reads with pauses. It returns the share that replicas have answered, and the
 // longest time of a read.
-func (s *stage) replicaShare(n int, pause time.Duration) (share float64, longest time.Duration) {
+func replicaShare(s *stage.Stage, n int, pause time.Duration) (share float64, longest time.Duration) {
 	s.Helper()
 	answered := 0
 	for range n {
 		begun := time.Now()
-		if s.node(s.Context(), s.db) != "n1" {
+		if s.ReadNode(s.Context(), s.DB) != "n1" {
 			answered++
 		}
 		longest = max(longest, time.Since(begun))
-		s.pass(pause)
+		s.Pass(pause)
 	}
 	return float64(answered) / float64(n), longest
 }
@@ -58,13 +37,13 @@ func TestReadsWaitForAReplicaThatIsALittleBehind(t *testing.T) {
 		"catch_up=0":    {0, 0.2},
 	} {
 		t.Run(params, func(t *testing.T) {
-			play(t, 2, params, func(s *stage) {
-				s.setLatency(200 * time.Microsecond)
+			stage.Play(t, 2, params, func(s *stage.Stage) {
+				s.SetLatency(200 * time.Microsecond)
 				s.Node(2).FollowAfter(5 * time.Millisecond)
-				stop := s.writing(5 * time.Millisecond)
+				stop := s.Writing(5 * time.Millisecond)
 				defer stop()
-				s.pass(100 * time.Millisecond)
-				share, longest := s.replicaShare(300, 300*time.Microsecond)
+				s.Pass(100 * time.Millisecond)
+				share, longest := replicaShare(s, 300, 300*time.Microsecond)
 				t.Logf("the replica answered %.1f %% of the reads; the longest took %v", 100*share, longest)
 				if share < tt.atLeast || share > tt.atMost {
 					t.Errorf("the replica answered %.1f %% of the reads, want %.0f to %.0f %%", 100*share, 100*tt.atLeast, 100*tt.atMost)
@@ -74,24 +53,18 @@ func TestReadsWaitForAReplicaThatIsALittleBehind(t *testing.T) {
 	}
 }
 
-func (s *stage) setLatency(d time.Duration) {
-	for _, n := range s.Nodes() {
-		n.SetLatency(d)
-	}
-}
-
 // After some reads have waited in vain, others go to the primary at once.
 func TestReadsDoNotWaitForReplicasThatStayBehind(t *testing.T) {
-	play(t, 3, "catch_up=10ms", func(s *stage) {
-		s.setLatency(200 * time.Microsecond)
+	stage.Play(t, 3, "catch_up=10ms", func(s *stage.Stage) {
+		s.SetLatency(200 * time.Microsecond)
 		s.Node(2).FollowAfter(200 * time.Millisecond)
 		s.Node(3).StopReplay()
-		stop := s.writing(5 * time.Millisecond)
+		stop := s.Writing(5 * time.Millisecond)
 		defer stop()
 		begun, waited, n := time.Now(), 0, 0
 		for ; time.Since(begun) < 500*time.Millisecond; n++ {
 			sent := time.Now()
-			s.node(s.Context(), s.db)
+			s.ReadNode(s.Context(), s.DB)
 			if time.Since(sent) > 15*time.Millisecond {
 				t.Fatalf("a read took %v, want at most catch_up and some round trips", time.Since(sent))
 			}
@@ -106,25 +79,25 @@ func TestReadsDoNotWaitForReplicasThatStayBehind(t *testing.T) {
 }
 
 func TestTheContextReplacesCatchUp(t *testing.T) {
-	play(t, 2, "catch_up=10s", func(s *stage) {
+	stage.Play(t, 2, "catch_up=10s", func(s *stage.Stage) {
 		s.Node(2).FollowAfter(time.Second)
-		s.exec(s.Context(), s.db, insert)
-		if got := s.node(helios.WithCatchUp(s.Context(), 0), s.db); got != "n1" {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		if got := s.ReadNode(helios.WithCatchUp(s.Context(), 0), s.DB); got != "n1" {
 			t.Errorf("without catch_up, the read went to %s, want n1", got)
 		}
-		if got := s.node(s.Context(), s.db); got != "n2" {
+		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
 			t.Errorf("with catch_up, the read went to %s, want n2", got)
 		}
 	})
 }
 
 // writeThroughPgx writes through a pgx connection, which conn keeps.
-func (s *stage) writeThroughPgx(conn *sql.Conn) {
+func writeThroughPgx(s *stage.Stage, conn *sql.Conn) {
 	s.Helper()
 	err := conn.Raw(func(dc any) error {
 		c, err := dc.(*helios.Conn).PgxConn(s.Context())
 		if err == nil {
-			_, err = c.Exec(s.Context(), insert)
+			_, err = c.Exec(s.Context(), stage.Insert)
 		}
 		return err
 	})
@@ -141,17 +114,17 @@ func TestReadsDoNotMissWritesThroughAPgxConnection(t *testing.T) {
 		"replica_fallback=error&catch_up=10ms": "",
 	} {
 		t.Run(params, func(t *testing.T) {
-			play(t, 2, rare+"&"+params, func(s *stage) {
-				conn := s.session()
-				s.writeThroughPgx(conn)
-				s.finish(conn)
-				s.node(s.Context(), s.db) // finds out the position of this write
+			stage.Play(t, 2, stage.Rare+"&"+params, func(s *stage.Stage) {
+				conn := s.Session()
+				writeThroughPgx(s, conn)
+				s.Finish(conn)
+				s.ReadNode(s.Context(), s.DB) // finds out the position of this write
 				s.Node(2).StopReplay()
-				conn = s.session()
-				defer s.finish(conn)
-				s.writeThroughPgx(conn)
+				conn = s.Session()
+				defer s.Finish(conn)
+				writeThroughPgx(s, conn)
 				var got string
-				err := s.db.QueryRowContext(s.Context(), where).Scan(&got)
+				err := s.DB.QueryRowContext(s.Context(), stage.Where).Scan(&got)
 				if got != want || (want == "" && !errors.Is(err, helios.ErrNoReplica)) {
 					s.Errorf("a read after a write through pgx: node %q, error %v; want %q", got, err, want)
 				}
@@ -163,16 +136,16 @@ func TestReadsDoNotMissWritesThroughAPgxConnection(t *testing.T) {
 // One replica fails while reads wait for another. The driver must not try to reach it all the time.
 func TestAFailedReplicaIsRarelyAskedWhileReadsWait(t *testing.T) {
 	t.Parallel() // one of the slowest tests
-	play(t, 3, "catch_up=10s", func(s *stage) {
-		s.setLatency(200 * time.Microsecond)
+	stage.Play(t, 3, "catch_up=10s", func(s *stage.Stage) {
+		s.SetLatency(200 * time.Microsecond)
 		s.Node(2).StopReplay()
 		s.Node(3).FollowAfter(2 * time.Second)
-		s.exec(s.Context(), s.db, insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		time.AfterFunc(100*time.Millisecond, s.Node(2).Kill)
-		if got := s.node(s.Context(), s.db); got != "n3" {
+		if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
 			s.Errorf("the read went to %s, want n3", got)
 		}
-		if n := s.failures("n2"); n > 100 {
+		if n := s.Failures("n2"); n > 100 {
 			s.Errorf("in 2 s the driver failed to reach n2 %d times, want at most 100", n)
 		}
 	})
@@ -181,17 +154,17 @@ func TestAFailedReplicaIsRarelyAskedWhileReadsWait(t *testing.T) {
 // After a read with a long catch_up has waited in vain, reads with a shorter one still wait.
 func TestReadsWaitAlthoughAMorePatientReadHasWaitedInVain(t *testing.T) {
 	t.Parallel() // one of the slowest tests
-	play(t, 2, "catch_up=10ms", func(s *stage) {
-		s.setLatency(200 * time.Microsecond)
+	stage.Play(t, 2, "catch_up=10ms", func(s *stage.Stage) {
+		s.SetLatency(200 * time.Microsecond)
 		s.Node(2).StopReplay()
-		s.exec(s.Context(), s.db, insert)
-		if got := s.node(helios.WithCatchUp(s.Context(), time.Second), s.db); got != "n1" {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		if got := s.ReadNode(helios.WithCatchUp(s.Context(), time.Second), s.DB); got != "n1" {
 			s.Errorf("the replica had stopped, but the read went to %s, want n1", got)
 		}
 		s.Node(2).FollowAfter(5 * time.Millisecond)
-		s.pass(50 * time.Millisecond)
-		s.exec(s.Context(), s.db, insert)
-		if got := s.node(s.Context(), s.db); got != "n2" {
+		s.Pass(50 * time.Millisecond)
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
 			s.Errorf("the replica was 5 ms behind, but the read went to %s, want n2", got)
 		}
 	})
@@ -200,19 +173,19 @@ func TestReadsWaitAlthoughAMorePatientReadHasWaitedInVain(t *testing.T) {
 func TestReadsLeaveThePrimaryTimeBeforeTheirDeadline(t *testing.T) {
 	for _, level := range []string{"session", "strong"} {
 		t.Run(level, func(t *testing.T) {
-			play(t, 2, "catch_up=500ms&consistency="+level, func(s *stage) {
-				s.setLatency(time.Millisecond)
+			stage.Play(t, 2, "catch_up=500ms&consistency="+level, func(s *stage.Stage) {
+				s.SetLatency(time.Millisecond)
 				s.Node(2).FollowAfter(300 * time.Millisecond)
-				s.exec(s.Context(), s.db, insert)
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				for i, limit := range []time.Duration{80 * time.Millisecond, 20 * time.Millisecond} { // the second read does not wait
 					ctx, cancel := context.WithTimeout(s.Context(), time.Duration(100+i)*time.Millisecond)
 					begun := time.Now()
-					if got := s.node(ctx, s.db); got != "n1" || time.Since(begun) > limit {
+					if got := s.ReadNode(ctx, s.DB); got != "n1" || time.Since(begun) > limit {
 						s.Errorf("read %d went to %s in %v, want n1 within %v", i, got, time.Since(begun), limit)
 					}
 					cancel()
 				}
-				if got := s.node(helios.WithConsistency(s.Context(), helios.PerSession), s.db); got != "n2" {
+				if got := s.ReadNode(helios.WithConsistency(s.Context(), helios.PerSession), s.DB); got != "n2" {
 					s.Errorf("a read without a deadline went to %s, want n2", got)
 				}
 			})
@@ -221,13 +194,13 @@ func TestReadsLeaveThePrimaryTimeBeforeTheirDeadline(t *testing.T) {
 }
 
 func TestReadsThatCannotUseThePrimaryWaitUntilTheirDeadline(t *testing.T) {
-	play(t, 2, "catch_up=500ms&replica_fallback=error", func(s *stage) {
-		s.setLatency(time.Millisecond)
+	stage.Play(t, 2, "catch_up=500ms&replica_fallback=error", func(s *stage.Stage) {
+		s.SetLatency(time.Millisecond)
 		s.Node(2).FollowAfter(80 * time.Millisecond)
-		s.exec(s.Context(), s.db, insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		ctx, cancel := context.WithTimeout(s.Context(), 100*time.Millisecond)
 		defer cancel()
-		if got := s.node(ctx, s.db); got != "n2" {
+		if got := s.ReadNode(ctx, s.DB); got != "n2" {
 			s.Errorf("the read went to %s, want n2", got)
 		}
 	})

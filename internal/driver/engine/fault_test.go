@@ -15,56 +15,23 @@ import (
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
-
-const returning = "INSERT INTO t VALUES (1) RETURNING id"
 
 // shutDown is the error with which a server ends its connections when it is shut down.
 var shutDown = pgfake.Fault{Err: &pgfake.Error{Severity: "FATAL", Code: fault.CodeAdminShutdown, Message: "terminating connection due to administrator command"}}
 
-// cut makes a node execute the statement, and then end the connection without an answer.
-var cut = pgfake.Fault{Then: pgfake.Cut}
-
-// tried returns how many times nodes received a statement.
-func (s *stage) tried(text string) int {
-	n := 0
-	for _, e := range s.Log() {
-		if e.SQL == text {
-			n++
-		}
-	}
-	return n
-}
-
-// wantTried checks how many times nodes received a statement.
-func (s *stage) wantTried(text string, want int) {
-	s.Helper()
-	if got := s.tried(text); got != want {
-		s.Errorf("%s was sent %d times, want %d; log:\n%s", text, got, want, s.told())
-	}
-}
-
-// wantHealthy checks that no node was marked down.
-func (s *stage) wantHealthy() {
-	s.Helper()
-	for _, node := range s.cluster.Status().Nodes {
-		if !node.Healthy {
-			s.Errorf("%s is %s: %s", node.Name, node.State, node.Reason)
-		}
-	}
-}
-
 func TestWriteWithoutAnAnswerHasAnUnknownOutcome(t *testing.T) {
-	for name, do := range map[string]func(s *stage) error{
-		"Exec": func(s *stage) error {
-			_, err := s.db.Exec(returning)
+	for name, do := range map[string]func(s *stage.Stage) error{
+		"Exec": func(s *stage.Stage) error {
+			_, err := s.DB.Exec(stage.Returning)
 			return err
 		},
-		"QueryRow": func(s *stage) error {
-			return s.db.QueryRow(returning).Scan(new(int))
+		"QueryRow": func(s *stage.Stage) error {
+			return s.DB.QueryRow(stage.Returning).Scan(new(int))
 		},
-		"Query": func(s *stage) error {
-			rows, err := s.db.Query(returning)
+		"Query": func(s *stage.Stage) error {
+			rows, err := s.DB.Query(stage.Returning)
 			if err != nil {
 				return err
 			}
@@ -72,46 +39,46 @@ func TestWriteWithoutAnAnswerHasAnUnknownOutcome(t *testing.T) {
 			}
 			return errors.Join(rows.Err(), rows.Close())
 		},
-		"a prepared statement": func(s *stage) error {
-			_, err := s.prepare(returning).Exec()
+		"a prepared statement": func(s *stage.Stage) error {
+			_, err := prepare(s, stage.Returning).Exec()
 			return err
 		},
-		"Commit": func(s *stage) error {
-			tx, err := s.db.Begin()
+		"Commit": func(s *stage.Stage) error {
+			tx, err := s.DB.Begin()
 			if err != nil {
 				return err
 			}
-			s.exec(s.Context(), tx, returning)
+			s.Exec(s.Context(), tx, stage.Returning)
 			return tx.Commit()
 		},
-		"a held session": func(s *stage) error {
-			conn := s.session()
-			defer s.finish(conn)
-			s.exec(s.Context(), conn, "SET application_name = 'mine'")
-			_, err := conn.ExecContext(s.Context(), returning)
+		"a held session": func(s *stage.Stage) error {
+			conn := s.Session()
+			defer s.Finish(conn)
+			s.Exec(s.Context(), conn, "SET application_name = 'mine'")
+			_, err := conn.ExecContext(s.Context(), stage.Returning)
 			return err
 		},
 	} {
-		for _, when := range []string{returning, "COMMIT"} {
-			if name == "Commit" && when == returning {
+		for _, when := range []string{stage.Returning, "COMMIT"} {
+			if name == "Commit" && when == stage.Returning {
 				continue // the transaction fails before its COMMIT
 			}
 			t.Run(name+" cut at "+when, func(t *testing.T) {
-				play(t, 2, rare+"&resolve=off", func(s *stage) {
-					s.Handle(returning, pgfake.Row(int64(7)))
-					s.node(s.Context(), s.db)
-					s.Node(1).Inject(when, 1, cut)
+				stage.Play(t, 2, stage.Rare+"&resolve=off", func(s *stage.Stage) {
+					s.Handle(stage.Returning, pgfake.Row(int64(7)))
+					s.ReadNode(s.Context(), s.DB)
+					s.Node(1).Inject(when, 1, stage.Cut)
 					err := do(s)
-					s.wantError(name, err, helios.ErrOutcomeUnknown)
+					s.WantError(name, err, helios.ErrOutcomeUnknown)
 					if helios.SafeToRetry(err) {
 						s.Errorf("SafeToRetry(%v) = true", err)
 					}
 					if route, ok := errors.AsType[*helios.RouteError](err); !ok || route.Node != "n1:5432" || !route.Sent {
 						s.Errorf("%v, want a *RouteError with Node=n1:5432 and Sent=true", err)
 					}
-					s.wantTried(returning, 1)
+					s.WantTried(stage.Returning, 1)
 					s.Node(2).StopReplay()
-					if got := s.node(s.Context(), s.db); got != "n1" {
+					if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
 						s.Errorf("a read after the write of unknown outcome went to %s, want n1", got)
 					}
 				})
@@ -123,31 +90,31 @@ func TestWriteWithoutAnAnswerHasAnUnknownOutcome(t *testing.T) {
 func TestStatementsOutsideATransactionBlockAreNotRetried(t *testing.T) {
 	for _, text := range []string{"CREATE TABLE u (v int)", "VACUUM t", "CALL p()", "UPDATE t SET v = 1; UPDATE t SET v = 2"} {
 		t.Run(text, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				first, _, _ := strings.Cut(text, ";")
-				s.Node(1).Inject(first, 1, cut)
-				_, err := s.db.Exec(text)
-				s.wantError(text, err, helios.ErrOutcomeUnknown)
-				s.wantTried(first, 1)
+				s.Node(1).Inject(first, 1, stage.Cut)
+				_, err := s.DB.Exec(text)
+				s.WantError(text, err, helios.ErrOutcomeUnknown)
+				s.WantTried(first, 1)
 			})
 		})
 	}
 }
 
 func TestReadWithoutAnAnswerRunsOnAnotherNode(t *testing.T) {
-	play(t, 3, rare, func(s *stage) {
-		s.node(s.Context(), s.db)
-		s.Node(2).Inject(where, 0, cut)
+	stage.Play(t, 3, stage.Rare, func(s *stage.Stage) {
+		s.ReadNode(s.Context(), s.DB)
+		s.Node(2).Inject(stage.Where, 0, stage.Cut)
 		for range 10 {
-			if got := s.node(s.Context(), s.db); got != "n3" {
+			if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
 				s.Errorf("the read went to %s, want n3", got)
 			}
 		}
-		s.Node(3).Inject(where, 0, cut)
-		if got := s.node(s.Context(), s.db); got != "n1" {
+		s.Node(3).Inject(stage.Where, 0, stage.Cut)
+		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
 			s.Errorf("the read went to %s, want n1", got)
 		}
-		if s.cluster.Stats().Retries == 0 {
+		if s.Driver.Stats().Retries == 0 {
 			s.Error("Retries = 0, want more")
 		}
 	})
@@ -156,17 +123,17 @@ func TestReadWithoutAnAnswerRunsOnAnotherNode(t *testing.T) {
 // After two broken connections in a row, others may be about to break as well. The last retry
 // therefore waits a moment.
 func TestLastRetryOfAReadIsDelayed(t *testing.T) {
-	play(t, 4, rare, func(s *stage) {
+	stage.Play(t, 4, stage.Rare, func(s *stage.Stage) {
 		replicas := s.Nodes()[1:]
 		for _, n := range replicas {
-			s.node(helios.Node(s.Context(), n.Name), s.db)
+			s.ReadNode(helios.Node(s.Context(), n.Name), s.DB)
 		}
 		for _, n := range replicas {
-			remove := n.Inject(where, 0, cut)
-			time.AfterFunc(2*trip+3*time.Millisecond, func() { remove(); n.Reset() })
+			remove := n.Inject(stage.Where, 0, stage.Cut)
+			time.AfterFunc(2*stage.Trip+3*time.Millisecond, func() { remove(); n.Reset() })
 		}
-		s.within(2*trip+engine.LastRetryPause+2*trip, "the read", func() { // the last attempt has to prepare the statement on a new connection
-			if got := s.node(s.Context(), s.db); got == "n1" {
+		s.Within(2*stage.Trip+engine.LastRetryPause+2*stage.Trip, "the read", func() { // the last attempt has to prepare the statement on a new connection
+			if got := s.ReadNode(s.Context(), s.DB); got == "n1" {
 				s.Errorf("the read went to %s, want a replica", got)
 			}
 		})
@@ -183,9 +150,9 @@ func numbers(n int) pgfake.Reply {
 }
 
 // readAll reads rows until they end or fail, and counts them.
-func (s *stage) readAll(text string) (rows *sql.Rows, n int) {
+func readAll(s *stage.Stage, text string) (rows *sql.Rows, n int) {
 	s.Helper()
-	rows, err := s.db.Query(text)
+	rows, err := s.DB.Query(text)
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -196,82 +163,82 @@ func (s *stage) readAll(text string) (rows *sql.Rows, n int) {
 }
 
 func TestReadIsNotRetriedAfterItsFirstRow(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		const read = "SELECT v FROM many"
 		s.Handle(read, numbers(10_000))
 		s.Node(2).Inject(read, 1, pgfake.Fault{CutAfter: 20_000})
-		rows, n := s.readAll(read)
+		rows, n := readAll(s, read)
 		if rows.Err() == nil || n == 0 || n >= 10_000 {
 			s.Errorf("%d rows, then %v, want some rows and an error", n, rows.Err())
 		}
 		if err := rows.Close(); err != nil && err.Error() != rows.Err().Error() {
 			s.Error(err)
 		}
-		s.wantTried(read, 1)
+		s.WantTried(read, 1)
 	})
 }
 
 func TestStatementInATransactionIsNotRetried(t *testing.T) {
-	for _, text := range []string{insert, where} {
+	for _, text := range []string{stage.Insert, stage.Where} {
 		t.Run(text, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
-				tx, err := s.db.Begin()
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+				tx, err := s.DB.Begin()
 				if err != nil {
 					s.Fatal(err)
 				}
-				s.exec(s.Context(), tx, "UPDATE t SET v = 1")
-				s.Node(1).Inject(text, 1, cut)
+				s.Exec(s.Context(), tx, "UPDATE t SET v = 1")
+				s.Node(1).Inject(text, 1, stage.Cut)
 				_, err = tx.Exec(text)
-				s.wantError("Exec", err, helios.ErrSessionLost)
-				s.wantError("Exec", err, helios.ErrNotCommitted)
+				s.WantError("Exec", err, helios.ErrSessionLost)
+				s.WantError("Exec", err, helios.ErrNotCommitted)
 				_, err = tx.Exec("UPDATE t SET v = 2")
-				s.wantError("the next Exec", err, helios.ErrSessionLost)
+				s.WantError("the next Exec", err, helios.ErrSessionLost)
 				err = tx.Commit()
-				s.wantError("Commit", err, helios.ErrNotCommitted)
-				s.wantTried(text, 1)
-				s.wantTried("UPDATE t SET v = 2", 0)
-				s.exec(s.Context(), s.db, "UPDATE t SET v = 3")
+				s.WantError("Commit", err, helios.ErrNotCommitted)
+				s.WantTried(text, 1)
+				s.WantTried("UPDATE t SET v = 2", 0)
+				s.Exec(s.Context(), s.DB, "UPDATE t SET v = 3")
 			})
 		})
 	}
 }
 
 func TestWriteEndedByAShutdownIsNotCommitted(t *testing.T) {
-	for _, text := range []string{insert, returning} {
+	for _, text := range []string{stage.Insert, stage.Returning} {
 		t.Run("retry=safe "+text, func(t *testing.T) {
-			play(t, 1, rare, func(s *stage) {
-				s.Handle(returning, pgfake.Row(int64(7)))
-				s.exec(s.Context(), s.db, text)
+			stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+				s.Handle(stage.Returning, pgfake.Row(int64(7)))
+				s.Exec(s.Context(), s.DB, text)
 				s.ResetLog()
 				s.Node(1).Inject(text, 1, shutDown)
-				s.exec(s.Context(), s.db, text)
-				s.wantTried(text, 2)
-				s.wantExecuted(text, "n1")
+				s.Exec(s.Context(), s.DB, text)
+				s.WantTried(text, 2)
+				s.WantExecuted(text, "n1")
 			})
 		})
 		t.Run("retry=off "+text, func(t *testing.T) {
-			play(t, 1, rare+"&retry=off", func(s *stage) {
-				s.Handle(returning, pgfake.Row(int64(7)))
+			stage.Play(t, 1, stage.Rare+"&retry=off", func(s *stage.Stage) {
+				s.Handle(stage.Returning, pgfake.Row(int64(7)))
 				s.Node(1).Inject(text, 1, shutDown)
-				_, err := s.db.Exec(text)
-				s.wantError("Exec", err, helios.ErrNotCommitted)
+				_, err := s.DB.Exec(text)
+				s.WantError("Exec", err, helios.ErrNotCommitted)
 				if !helios.SafeToRetry(err) {
 					s.Errorf("SafeToRetry(%v) = false", err)
 				}
-				s.wantTried(text, 1)
+				s.WantTried(text, 1)
 			})
 		})
 	}
 	t.Run("Commit", func(t *testing.T) {
-		play(t, 1, rare, func(s *stage) {
-			tx, err := s.db.Begin()
+		stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+			tx, err := s.DB.Begin()
 			if err != nil {
 				s.Fatal(err)
 			}
-			s.exec(s.Context(), tx, insert)
+			s.Exec(s.Context(), tx, stage.Insert)
 			s.Node(1).Inject("COMMIT", 1, shutDown)
-			s.wantError("Commit", tx.Commit(), helios.ErrNotCommitted)
-			s.wantTried(insert, 1)
+			s.WantError("Commit", tx.Commit(), helios.ErrNotCommitted)
+			s.WantTried(stage.Insert, 1)
 		})
 	})
 }
@@ -279,29 +246,29 @@ func TestWriteEndedByAShutdownIsNotCommitted(t *testing.T) {
 // A server that is shut down may send the rows of a statement and then end the connection before
 // the commit.
 func TestRowsOfAWriteAreReturnedAfterItsCommit(t *testing.T) {
-	for name, fault := range map[string]pgfake.Fault{"shut down": shutDown, "not executed": neverExecuted} {
+	for name, fault := range map[string]pgfake.Fault{"shut down": shutDown, "not executed": stage.NeverExecuted} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 1, rare+"&resolve=all", func(s *stage) {
-				s.Handle(returning, pgfake.Row(int64(7)))
-				s.exec(s.Context(), s.db, returning)
+			stage.Play(t, 1, stage.Rare+"&resolve=all", func(s *stage.Stage) {
+				s.Handle(stage.Returning, pgfake.Row(int64(7)))
+				s.Exec(s.Context(), s.DB, stage.Returning)
 				s.ResetLog()
 				s.Node(1).Inject("COMMIT", 1, fault)
 				if fault.Hang {
-					time.AfterFunc(2*trip, s.Node(1).Reset)
+					time.AfterFunc(2*stage.Trip, s.Node(1).Reset)
 				}
-				if got := one[int](s, s.Context(), s.db, returning); got != 7 {
+				if got := stage.One[int](s, s.Context(), s.DB, stage.Returning); got != 7 {
 					s.Errorf("got %d, want 7", got)
 				}
-				s.wantTried(returning, 2)
+				s.WantTried(stage.Returning, 2)
 			})
 		})
 	}
 	for _, params := range []string{"", "&lsn=lazy", "&lsn=off&consistency=eventual"} {
 		t.Run("a commit that fails"+params, func(t *testing.T) {
-			play(t, 1, rare+params, func(s *stage) {
-				s.Handle(returning, pgfake.Row(int64(7)))
-				s.Node(1).Inject(returning, 1, pgfake.Fault{AtCommit: &pgfake.Error{Code: fault.CodeSerialization, Message: "could not serialize access"}})
-				rows, err := s.db.Query(returning)
+			stage.Play(t, 1, stage.Rare+params, func(s *stage.Stage) {
+				s.Handle(stage.Returning, pgfake.Row(int64(7)))
+				s.Node(1).Inject(stage.Returning, 1, pgfake.Fault{AtCommit: &pgfake.Error{Code: fault.CodeSerialization, Message: "could not serialize access"}})
+				rows, err := s.DB.Query(stage.Returning)
 				if err == nil {
 					rows.Close()
 				}
@@ -315,11 +282,11 @@ func TestRowsOfAWriteAreReturnedAfterItsCommit(t *testing.T) {
 
 // Only answers of up to 64 KiB are buffered until the commit.
 func TestRowsOfALongAnswerAreNotBuffered(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		s.Handle(returning, numbers(10_000))
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		s.Handle(stage.Returning, numbers(10_000))
 		for _, cut := range []int{0, 100_000} {
-			s.Node(1).Inject(returning, 1, pgfake.Fault{CutAfter: cut})
-			rows, n := s.readAll(returning)
+			s.Node(1).Inject(stage.Returning, 1, pgfake.Fault{CutAfter: cut})
+			rows, n := readAll(s, stage.Returning)
 			if (cut == 0) != (n == 10_000) || (cut == 0) != (rows.Err() == nil) || n == 0 {
 				s.Errorf("cut after %d bytes: %d rows, then %v", cut, n, rows.Err())
 			}
@@ -329,28 +296,28 @@ func TestRowsOfALongAnswerAreNotBuffered(t *testing.T) {
 }
 
 func TestCommitInterruptedWhileWaitingForAStandbyHasAnUnknownOutcome(t *testing.T) {
-	for name, tt := range map[string]struct{ end func(s *stage) }{
-		"terminated":     {func(s *stage) { s.Node(1).Terminate() }},
-		"connection cut": {func(s *stage) { s.Node(1).Reset() }},
+	for name, tt := range map[string]struct{ end func(s *stage.Stage) }{
+		"terminated":     {func(s *stage.Stage) { s.Node(1).Terminate() }},
+		"connection cut": {func(s *stage.Stage) { s.Node(1).Reset() }},
 	} {
 		for _, how := range []string{"Exec", "Commit", "DDL"} {
 			t.Run(name+" "+how, func(t *testing.T) {
-				play(t, 1, rare+"&resolve=off", func(s *stage) {
-					text := insert
+				stage.Play(t, 1, stage.Rare+"&resolve=off", func(s *stage.Stage) {
+					text := stage.Insert
 					waiting := "COMMIT"
 					if how == "DDL" {
 						text, waiting = "CREATE TABLE u (v int)", "CREATE TABLE u (v int)"
 					}
-					s.exec(s.Context(), s.db, insert)
+					s.Exec(s.Context(), s.DB, stage.Insert)
 					s.Node(1).Inject(waiting, 1, pgfake.Fault{SyncWait: true})
 					result := make(chan error, 1)
 					go func() {
 						if how != "Commit" {
-							_, err := s.db.Exec(text)
+							_, err := s.DB.Exec(text)
 							result <- err
 							return
 						}
-						tx, err := s.db.Begin()
+						tx, err := s.DB.Begin()
 						if err == nil {
 							_, err = tx.Exec(text)
 						}
@@ -361,8 +328,8 @@ func TestCommitInterruptedWhileWaitingForAStandbyHasAnUnknownOutcome(t *testing.
 					}()
 					time.Sleep(time.Second)
 					tt.end(s)
-					s.wantError(how, <-result, helios.ErrOutcomeUnknown)
-					s.wantTried(text, map[bool]int{true: 2, false: 1}[text == insert])
+					s.WantError(how, <-result, helios.ErrOutcomeUnknown)
+					s.WantTried(text, map[bool]int{true: 2, false: 1}[text == stage.Insert])
 				})
 			})
 		}
@@ -370,18 +337,18 @@ func TestCommitInterruptedWhileWaitingForAStandbyHasAnUnknownOutcome(t *testing.
 }
 
 func TestCommitWhoseWaitForAStandbyWasCancelledHasAnUnknownOutcome(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		warned := pgfake.Fault{Notices: []pgfake.Error{{Code: "01000", Message: "canceling wait for synchronous replication due to user request", Routine: "SyncRepWaitForLSN"}}}
 		s.Node(1).Inject("COMMIT", 2, warned)
-		_, err := s.db.Exec(insert)
-		s.wantError("Exec", err, helios.ErrOutcomeUnknown)
-		tx, err := s.db.Begin()
+		_, err := s.DB.Exec(stage.Insert)
+		s.WantError("Exec", err, helios.ErrOutcomeUnknown)
+		tx, err := s.DB.Begin()
 		if err != nil {
 			s.Fatal(err)
 		}
-		s.exec(s.Context(), tx, insert)
-		s.wantError("Commit", tx.Commit(), helios.ErrOutcomeUnknown)
-		s.wantTried(insert, 2)
+		s.Exec(s.Context(), tx, stage.Insert)
+		s.WantError("Commit", tx.Commit(), helios.ErrOutcomeUnknown)
+		s.WantTried(stage.Insert, 2)
 	})
 }
 
@@ -389,52 +356,52 @@ func TestCommitWhoseWaitForAStandbyWasCancelledHasAnUnknownOutcome(t *testing.T)
 // itself has succeeded.
 func TestErrorOfTheCommitIsReturned(t *testing.T) {
 	failsAtCommit := pgfake.Fault{AtCommit: &pgfake.Error{Code: fault.CodeSerialization, Message: "could not serialize access"}}
-	held := func(text string) func(*stage) error {
-		return func(s *stage) error {
-			conn := s.session()
-			defer s.finish(conn)
-			s.exec(s.Context(), conn, "SET application_name = 'mine'")
+	held := func(text string) func(*stage.Stage) error {
+		return func(s *stage.Stage) error {
+			conn := s.Session()
+			defer s.Finish(conn)
+			s.Exec(s.Context(), conn, "SET application_name = 'mine'")
 			_, err := conn.ExecContext(s.Context(), text)
 			return err
 		}
 	}
-	plain := func(text string) func(*stage) error {
-		return func(s *stage) error { _, err := s.db.Exec(text); return err }
+	plain := func(text string) func(*stage.Stage) error {
+		return func(s *stage.Stage) error { _, err := s.DB.Exec(text); return err }
 	}
 	for name, tt := range map[string]struct {
 		fails string
-		do    func(s *stage) error
+		do    func(s *stage.Stage) error
 	}{
-		"Exec":                  {insert, plain(insert)},
-		"QueryRow":              {returning, func(s *stage) error { return s.db.QueryRow(returning).Scan(new(int)) }},
-		"Stmt":                  {insert, func(s *stage) error { _, err := s.prepare(insert).Exec(); return err }},
+		"Exec":                  {stage.Insert, plain(stage.Insert)},
+		"QueryRow":              {stage.Returning, func(s *stage.Stage) error { return s.DB.QueryRow(stage.Returning).Scan(new(int)) }},
+		"Stmt":                  {stage.Insert, func(s *stage.Stage) error { _, err := prepare(s, stage.Insert).Exec(); return err }},
 		"a procedure":           {"CALL p()", plain("CALL p()")},
 		"a DO block":            {"DO $$ $$", plain("DO $$ $$")},
 		"DDL":                   {"CREATE TABLE u (v int)", plain("CREATE TABLE u (v int)")},
-		"several statements":    {insert, plain("UPDATE t SET v = 1; " + insert)},
-		"a pinned session":      {insert, held(insert)},
+		"several statements":    {stage.Insert, plain("UPDATE t SET v = 1; " + stage.Insert)},
+		"a pinned session":      {stage.Insert, held(stage.Insert)},
 		"a pinned session's DO": {"DO $$ $$", held("DO $$ $$")},
-		"Commit": {insert, func(s *stage) error {
-			tx, err := s.db.Begin()
+		"Commit": {stage.Insert, func(s *stage.Stage) error {
+			tx, err := s.DB.Begin()
 			if err != nil {
 				return err
 			}
-			s.exec(s.Context(), tx, insert)
+			s.Exec(s.Context(), tx, stage.Insert)
 			return tx.Commit()
 		}},
 	} {
 		for _, params := range []string{"lsn=eager", "lsn=lazy", "lsn=off&consistency=eventual"} {
 			t.Run(name+" "+params, func(t *testing.T) {
-				play(t, 2, rare+"&"+params, func(s *stage) {
-					s.Handle(returning, pgfake.Row(int64(7)))
+				stage.Play(t, 2, stage.Rare+"&"+params, func(s *stage.Stage) {
+					s.Handle(stage.Returning, pgfake.Row(int64(7)))
 					before := s.Node(1).Position().LSN
 					s.Node(1).Inject(tt.fails, 1, failsAtCommit)
-					s.wantCode(name, tt.do(s), fault.CodeSerialization)
-					s.wantTried(tt.fails, 1)
+					s.WantCode(name, tt.do(s), fault.CodeSerialization)
+					s.WantTried(tt.fails, 1)
 					if got := s.Node(1).Position().LSN; got != before {
 						s.Error("something was committed")
 					}
-					s.exec(s.Context(), s.db, insert)
+					s.Exec(s.Context(), s.DB, stage.Insert)
 				})
 			})
 		}
@@ -448,35 +415,35 @@ func TestCancelledStatementKeepsItsConnection(t *testing.T) {
 		want error
 		ctx  func(context.Context) (context.Context, context.CancelFunc)
 	}{
-		"deadline of a read":  {where, 2, context.DeadlineExceeded, after(500 * time.Millisecond)},
-		"deadline of a write": {insert, 1, context.DeadlineExceeded, after(500 * time.Millisecond)},
-		"cancelled read":      {where, 2, context.Canceled, cancelled(500 * time.Millisecond)},
-		"cancelled write":     {insert, 1, context.Canceled, cancelled(500 * time.Millisecond)},
+		"deadline of a read":  {stage.Where, 2, context.DeadlineExceeded, after(500 * time.Millisecond)},
+		"deadline of a write": {stage.Insert, 1, context.DeadlineExceeded, after(500 * time.Millisecond)},
+		"cancelled read":      {stage.Where, 2, context.Canceled, cancelled(500 * time.Millisecond)},
+		"cancelled write":     {stage.Insert, 1, context.Canceled, cancelled(500 * time.Millisecond)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare+"&pool_max_conns=1", func(s *stage) {
-				s.node(s.Context(), s.db)
-				s.exec(s.Context(), s.db, insert)
+			stage.Play(t, 2, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
+				s.ReadNode(s.Context(), s.DB)
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.ResetLog()
 				s.Node(tt.node).Inject(tt.text, 1, pgfake.Fault{Hang: true})
 				ctx, cancel := tt.ctx(s.Context())
 				defer cancel()
-				s.within(500*time.Millisecond, "the call", func() {
-					_, err := s.db.ExecContext(ctx, tt.text)
-					s.wantError("Exec", err, tt.want)
-					if unknown := errors.Is(err, helios.ErrOutcomeUnknown); unknown != (tt.text == insert) {
+				s.Within(500*time.Millisecond, "the call", func() {
+					_, err := s.DB.ExecContext(ctx, tt.text)
+					s.WantError("Exec", err, tt.want)
+					if unknown := errors.Is(err, helios.ErrOutcomeUnknown); unknown != (tt.text == stage.Insert) {
 						s.Errorf("%v: outcome unknown = %v", err, unknown)
 					}
 				})
 				time.Sleep(time.Second)
-				s.exec(s.Context(), s.db, tt.text)
-				s.node(s.Context(), s.db)
+				s.Exec(s.Context(), s.DB, tt.text)
+				s.ReadNode(s.Context(), s.DB)
 				c := s.Node(tt.node).Counters()
 				if c.Cancels != 1 || c.Opened != 0 {
 					s.Errorf("%d cancel requests and %d new connections, want 1 and none", c.Cancels, c.Opened)
 				}
-				s.wantExecuted(insert, map[bool][]string{true: {"n1"}, false: nil}[tt.text == insert]...)
-				s.wantHealthy()
+				s.WantExecuted(stage.Insert, map[bool][]string{true: {"n1"}, false: nil}[tt.text == stage.Insert]...)
+				s.WantHealthy()
 			})
 		})
 	}
@@ -497,50 +464,50 @@ func cancelled(d time.Duration) func(context.Context) (context.Context, context.
 }
 
 func TestTransactionIsRolledBackWhenItsContextEnds(t *testing.T) {
-	play(t, 1, rare+"&pool_max_conns=1", func(s *stage) {
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 1, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		before := s.Node(1).Position().LSN
 		s.ResetLog()
 		ctx, cancel := context.WithTimeout(s.Context(), 500*time.Millisecond)
 		defer cancel()
-		tx, err := s.db.BeginTx(ctx, nil)
+		tx, err := s.DB.BeginTx(ctx, nil)
 		if err != nil {
 			s.Fatal(err)
 		}
-		s.exec(ctx, tx, insert)
+		s.Exec(ctx, tx, stage.Insert)
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fault{Hang: true})
 		_, err = tx.ExecContext(ctx, "UPDATE t SET v = 2")
-		s.wantError("Exec", err, context.DeadlineExceeded)
+		s.WantError("Exec", err, context.DeadlineExceeded)
 		time.Sleep(time.Second)
 		if err := tx.Commit(); err == nil {
 			s.Error("Commit after the context's end succeeded")
 		}
-		s.node(s.Context(), s.db)
+		s.ReadNode(s.Context(), s.DB)
 		if got := s.Node(1).Position().LSN; got != before {
 			s.Error("something was committed")
 		}
 		if got := s.Node(1).Counters().Opened; got != 0 {
 			s.Errorf("%d new connections, want none", got)
 		}
-		s.wantHealthy()
+		s.WantHealthy()
 	})
 }
 
 func TestConnectionIsReplacedIfACancelRequestIsIgnored(t *testing.T) {
-	play(t, 1, "pool_max_conns=1&probe_interval=1h", func(s *stage) {
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 1, "pool_max_conns=1&probe_interval=1h", func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		s.ResetLog()
 		s.Node(1).Hang()
 		ctx, cancel := context.WithTimeout(s.Context(), 500*time.Millisecond)
 		defer cancel()
-		s.within(500*time.Millisecond, "the call", func() {
-			_, err := s.db.ExecContext(ctx, insert)
-			s.wantError("Exec", err, context.DeadlineExceeded)
+		s.Within(500*time.Millisecond, "the call", func() {
+			_, err := s.DB.ExecContext(ctx, stage.Insert)
+			s.WantError("Exec", err, context.DeadlineExceeded)
 		})
 		time.Sleep(30 * time.Second)
 		s.Node(1).Resume()
-		s.exec(s.Context(), s.db, "UPDATE t SET v = 1")
-		s.wantTried("UPDATE t SET v = 1", 1)
+		s.Exec(s.Context(), s.DB, "UPDATE t SET v = 1")
+		s.WantTried("UPDATE t SET v = 1", 1)
 	})
 }
 
@@ -556,25 +523,25 @@ func TestNodeThatRefusesConnectionsForAMomentIsNotDown(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				tt.full(s.Node(1))
 				tt.full(s.Node(2))
 				timer := time.AfterFunc(3*time.Second, func() { tt.free(s.Node(1)) })
 				defer timer.Stop()
 				begun := time.Now()
-				s.exec(s.Context(), s.db, insert)
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				if took := time.Since(begun); took < 3*time.Second || took > 4*time.Second {
 					s.Errorf("the write took %v, want about 3s", took)
 				}
-				s.wantTried(insert, 1)
-				if got := s.node(s.Context(), s.db); got != "n1" {
+				s.WantTried(stage.Insert, 1)
+				if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
 					s.Errorf("the read went to %s, want n1", got)
 				}
-				s.wantHealthy()
+				s.WantHealthy()
 				s.Node(1).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: fault.CodeTooMany})
 				s.Node(1).Reset()
 				begun = time.Now()
-				_, err := s.db.Exec(insert)
+				_, err := s.DB.Exec(stage.Insert)
 				if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || time.Since(begun) < 10*time.Second || !helios.SafeToRetry(err) {
 					s.Errorf("a write on a full node: %v after %v, want the server's error after failover_wait (%+v)", err, time.Since(begun), pg)
 				}
@@ -584,24 +551,24 @@ func TestNodeThatRefusesConnectionsForAMomentIsNotDown(t *testing.T) {
 }
 
 func TestReadsAvoidAFullReplicaForAMoment(t *testing.T) {
-	play(t, 3, rare, func(s *stage) {
+	stage.Play(t, 3, stage.Rare, func(s *stage.Stage) {
 		s.Node(2).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: fault.CodeTooMany})
 		begun := time.Now()
 		for range 100 {
-			if got := s.node(s.Context(), s.db); got != "n3" {
+			if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
 				s.Errorf("the read went to %s, want n3", got)
 			}
 		}
-		took, errs := time.Since(begun), s.cluster.Status().Nodes[1].Conns.DialErrors
-		if errs == 0 || errs > uint64(took/holdOff)+1 {
-			s.Errorf("n2 refused %d connections in %v, want one every %v", errs, took, holdOff)
+		took, errs := time.Since(begun), s.Driver.Status().Nodes[1].Conns.DialErrors
+		if errs == 0 || errs > uint64(took/stage.HoldOff)+1 {
+			s.Errorf("n2 refused %d connections in %v, want one every %v", errs, took, stage.HoldOff)
 		}
-		s.wantHealthy()
+		s.WantHealthy()
 		s.Node(2).RefuseStartup(nil)
-		time.Sleep(2 * holdOff)
+		time.Sleep(2 * stage.HoldOff)
 		answers := map[string]int{}
 		for range 100 {
-			answers[s.node(s.Context(), s.db)]++
+			answers[s.ReadNode(s.Context(), s.DB)]++
 		}
 		if answers["n2"] < 20 {
 			s.Errorf("after n2 accepted connections again, reads went to %v, want at least 20 on n2", answers)
@@ -611,14 +578,14 @@ func TestReadsAvoidAFullReplicaForAMoment(t *testing.T) {
 
 func TestErrorOfAFullServerIsReturned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &stage{T: t, Cluster: pgfake.NewCluster(1)}
+		s := &stage.Stage{T: t, Cluster: pgfake.NewCluster(1)}
 		defer s.Cluster.Close()
 		s.AnswerProbes()
 		s.Node(1).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: fault.CodeTooMany, Message: "sorry, too many clients already"})
-		s.open("failover_wait=1s")
-		defer s.close()
-		_, err := s.db.Exec(insert)
-		s.wantError("Exec", err, helios.ErrNoPrimary)
+		s.OpenDB("failover_wait=1s")
+		defer s.CloseDB()
+		_, err := s.DB.Exec(stage.Insert)
+		s.WantError("Exec", err, helios.ErrNoPrimary)
 		if err == nil || !strings.Contains(err.Error(), "too many clients") || !helios.SafeToRetry(err) {
 			s.Errorf("Exec = %v, want the server's error, safe to retry", err)
 		}
@@ -629,15 +596,15 @@ func TestWrongPasswordIsReportedAtOnce(t *testing.T) {
 	wrong := &pgfake.Error{Severity: "FATAL", Code: "28P01", Message: `password authentication failed for user "app"`}
 	isReason := func(err error) bool { return fault.ConnectCode(err) == "28P01" }
 	t.Run("changed while the cluster is watched", func(t *testing.T) {
-		play(t, 2, rare, func(s *stage) {
+		stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 			for _, node := range s.Nodes() {
 				node.RefuseStartup(wrong)
 			}
-			s.wantRefusedAtOnce(isReason)
+			wantRefusedAtOnce(s, isReason)
 		})
 	})
 	t.Run("from the beginning", func(t *testing.T) {
-		playRefused(t, rare, func(s *stage) {
+		playRefused(t, stage.Rare, func(s *stage.Stage) {
 			for _, node := range s.Nodes() {
 				node.RefuseStartup(wrong)
 			}
@@ -653,7 +620,7 @@ func TestUnmetSecurityRequirementIsReportedAtOnce(t *testing.T) {
 		"channel_binding=require": "channel binding required",
 	} {
 		t.Run(params, func(t *testing.T) {
-			playRefused(t, rare+"&"+params, func(*stage) {}, func(err error) bool {
+			playRefused(t, stage.Rare+"&"+params, func(*stage.Stage) {}, func(err error) bool {
 				return strings.HasPrefix(err.Error(), "helios: node n1:5432: ") && strings.Contains(err.Error(), text) &&
 					!strings.Contains(err.Error(), "\n")
 			})
@@ -663,40 +630,40 @@ func TestUnmetSecurityRequirementIsReportedAtOnce(t *testing.T) {
 
 // playRefused opens a cluster of two nodes that refuse the driver: f makes them do so. It checks that
 // every call returns the reason at once.
-func playRefused(t *testing.T, params string, f func(s *stage), isReason func(error) bool) {
+func playRefused(t *testing.T, params string, f func(s *stage.Stage), isReason func(error) bool) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &stage{T: t, Cluster: pgfake.NewCluster(2)}
-		s.Latency = trip
+		s := &stage.Stage{T: t, Cluster: pgfake.NewCluster(2)}
+		s.Latency = stage.Trip
 		defer s.Cluster.Close()
 		f(s)
-		s.open(params)
-		defer s.close()
-		s.wantRefusedAtOnce(isReason)
+		s.OpenDB(params)
+		defer s.CloseDB()
+		wantRefusedAtOnce(s, isReason)
 	})
 }
 
 // wantRefusedAtOnce checks that every call fails at once. The error must give the reason, and must
 // not contain the password.
-func (s *stage) wantRefusedAtOnce(isReason func(error) bool) {
+func wantRefusedAtOnce(s *stage.Stage, isReason func(error) bool) {
 	s.Helper()
 	for what, do := range map[string]func() error{
-		"write": func() error { _, err := s.db.Exec(insert); return err },
-		"read":  func() error { return s.db.QueryRow(where).Scan(new(string)) },
-		"ping":  func() error { return s.db.Ping() },
+		"write": func() error { _, err := s.DB.Exec(stage.Insert); return err },
+		"read":  func() error { return s.DB.QueryRow(stage.Where).Scan(new(string)) },
+		"ping":  func() error { return s.DB.Ping() },
 		"transaction": func() error {
-			tx, err := s.db.Begin()
+			tx, err := s.DB.Begin()
 			if err != nil {
 				return err
 			}
-			_, err = tx.Exec(insert)
+			_, err = tx.Exec(stage.Insert)
 			if e := tx.Rollback(); e != nil {
 				s.Errorf("Rollback() = %v", e)
 			}
 			return err
 		},
 	} {
-		s.within(0, what, func() {
+		s.Within(0, what, func() {
 			err := do()
 			switch {
 			case err == nil || !isReason(err) || !helios.SafeToRetry(err):
@@ -712,103 +679,103 @@ func TestPostgreSQLErrorsAreReturnedUnwrapped(t *testing.T) {
 	violation := pgfake.Fail("23505", "duplicate key value violates unique constraint")
 	for name, tt := range map[string]struct {
 		fault string
-		do    func(s *stage) error
+		do    func(s *stage.Stage) error
 	}{
-		"Exec": {returning, func(s *stage) error { _, err := s.db.Exec(returning); return err }},
-		"Query": {returning, func(s *stage) error {
-			rows, err := s.db.Query(returning)
+		"Exec": {stage.Returning, func(s *stage.Stage) error { _, err := s.DB.Exec(stage.Returning); return err }},
+		"Query": {stage.Returning, func(s *stage.Stage) error {
+			rows, err := s.DB.Query(stage.Returning)
 			if err == nil {
 				rows.Close()
 			}
 			return err
 		}},
-		"QueryRow": {returning, func(s *stage) error { return s.db.QueryRow(returning).Scan(new(int)) }},
-		"Stmt":     {returning, func(s *stage) error { _, err := s.prepare(returning).Exec(); return err }},
-		"a deferred constraint of Exec": {"COMMIT", func(s *stage) error {
-			_, err := s.db.Exec(returning)
+		"QueryRow": {stage.Returning, func(s *stage.Stage) error { return s.DB.QueryRow(stage.Returning).Scan(new(int)) }},
+		"Stmt":     {stage.Returning, func(s *stage.Stage) error { _, err := prepare(s, stage.Returning).Exec(); return err }},
+		"a deferred constraint of Exec": {"COMMIT", func(s *stage.Stage) error {
+			_, err := s.DB.Exec(stage.Returning)
 			return err
 		}},
-		"a deferred constraint of QueryRow": {"COMMIT", func(s *stage) error { return s.db.QueryRow(returning).Scan(new(int)) }},
-		"a deferred constraint of Commit": {"COMMIT", func(s *stage) error {
-			tx, err := s.db.Begin()
+		"a deferred constraint of QueryRow": {"COMMIT", func(s *stage.Stage) error { return s.DB.QueryRow(stage.Returning).Scan(new(int)) }},
+		"a deferred constraint of Commit": {"COMMIT", func(s *stage.Stage) error {
+			tx, err := s.DB.Begin()
 			if err != nil {
 				return err
 			}
-			s.exec(s.Context(), tx, returning)
+			s.Exec(s.Context(), tx, stage.Returning)
 			return tx.Commit()
 		}},
-		"Exec in a transaction": {returning, func(s *stage) error {
-			tx, err := s.db.Begin()
+		"Exec in a transaction": {stage.Returning, func(s *stage.Stage) error {
+			tx, err := s.DB.Begin()
 			if err != nil {
 				return err
 			}
 			defer tx.Rollback()
-			s.exec(s.Context(), tx, insert)
-			_, err = tx.Exec(returning)
+			s.Exec(s.Context(), tx, stage.Insert)
+			_, err = tx.Exec(stage.Returning)
 			return err
 		}},
-		"the first Exec in a transaction": {returning, func(s *stage) error {
-			tx, err := s.db.Begin()
+		"the first Exec in a transaction": {stage.Returning, func(s *stage.Stage) error {
+			tx, err := s.DB.Begin()
 			if err != nil {
 				return err
 			}
 			defer tx.Rollback()
-			_, err = tx.Exec(returning)
+			_, err = tx.Exec(stage.Returning)
 			return err
 		}},
-		"a read on a replica": {where, func(s *stage) error { return s.db.QueryRow(where).Scan(new(string)) }},
-		"a pinned session": {returning, func(s *stage) error {
-			conn := s.session()
-			defer s.finish(conn)
-			s.exec(s.Context(), conn, "SET application_name = 'mine'")
-			_, err := conn.ExecContext(s.Context(), returning)
+		"a read on a replica": {stage.Where, func(s *stage.Stage) error { return s.DB.QueryRow(stage.Where).Scan(new(string)) }},
+		"a pinned session": {stage.Returning, func(s *stage.Stage) error {
+			conn := s.Session()
+			defer s.Finish(conn)
+			s.Exec(s.Context(), conn, "SET application_name = 'mine'")
+			_, err := conn.ExecContext(s.Context(), stage.Returning)
 			return err
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare+"&pool_max_conns=1", func(s *stage) {
-				s.Handle(returning, pgfake.Row(int64(7)))
-				s.node(s.Context(), s.db)
-				s.exec(s.Context(), s.db, insert)
+			stage.Play(t, 2, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
+				s.Handle(stage.Returning, pgfake.Row(int64(7)))
+				s.ReadNode(s.Context(), s.DB)
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.ResetLog()
 				before := s.Node(1).Position().LSN
 				s.Node(1).Inject(tt.fault, 1, violation)
 				s.Node(2).Inject(tt.fault, 1, violation)
-				s.wantCode(name, tt.do(s), "23505")
+				s.WantCode(name, tt.do(s), "23505")
 				if got := s.Node(1).Position().LSN; got != before {
 					s.Errorf("something was committed")
 				}
-				s.exec(s.Context(), s.db, insert)
-				s.node(s.Context(), s.db)
-				s.wantTried(returning, map[bool]int{true: 0, false: 1}[tt.fault == where])
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				s.ReadNode(s.Context(), s.DB)
+				s.WantTried(stage.Returning, map[bool]int{true: 0, false: 1}[tt.fault == stage.Where])
 				for _, node := range s.Nodes() {
 					if got := node.Counters().Opened; got != 0 {
 						s.Errorf("%d new connections to %s, want none", got, node.Name)
 					}
 				}
-				s.wantHealthy()
+				s.WantHealthy()
 			})
 		})
 	}
 }
 
 func TestFailedTransactionCannotBeCommitted(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		tx, err := s.db.Begin()
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		tx, err := s.DB.Begin()
 		if err != nil {
 			s.Fatal(err)
 		}
-		s.exec(s.Context(), tx, insert)
+		s.Exec(s.Context(), tx, stage.Insert)
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fail("23505", "duplicate"))
 		if _, err := tx.Exec("UPDATE t SET v = 1"); err == nil {
 			s.Error("the UPDATE succeeded, want an error")
 		}
-		_, err = tx.Exec(insert)
-		s.wantCode("Exec in a failed transaction", err, "25P02")
+		_, err = tx.Exec(stage.Insert)
+		s.WantCode("Exec in a failed transaction", err, "25P02")
 		if err := tx.Commit(); err == nil {
 			s.Error("a failed transaction was committed")
 		}
-		s.exec(s.Context(), s.db, insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	})
 }
 
@@ -817,16 +784,16 @@ func TestBrokenIdleConnectionIsNotUsed(t *testing.T) {
 		"terminated": (*pgfake.Node).Terminate, "reset": (*pgfake.Node).Reset,
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare+"&retry=off", func(s *stage) {
-				s.exec(s.Context(), s.db, insert)
-				s.node(s.Context(), s.db)
+			stage.Play(t, 2, stage.Rare+"&retry=off", func(s *stage.Stage) {
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				s.ReadNode(s.Context(), s.DB)
 				for _, node := range s.Nodes() {
 					end(node)
 				}
-				time.Sleep(trip)
-				s.exec(s.Context(), s.db, insert)
-				s.node(s.Context(), s.db)
-				s.wantTried(insert, 2)
+				time.Sleep(stage.Trip)
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				s.ReadNode(s.Context(), s.DB)
+				s.WantTried(stage.Insert, 2)
 			})
 		})
 	}
@@ -837,13 +804,13 @@ func TestReadsSkipANodeThatIsDown(t *testing.T) {
 		"killed": (*pgfake.Node).Kill, "shut down": (*pgfake.Node).Shutdown, "refuses": func(n *pgfake.Node) { n.Refuse(); n.Reset() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 3, rare, func(s *stage) {
+			stage.Play(t, 3, stage.Rare, func(s *stage.Stage) {
 				for range 4 {
-					s.node(s.Context(), s.db)
+					s.ReadNode(s.Context(), s.DB)
 				}
 				fail(s.Node(2))
 				for range 10 {
-					if got := s.node(s.Context(), s.db); got != "n3" {
+					if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
 						s.Errorf("the read went to %s, want n3", got)
 					}
 				}
@@ -853,91 +820,91 @@ func TestReadsSkipANodeThatIsDown(t *testing.T) {
 }
 
 func TestTransactionIsNotCommittedIfItsFirstStatementIsLost(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		tx, err := s.db.Begin()
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		tx, err := s.DB.Begin()
 		if err != nil {
 			s.Fatal(err)
 		}
-		s.Node(1).Inject(insert, 1, cut)
-		_, err = tx.Exec(insert)
-		s.wantError("Exec", err, helios.ErrNotCommitted)
+		s.Node(1).Inject(stage.Insert, 1, stage.Cut)
+		_, err = tx.Exec(stage.Insert)
+		s.WantError("Exec", err, helios.ErrNotCommitted)
 		if errors.Is(err, helios.ErrOutcomeUnknown) || !helios.SafeToRetry(err) {
 			s.Errorf("%v: nothing was committed, want it to be safe to retry", err)
 		}
-		if _, err := tx.Exec(insert); err == nil {
+		if _, err := tx.Exec(stage.Insert); err == nil {
 			s.Error("the transaction continued without its first statement")
 		}
-		s.wantError("Commit", tx.Commit(), helios.ErrNotCommitted)
-		s.wantTried(insert, 1)
+		s.WantError("Commit", tx.Commit(), helios.ErrNotCommitted)
+		s.WantTried(stage.Insert, 1)
 	})
 }
 
 func TestTransactionEndsIfItsFirstStatementTimesOut(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		ctx, cancel := context.WithTimeout(s.Context(), 300*time.Millisecond)
 		defer cancel()
-		tx, err := s.db.Begin()
+		tx, err := s.DB.Begin()
 		if err != nil {
 			s.Fatal(err)
 		}
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fault{Hang: true})
 		_, err = tx.ExecContext(ctx, "UPDATE t SET v = 1")
-		s.wantError("Exec", err, context.DeadlineExceeded)
-		if _, err := tx.Exec(insert); err == nil {
+		s.WantError("Exec", err, context.DeadlineExceeded)
+		if _, err := tx.Exec(stage.Insert); err == nil {
 			s.Error("the transaction continued without its first statement")
 		}
 		if err := tx.Commit(); err == nil {
 			s.Error("the transaction was committed without its first statement")
 		}
 		time.Sleep(time.Second) // the pool cancels the hanging statement
-		s.wantExecuted(insert)
+		s.WantExecuted(stage.Insert)
 	})
 }
 
 func TestStatementSentWithAFailedBeginReturnsTheError(t *testing.T) {
-	for _, text := range []string{insert, insert + "; " + insert} {
+	for _, text := range []string{stage.Insert, stage.Insert + "; " + stage.Insert} {
 		t.Run(text, func(t *testing.T) {
-			play(t, 1, rare, func(s *stage) {
+			stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 				ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 				defer cancel()
 				s.Node(1).Inject("BEGIN", 1, pgfake.Fail("53200", "out of memory"))
-				tx, err := s.db.BeginTx(ctx, nil)
+				tx, err := s.DB.BeginTx(ctx, nil)
 				if err != nil {
 					s.Fatal(err)
 				}
 				_, err = tx.ExecContext(ctx, text)
-				s.wantCode("Exec", err, "53200")
+				s.WantCode("Exec", err, "53200")
 				if err := tx.Rollback(); err != nil {
 					s.Error(err)
 				}
-				if text == insert {
-					s.wantExecuted(insert)
+				if text == stage.Insert {
+					s.WantExecuted(stage.Insert)
 				}
-				s.exec(ctx, s.db, insert)
+				s.Exec(ctx, s.DB, stage.Insert)
 			})
 		})
 	}
 }
 
 func TestReadOnlySessionDoesNotFenceThePrimary(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		conn, other := s.session(), s.session()
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		conn, other := s.Session(), s.Session()
 		for range 2 {
-			s.exec(s.Context(), conn, insert)
-			s.exec(s.Context(), other, insert)
+			s.Exec(s.Context(), conn, stage.Insert)
+			s.Exec(s.Context(), other, stage.Insert)
 		}
-		s.exec(s.Context(), conn, "SET default_transaction_read_only = off")
-		s.exec(s.Context(), other, insert)
-		s.finish(other)
+		s.Exec(s.Context(), conn, "SET default_transaction_read_only = off")
+		s.Exec(s.Context(), other, stage.Insert)
+		s.Finish(other)
 		for _, value := range []string{"on", "off", "on"} {
-			s.exec(s.Context(), conn, "SET default_transaction_read_only = "+value)
-			s.costs(1, "a write of another session", func() { s.exec(s.Context(), s.db, insert) })
+			s.Exec(s.Context(), conn, "SET default_transaction_read_only = "+value)
+			s.Costs(1, "a write of another session", func() { s.Exec(s.Context(), s.DB, stage.Insert) })
 		}
-		_, err := conn.ExecContext(s.Context(), insert)
-		s.wantCode("a write of the session itself", err, fault.CodeReadOnly)
-		s.costs(1, "a write of another session", func() { s.exec(s.Context(), s.db, insert) })
-		s.finish(conn)
-		if got := s.cluster.Stats().Waits; got != 0 {
+		_, err := conn.ExecContext(s.Context(), stage.Insert)
+		s.WantCode("a write of the session itself", err, fault.CodeReadOnly)
+		s.Costs(1, "a write of another session", func() { s.Exec(s.Context(), s.DB, stage.Insert) })
+		s.Finish(conn)
+		if got := s.Driver.Stats().Waits; got != 0 {
 			s.Errorf("%d statements waited for a primary, want none", got)
 		}
 	})
@@ -946,29 +913,29 @@ func TestReadOnlySessionDoesNotFenceThePrimary(t *testing.T) {
 func TestWriteThatWasOnlyPreparedIsSafeToRetry(t *testing.T) {
 	hang := pgfake.Fault{AtParse: true, Hang: true}
 	t.Run("connection lost", func(t *testing.T) {
-		play(t, 1, rare, func(s *stage) {
-			s.Node(1).Inject(insert, 1, hang)
+		stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+			s.Node(1).Inject(stage.Insert, 1, hang)
 			timer := time.AfterFunc(time.Second, s.Node(1).Reset)
 			defer timer.Stop()
-			s.exec(s.Context(), s.db, insert)
-			s.wantExecuted(insert, "n1")
+			s.Exec(s.Context(), s.DB, stage.Insert)
+			s.WantExecuted(stage.Insert, "n1")
 		})
 	})
 	t.Run("deadline", func(t *testing.T) {
-		play(t, 1, rare, func(s *stage) {
-			s.Node(1).Inject(insert, 1, hang)
+		stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+			s.Node(1).Inject(stage.Insert, 1, hang)
 			ctx, cancel := context.WithTimeout(s.Context(), time.Second)
 			defer cancel()
-			s.within(time.Second, "Exec", func() {
-				_, err := s.db.ExecContext(ctx, insert)
-				s.wantError("Exec", err, context.DeadlineExceeded)
+			s.Within(time.Second, "Exec", func() {
+				_, err := s.DB.ExecContext(ctx, stage.Insert)
+				s.WantError("Exec", err, context.DeadlineExceeded)
 				if errors.Is(err, helios.ErrOutcomeUnknown) || !helios.SafeToRetry(err) {
 					s.Errorf("%v: nothing was executed, want it to be safe to retry", err)
 				}
 			})
 			time.Sleep(time.Second)
-			s.exec(s.Context(), s.db, insert)
-			s.wantExecuted(insert, "n1")
+			s.Exec(s.Context(), s.DB, stage.Insert)
+			s.WantExecuted(stage.Insert, "n1")
 		})
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // roleQuery matches the query for the role of a server. PostgreSQL 13 does not report its role, so the
@@ -21,19 +22,19 @@ const roleQuery = `~^(ROLLBACK; )?SELECT pg_catalog\.pg_is_in_recovery\(\), pg_c
 // context.DeadlineExceeded, even while the driver asks the server for its role.
 func TestWriteOnAFencedPrimaryReportsTheDeadline(t *testing.T) {
 	for _, version := range []string{"15.18", "13.16"} {
-		for limit := trip / 4; limit < 6*trip; limit += trip / 2 {
+		for limit := stage.Trip / 4; limit < 6*stage.Trip; limit += stage.Trip / 2 {
 			t.Run(fmt.Sprint(version, " ", limit), func(t *testing.T) {
-				playOn(t, version, 2, rare, func(s *stage) {
-					s.exec(s.Context(), s.db, insert)
+				stage.PlayOn(t, version, 2, stage.Rare, func(s *stage.Stage) {
+					s.Exec(s.Context(), s.DB, stage.Insert)
 					s.Node(1).SetReadOnly(true)
 					ctx, cancel := context.WithTimeout(s.Context(), limit)
 					defer cancel()
-					_, err := s.db.ExecContext(ctx, insert)
-					s.wantError("Exec", err, context.DeadlineExceeded)
+					_, err := s.DB.ExecContext(ctx, stage.Insert)
+					s.WantError("Exec", err, context.DeadlineExceeded)
 					if _, bare := err.(*pgconn.PgError); bare { //nolint:errorlint // this checks the type itself
 						s.Errorf("Exec = %v, want a wrapped error", err)
 					}
-					s.wantExecuted(insert, "n1")
+					s.WantExecuted(stage.Insert, "n1")
 				})
 			})
 		}
@@ -41,19 +42,19 @@ func TestWriteOnAFencedPrimaryReportsTheDeadline(t *testing.T) {
 }
 
 func TestWriteIsRetriedIfAFencedPrimaryIsLostBeforeItReportsItsRole(t *testing.T) {
-	for name, write := range map[string]func(s *stage){
-		"single statement": func(s *stage) { s.exec(s.Context(), s.db, insert) },
-		"transaction":      func(s *stage) { s.transact(insert) },
+	for name, write := range map[string]func(s *stage.Stage){
+		"single statement": func(s *stage.Stage) { s.Exec(s.Context(), s.DB, stage.Insert) },
+		"transaction":      func(s *stage.Stage) { transact(s, stage.Insert) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			playOn(t, "13.16", 2, rare, func(s *stage) {
-				s.exec(s.Context(), s.db, insert)
+			stage.PlayOn(t, "13.16", 2, stage.Rare, func(s *stage.Stage) {
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.Node(1).SetReadOnly(true)
 				s.Node(1).Inject(roleQuery, 1, pgfake.Fault{Then: pgfake.Cut})
 				timer := time.AfterFunc(time.Second, func() { s.Promote(s.Node(2)) })
 				defer timer.Stop()
 				write(s)
-				s.wantExecuted(insert, "n1", "n2")
+				s.WantExecuted(stage.Insert, "n1", "n2")
 			})
 		})
 	}
@@ -62,15 +63,15 @@ func TestWriteIsRetriedIfAFencedPrimaryIsLostBeforeItReportsItsRole(t *testing.T
 // PostgreSQL 13 is asked for its role after it has refused a write. The fence may be lifted before
 // the answer.
 func TestWriteIsRetriedIfTheFenceIsLiftedBeforeItIsDetected(t *testing.T) {
-	for after := time.Duration(0); after < 4*trip; after += trip / 4 {
+	for after := time.Duration(0); after < 4*stage.Trip; after += stage.Trip / 4 {
 		t.Run(after.String(), func(t *testing.T) {
-			playOn(t, "13.16", 2, rare, func(s *stage) {
-				s.exec(s.Context(), s.db, insert)
+			stage.PlayOn(t, "13.16", 2, stage.Rare, func(s *stage.Stage) {
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.Node(1).SetReadOnly(true)
 				timer := time.AfterFunc(after, func() { s.Node(1).SetReadOnly(false) })
 				defer timer.Stop()
-				s.exec(s.Context(), s.db, insert)
-				s.wantExecuted(insert, "n1", "n1")
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				s.WantExecuted(stage.Insert, "n1", "n1")
 			})
 		})
 	}
@@ -81,13 +82,13 @@ func TestWriteIsRetriedIfTheFenceIsLiftedBeforeItIsDetected(t *testing.T) {
 func TestWriteRefusedByATriggerIsRetriedOnce(t *testing.T) {
 	for _, version := range []string{"15.18", "13.16"} {
 		t.Run(version, func(t *testing.T) {
-			playOn(t, version, 2, rare, func(s *stage) {
-				s.exec(s.Context(), s.db, insert)
-				s.Node(1).Inject(insert, 0, pgfake.Fail(fault.CodeReadOnly, "cannot execute INSERT in a read-only transaction"))
-				_, err := s.db.Exec(insert)
-				s.wantCode("Exec", err, fault.CodeReadOnly)
-				s.wantTried(insert, 3)
-				s.wantHealthy()
+			stage.PlayOn(t, version, 2, stage.Rare, func(s *stage.Stage) {
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				s.Node(1).Inject(stage.Insert, 0, pgfake.Fail(fault.CodeReadOnly, "cannot execute INSERT in a read-only transaction"))
+				_, err := s.DB.Exec(stage.Insert)
+				s.WantCode("Exec", err, fault.CodeReadOnly)
+				s.WantTried(stage.Insert, 3)
+				s.WantHealthy()
 			})
 		})
 	}
@@ -99,21 +100,21 @@ func TestFunctionRefusedByAFencedPrimaryIsRetriedAndProcedureIsNot(t *testing.T)
 	const function, procedure = "SELECT add_one(1)", "CALL add(1)"
 	for _, version := range []string{"15.18", "13.16"} {
 		t.Run(version, func(t *testing.T) {
-			playOn(t, version, 2, rare, func(s *stage) {
+			stage.PlayOn(t, version, 2, stage.Rare, func(s *stage.Stage) {
 				for _, n := range s.Nodes() {
 					n.Handle(function, pgfake.Reply{Writes: true})
 					n.Handle(procedure, pgfake.Reply{Writes: true})
 				}
-				s.exec(s.Context(), s.db, insert)
+				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.Node(1).SetReadOnly(true)
-				_, err := s.db.Exec(procedure)
-				s.wantCode("the procedure", err, fault.CodeReadOnly)
+				_, err := s.DB.Exec(procedure)
+				s.WantCode("the procedure", err, fault.CodeReadOnly)
 				timer := time.AfterFunc(time.Second, func() { s.Promote(s.Node(2)) })
 				defer timer.Stop()
-				s.exec(s.Context(), s.db, function)
-				s.wantExecuted(function, "n2")
-				s.exec(s.Context(), s.db, procedure)
-				s.wantExecuted(procedure, "n2")
+				s.Exec(s.Context(), s.DB, function)
+				s.WantExecuted(function, "n2")
+				s.Exec(s.Context(), s.DB, procedure)
+				s.WantExecuted(procedure, "n2")
 			})
 		})
 	}
@@ -123,15 +124,15 @@ func TestFunctionRefusedByAFencedPrimaryIsRetriedAndProcedureIsNot(t *testing.T)
 // meanwhile are not aborted.
 func TestWriteToARestartedNodeIsNotAborted(t *testing.T) {
 	t.Parallel() // one of the slowest tests
-	for after := 0 * trip; after < 20*trip; after += trip / 4 {
+	for after := 0 * stage.Trip; after < 20*stage.Trip; after += stage.Trip / 4 {
 		t.Run(after.String(), func(t *testing.T) {
-			play(t, 1, "probe_timeout=200ms&probe_interval=1h", func(s *stage) {
+			stage.Play(t, 1, "probe_timeout=200ms&probe_interval=1h", func(s *stage.Stage) {
 				s.Node(1).Inject("~^SELECT pg_catalog.pg_is_in_recovery", 0, pgfake.Fault{Delay: 150 * time.Millisecond})
-				s.Node(1).Inject(insert, 0, pgfake.Fault{Delay: 300 * time.Millisecond})
+				s.Node(1).Inject(stage.Insert, 0, pgfake.Fault{Delay: 300 * time.Millisecond})
 				s.Node(1).Kill()
 				timer := time.AfterFunc(after, s.Node(1).Start)
 				defer timer.Stop()
-				s.exec(s.Context(), s.db, insert)
+				s.Exec(s.Context(), s.DB, stage.Insert)
 			})
 		})
 	}

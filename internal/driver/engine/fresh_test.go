@@ -8,28 +8,29 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // Another process writes, and the replica replays it a second later.
 func TestFreshReadsSeeTheWritesOfOtherProcesses(t *testing.T) {
-	play(t, 2, "consistency=eventual", func(s *stage) {
+	stage.Play(t, 2, "consistency=eventual", func(s *stage.Stage) {
 		s.Node(2).FollowAfter(time.Second)
-		producer := &stage{T: t, Cluster: s.Cluster}
-		producer.open("")
-		defer producer.db.Close()
-		producer.exec(s.Context(), producer.db, insert)
-		if got := s.node(s.Context(), s.db); got != "n2" {
+		producer := &stage.Stage{T: t, Cluster: s.Cluster}
+		producer.OpenDB("")
+		defer producer.DB.Close()
+		producer.Exec(s.Context(), producer.DB, stage.Insert)
+		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
 			t.Errorf("a plain read went to %s, want n2", got)
 		}
-		ctx, err := helios.Fresh(s.Context(), s.db)
+		ctx, err := helios.Fresh(s.Context(), s.DB)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.node(ctx, s.db); got != "n1" {
+		if got := s.ReadNode(ctx, s.DB); got != "n1" {
 			t.Errorf("while n2 is behind, a fresh read went to %s, want n1", got)
 		}
-		s.pass(2 * time.Second)
-		if got := s.node(ctx, s.db); got != "n2" {
+		s.Pass(2 * time.Second)
+		if got := s.ReadNode(ctx, s.DB); got != "n2" {
 			t.Errorf("when n2 has caught up, a fresh read went to %s, want n2", got)
 		}
 	})
@@ -37,20 +38,20 @@ func TestFreshReadsSeeTheWritesOfOtherProcesses(t *testing.T) {
 
 // The handler of Listen gets a context for the primary. A job that it starts can still use replicas.
 func TestFreshReplacesTheHintForThePrimary(t *testing.T) {
-	play(t, 2, "", func(s *stage) {
-		ctx, err := helios.Fresh(helios.Primary(s.Context()), s.db)
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		ctx, err := helios.Fresh(helios.Primary(s.Context()), s.DB)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.node(ctx, s.db); got != "n2" {
+		if got := s.ReadNode(ctx, s.DB); got != "n2" {
 			t.Errorf("the read went to %s, want n2", got)
 		}
 	})
 }
 
 func TestFreshNeedsPositions(t *testing.T) {
-	play(t, 2, "consistency=eventual&lsn=off", func(s *stage) {
-		if _, err := helios.Fresh(s.Context(), s.db); err == nil || !strings.Contains(err.Error(), "lsn=eager") {
+	stage.Play(t, 2, "consistency=eventual&lsn=off", func(s *stage.Stage) {
+		if _, err := helios.Fresh(s.Context(), s.DB); err == nil || !strings.Contains(err.Error(), "lsn=eager") {
 			t.Errorf("Fresh with lsn=off = %v, want an error with the remedy", err)
 		}
 		synctest.Wait()
@@ -58,17 +59,17 @@ func TestFreshNeedsPositions(t *testing.T) {
 }
 
 // writeElsewhere commits a write that the *sql.DB of the stage does not know of.
-func (s *stage) writeElsewhere() {
+func writeElsewhere(s *stage.Stage) {
 	s.Helper()
-	other := &stage{T: s.T, Cluster: s.Cluster}
-	other.open("")
-	defer other.db.Close()
-	other.exec(s.Context(), other.db, insert)
+	other := &stage.Stage{T: s.T, Cluster: s.Cluster}
+	other.OpenDB("")
+	defer other.DB.Close()
+	other.Exec(s.Context(), other.DB, stage.Insert)
 }
 
 func TestFreshRefusesAConnectionStringWithoutThePrimary(t *testing.T) {
-	play(t, 2, "target_session_attrs=standby", func(s *stage) {
-		if _, err := helios.Fresh(s.Context(), s.db); err == nil || !strings.Contains(err.Error(), "target_session_attrs=standby") {
+	stage.Play(t, 2, "target_session_attrs=standby", func(s *stage.Stage) {
+		if _, err := helios.Fresh(s.Context(), s.DB); err == nil || !strings.Contains(err.Error(), "target_session_attrs=standby") {
 			t.Errorf("Fresh = %v, want an error that names target_session_attrs", err)
 		}
 	})
@@ -80,20 +81,20 @@ func TestFreshAddsToTheSessionOfTheCaller(t *testing.T) {
 		"WithSessionID": func(ctx context.Context) context.Context { return helios.WithSessionID(ctx, "user-42") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, "", func(s *stage) {
+			stage.Play(t, 2, "", func(s *stage.Stage) {
 				s.Node(2).FollowAfter(time.Second)
-				s.writeElsewhere()
+				writeElsewhere(s)
 				ctx := with(s.Context())
-				fresh, err := helios.Fresh(ctx, s.db)
+				fresh, err := helios.Fresh(ctx, s.DB)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if got := s.node(ctx, s.db); got != "n1" {
+				if got := s.ReadNode(ctx, s.DB); got != "n1" {
 					t.Errorf("after Fresh, the caller's session read on %s, want n1", got)
 				}
-				s.pass(2 * time.Second)
-				s.exec(fresh, s.db, insert)
-				if got := s.node(ctx, s.db); got != "n1" {
+				s.Pass(2 * time.Second)
+				s.Exec(fresh, s.DB, stage.Insert)
+				if got := s.ReadNode(ctx, s.DB); got != "n1" {
 					t.Errorf("after a write with the fresh context, the caller's session read on %s, want n1", got)
 				}
 			})
@@ -103,14 +104,14 @@ func TestFreshAddsToTheSessionOfTheCaller(t *testing.T) {
 
 // A named node answers whatever it has replayed.
 func TestFreshReplacesANamedNode(t *testing.T) {
-	play(t, 2, "", func(s *stage) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
 		s.Node(2).StopReplay()
-		s.writeElsewhere()
-		ctx, err := helios.Fresh(helios.Node(s.Context(), "n2"), s.db)
+		writeElsewhere(s)
+		ctx, err := helios.Fresh(helios.Node(s.Context(), "n2"), s.DB)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.node(ctx, s.db); got != "n1" {
+		if got := s.ReadNode(ctx, s.DB); got != "n1" {
 			t.Errorf("the read went to %s, want n1", got)
 		}
 	})
@@ -118,29 +119,29 @@ func TestFreshReplacesANamedNode(t *testing.T) {
 
 // A primary that was made read-only may have a successor that the driver cannot reach.
 func TestFreshDoesNotAskAFencedPrimary(t *testing.T) {
-	play(t, 2, "failover_wait=1s", func(s *stage) {
+	stage.Play(t, 2, "failover_wait=1s", func(s *stage.Stage) {
 		s.Node(1).SetReadOnly(true)
-		s.pass(3 * time.Second)
-		_, err := helios.Fresh(s.Context(), s.db)
-		s.wantError("Fresh", err, helios.ErrNoPrimary)
+		s.Pass(3 * time.Second)
+		_, err := helios.Fresh(s.Context(), s.DB)
+		s.WantError("Fresh", err, helios.ErrNoPrimary)
 	})
 }
 
 // The primary has become a standby since the last probe.
 func TestFreshDoesNotAskAFormerPrimary(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		s.Node(1).Kill()
 		s.Promote(s.Node(2))
 		s.Node(1).Follow(s.Node(2))
 		s.Node(1).Start()
 		s.Node(1).StopReplay()
-		s.writeElsewhere()
-		ctx, err := helios.Fresh(s.Context(), s.db)
+		writeElsewhere(s)
+		ctx, err := helios.Fresh(s.Context(), s.DB)
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.pass(time.Second)
-		if got, want := tokenOf(ctx).LSN, s.Node(2).Position().LSN; got < want {
+		s.Pass(time.Second)
+		if got, want := stage.TokenOf(ctx).LSN, s.Node(2).Position().LSN; got < want {
 			t.Errorf("the session has the position %s, want %s", got, want)
 		}
 	})

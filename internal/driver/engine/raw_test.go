@@ -11,31 +11,32 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // The driver does not see what the application does on the connection of pgx. So it cannot say that
 // a transaction without an answer to its COMMIT had no effect.
 func TestOutcomeOfATransactionWithPgxIsUnknown(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		conn := s.session()
-		defer s.finish(conn)
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		conn := s.Session()
+		defer s.Finish(conn)
 		tx, err := conn.BeginTx(s.Context(), nil)
 		if err != nil {
 			s.Fatal(err)
 		}
-		s.node(s.Context(), tx)
+		s.ReadNode(s.Context(), tx)
 		if err := conn.Raw(func(dc any) error {
 			pg, err := dc.(*helios.Conn).PgxConn(s.Context())
 			if err != nil {
 				return err
 			}
-			_, err = pg.Exec(s.Context(), insert)
+			_, err = pg.Exec(s.Context(), stage.Insert)
 			return err
 		}); err != nil {
 			s.Fatal(err)
 		}
-		s.Node(1).Inject("COMMIT", 1, cut)
-		s.wantError("Commit", tx.Commit(), helios.ErrOutcomeUnknown)
+		s.Node(1).Inject("COMMIT", 1, stage.Cut)
+		s.WantError("Commit", tx.Commit(), helios.ErrOutcomeUnknown)
 	})
 }
 
@@ -70,27 +71,27 @@ func (t *pgxTraced) TraceBatchEnd(_ context.Context, _ *pgx.Conn, data pgx.Trace
 
 func TestTracerForPgxIsCalledForEveryStatement(t *testing.T) {
 	var got pgxTraced
-	play(t, 2, rare, func(s *stage) {
-		s.Handle(insert, pgfake.Reply{Tag: "INSERT 0 1"})
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		s.Handle(stage.Insert, pgfake.Reply{Tag: "INSERT 0 1"})
 		s.Handle("SELECT * FROM missing", pgfake.Reply{Fault: pgfake.Fail("42P01", "no such table")})
-		s.exec(s.Context(), s.db, insert)
-		if _, err := s.db.QueryContext(s.Context(), "SELECT * FROM missing"); err == nil {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		if _, err := s.DB.QueryContext(s.Context(), "SELECT * FROM missing"); err == nil {
 			s.Error("no error")
 		}
-		if err := helios.InTx(s.Context(), s.db, nil, func(ctx context.Context, tx *sql.Tx) error {
-			s.exec(ctx, tx, insert)
+		if err := helios.InTx(s.Context(), s.DB, nil, func(ctx context.Context, tx *sql.Tx) error {
+			s.Exec(ctx, tx, stage.Insert)
 			return nil
 		}); err != nil {
 			s.Error(err)
 		}
-		dc, err := s.engine().NewConn()
+		dc, err := s.Engine().NewConn()
 		if err != nil {
 			s.Fatal(err)
 		}
 		defer dc.Close()
 		b := &pgx.Batch{}
-		b.Queue(insert)
-		b.Queue(insert)
+		b.Queue(stage.Insert)
+		b.Queue(stage.Insert)
 		r, err := dc.SendBatch(s.Context(), b)
 		if err != nil {
 			s.Fatal(err)
@@ -105,8 +106,8 @@ func TestTracerForPgxIsCalledForEveryStatement(t *testing.T) {
 		}
 	}, helios.WithPgxTracer(&got))
 	want := []string{
-		insert + "[] INSERT 0 1 false", "SELECT * FROM missing[]  true", insert + "[] INSERT 0 1 false", "COMMIT[] COMMIT false",
-		"batch of 2", insert + "[] INSERT 0 1 false", insert + "[] INSERT 0 1 false", "end of batch false",
+		stage.Insert + "[] INSERT 0 1 false", "SELECT * FROM missing[]  true", stage.Insert + "[] INSERT 0 1 false", "COMMIT[] COMMIT false",
+		"batch of 2", stage.Insert + "[] INSERT 0 1 false", stage.Insert + "[] INSERT 0 1 false", "end of batch false",
 	}
 	if !slices.Equal(got.calls, want) {
 		t.Errorf("the tracer got\n%q, want\n%q", got.calls, want)

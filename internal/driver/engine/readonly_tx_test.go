@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // txBeginner is a *sql.DB or a *sql.Conn.
@@ -20,7 +21,7 @@ type txBeginner interface {
 }
 
 // beginReadOnly begins a read-only transaction, which must not fail.
-func (s *stage) beginReadOnly(q txBeginner) *sql.Tx {
+func beginReadOnly(s *stage.Stage, q txBeginner) *sql.Tx {
 	s.Helper()
 	tx, err := q.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
 	if err != nil {
@@ -30,7 +31,7 @@ func (s *stage) beginReadOnly(q txBeginner) *sql.Tx {
 }
 
 // commit ends a transaction that must not fail.
-func (s *stage) commit(tx *sql.Tx) {
+func commit(s *stage.Stage, tx *sql.Tx) {
 	s.Helper()
 	if err := tx.Commit(); err != nil {
 		s.Errorf("Commit() = %v", err)
@@ -57,18 +58,18 @@ func TestFirstStatementChoosesTheNodeOfAReadOnlyTransaction(t *testing.T) {
 		"SELECT pg_backend_pid()":                      "n1",
 	} {
 		t.Run(text, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				for _, read := range []string{"SELECT v FROM *", "SELECT last_value*", "SELECT app.f*", tryLock} {
 					s.Handle(read, pgfake.Row(int64(1)))
 				}
-				tx := s.beginReadOnly(s.db)
-				s.exec(s.Context(), tx, text)
-				if got := s.node(s.Context(), tx); got != want {
+				tx := beginReadOnly(s, s.DB)
+				s.Exec(s.Context(), tx, text)
+				if got := s.ReadNode(s.Context(), tx); got != want {
 					s.Errorf("the transaction runs on %s, want %s", got, want)
 				}
-				s.commit(tx)
-				s.wantExecuted(text, want)
-				if got := s.node(s.Context(), s.db); got != "n2" {
+				commit(s, tx)
+				s.WantExecuted(text, want)
+				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
 					s.Errorf("the next read went to %s, want n2", got)
 				}
 			})
@@ -84,24 +85,24 @@ func TestReadOnlyTransactionMovesToThePrimaryIfAReplicaRefusesItsFirstQuery(t *t
 	} {
 		settings := strings.Contains(name, "settings")
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				s.Handle(read, pgfake.Row(int64(7)))
 				s.Node(2).Inject(read, 0, refusalInRecovery(code))
 				for range 2 {
-					tx := s.beginReadOnly(s.db)
+					tx := beginReadOnly(s, s.DB)
 					if settings {
-						s.exec(s.Context(), tx, "SET LOCAL application_name = 'mine'")
+						s.Exec(s.Context(), tx, "SET LOCAL application_name = 'mine'")
 					}
-					if got := one[int](s, s.Context(), tx, read); got != 7 {
+					if got := stage.One[int](s, s.Context(), tx, read); got != 7 {
 						s.Errorf("got %d, want 7", got)
 					}
-					if got := s.node(s.Context(), tx); got != "n1" {
+					if got := s.ReadNode(s.Context(), tx); got != "n1" {
 						s.Errorf("the transaction runs on %s, want n1", got)
 					}
-					s.commit(tx)
+					commit(s, tx)
 				}
-				s.wantExecuted(read, "n1", "n1")
-				if got := s.cluster.Stats().Learned; got != 1 {
+				s.WantExecuted(read, "n1", "n1")
+				if got := s.Driver.Stats().Learned; got != 1 {
 					s.Errorf("Learned = %d, want 1", got)
 				}
 			})
@@ -112,31 +113,31 @@ func TestReadOnlyTransactionMovesToThePrimaryIfAReplicaRefusesItsFirstQuery(t *t
 func TestPrimaryOnlyStatementFailsInATransactionOnAReplica(t *testing.T) {
 	for _, text := range []string{tryLock, "SELECT v FROM pg_locks", "LOCK TABLE t IN ROW SHARE MODE", "SELECT pg_backend_pid()"} {
 		t.Run(text, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				s.Handle("SELECT v FROM pg_locks", pgfake.Row(int64(1)))
 				s.Handle(tryLock, pgfake.Row(true))
-				tx := s.beginReadOnly(s.db)
-				s.node(s.Context(), tx)
+				tx := beginReadOnly(s, s.DB)
+				s.ReadNode(s.Context(), tx)
 				_, err := tx.Exec(text)
 				if err == nil || !strings.Contains(err.Error(), "node n2") || !strings.Contains(err.Error(), "helios.Primary") {
 					s.Errorf("Exec = %v, want an error that names n2 and helios.Primary", err)
 				}
-				s.wantExecuted(text)
-				if got := s.node(s.Context(), tx); got != "n2" {
+				s.WantExecuted(text)
+				if got := s.ReadNode(s.Context(), tx); got != "n2" {
 					s.Errorf("the transaction continued on %s, want n2", got)
 				}
-				s.commit(tx)
+				commit(s, tx)
 
 				for want, ctx := range map[string]context.Context{"n1": helios.Primary(s.Context()), "n2": helios.Replica(s.Context())} {
 					s.ResetLog()
-					tx, err := s.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+					tx, err := s.DB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 					if err != nil {
 						s.Fatal(err)
 					}
-					s.node(s.Context(), tx)
-					s.exec(s.Context(), tx, text)
-					s.commit(tx)
-					s.wantExecuted(text, want)
+					s.ReadNode(s.Context(), tx)
+					s.Exec(s.Context(), tx, text)
+					commit(s, tx)
+					s.WantExecuted(text, want)
 				}
 			})
 		})
@@ -147,20 +148,20 @@ func TestPrimaryOnlyStatementFailsInATransactionOnAReplica(t *testing.T) {
 func TestSettingsMoveWithTheTransactionToThePrimary(t *testing.T) {
 	for _, text := range []string{tryLock, "SELECT app.f(1)", "LOCK TABLE t IN SHARE MODE"} {
 		t.Run(text, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				s.Handle("SELECT app.f(1)", pgfake.Row(int64(1)))
 				s.Handle(tryLock, pgfake.Row(true))
-				tx := s.beginReadOnly(s.db)
-				s.exec(s.Context(), tx, "SET LOCAL application_name = 'mine'")
-				s.exec(s.Context(), tx, "SELECT set_config('app.tenant', $1, true)", "a")
-				s.exec(s.Context(), tx, text)
-				s.wantExecuted(text, "n1")
+				tx := beginReadOnly(s, s.DB)
+				s.Exec(s.Context(), tx, "SET LOCAL application_name = 'mine'")
+				s.Exec(s.Context(), tx, "SELECT set_config('app.tenant', $1, true)", "a")
+				s.Exec(s.Context(), tx, text)
+				s.WantExecuted(text, "n1")
 				for setting, want := range map[string]string{"application_name": "mine", "app.tenant": "a"} {
-					if got := one[string](s, s.Context(), tx, "SHOW "+setting); got != want {
+					if got := stage.One[string](s, s.Context(), tx, "SHOW "+setting); got != want {
 						s.Errorf("%s = %q on the primary, want %q", setting, got, want)
 					}
 				}
-				s.commit(tx)
+				commit(s, tx)
 			})
 		})
 	}
@@ -169,78 +170,78 @@ func TestSettingsMoveWithTheTransactionToThePrimary(t *testing.T) {
 func TestSessionLeavesTheReplicaAfterItsReadOnlyTransaction(t *testing.T) {
 	for _, text := range []string{"SET LOCAL application_name = 'mine'", "SELECT app.f(1)"} {
 		for _, end := range []func(*sql.Tx) error{(*sql.Tx).Commit, (*sql.Tx).Rollback} {
-			play(t, 2, rare, func(s *stage) {
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				s.Handle("SELECT app.f(1)", pgfake.Row(int64(1)))
-				conn := s.session()
-				tx := s.beginReadOnly(conn)
-				s.node(s.Context(), tx)
-				s.exec(s.Context(), tx, text)
+				conn := s.Session()
+				tx := beginReadOnly(s, conn)
+				s.ReadNode(s.Context(), tx)
+				s.Exec(s.Context(), tx, text)
 				if err := end(tx); err != nil {
 					s.Errorf("the transaction ended with %v", err)
 				}
-				s.wantExecuted(text, "n2")
-				s.exec(s.Context(), conn, insert)
-				s.wantExecuted(insert, "n1")
+				s.WantExecuted(text, "n2")
+				s.Exec(s.Context(), conn, stage.Insert)
+				s.WantExecuted(stage.Insert, "n1")
 				s.Node(2).StopReplay()
-				s.exec(s.Context(), s.db, insert)
-				if got := s.node(s.Context(), conn); got != "n1" {
+				s.Exec(s.Context(), s.DB, stage.Insert)
+				if got := s.ReadNode(s.Context(), conn); got != "n1" {
 					s.Errorf("the read went to %s, want n1: n2 has not replayed the last write", got)
 				}
-				s.finish(conn)
+				s.Finish(conn)
 			})
 		}
 	}
 }
 
 func TestSessionIsLostIfItsSettingsAreOnAReplica(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		conn := s.session()
-		tx := s.beginReadOnly(conn)
-		s.node(s.Context(), tx)
-		s.exec(s.Context(), tx, "SET application_name = 'mine'")
-		s.commit(tx)
-		_, err := conn.ExecContext(s.Context(), insert)
-		s.wantError("a statement of the session", err, helios.ErrSessionLost)
-		s.finish(conn)
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		conn := s.Session()
+		tx := beginReadOnly(s, conn)
+		s.ReadNode(s.Context(), tx)
+		s.Exec(s.Context(), tx, "SET application_name = 'mine'")
+		commit(s, tx)
+		_, err := conn.ExecContext(s.Context(), stage.Insert)
+		s.WantError("a statement of the session", err, helios.ErrSessionLost)
+		s.Finish(conn)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	})
 }
 
 func TestLocalSettingsTakeNoAdditionalRoundTrip(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		transact := func() {
-			tx := s.beginReadOnly(s.db)
-			s.exec(s.Context(), tx, "SELECT set_config('app.tenant', 'a', true)")
-			if got := s.node(s.Context(), tx); got != "n2" {
+			tx := beginReadOnly(s, s.DB)
+			s.Exec(s.Context(), tx, "SELECT set_config('app.tenant', 'a', true)")
+			if got := s.ReadNode(s.Context(), tx); got != "n2" {
 				s.Errorf("the transaction runs on %s, want n2", got)
 			}
-			s.commit(tx)
+			commit(s, tx)
 		}
 		transact()
-		s.costs(3, "read-only transaction", transact)
+		s.Costs(3, "read-only transaction", transact)
 	})
 }
 
 func TestServerStatisticsAreReadOnThePrimary(t *testing.T) {
 	const read = "SELECT v FROM pg_stat_activity"
-	play(t, 3, rare+"&min_replicas=2", func(s *stage) {
+	stage.Play(t, 3, stage.Rare+"&min_replicas=2", func(s *stage.Stage) {
 		s.Node(3).Kill()
-		s.nodes().ProbeAll()
+		s.NodeSet().ProbeAll()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if _, err := s.db.Exec(insert); !errors.Is(err, helios.ErrNoReplica) {
+		if _, err := s.DB.Exec(stage.Insert); !errors.Is(err, helios.ErrNoReplica) {
 			s.Errorf("a write while a replica is missing = %v, want ErrNoReplica", err)
 		}
 		s.Handle(read, pgfake.Row(int64(7)))
-		one[int](s, s.Context(), s.db, read)
-		s.wantExecuted(read, "n1")
-		s.wantExecuted("BEGIN")
-		one[int](s, helios.Replica(s.Context()), s.db, read)
-		if got := s.executed(read); len(got) != 2 || got[1] == "n1" {
+		stage.One[int](s, s.Context(), s.DB, read)
+		s.WantExecuted(read, "n1")
+		s.WantExecuted("BEGIN")
+		stage.One[int](s, helios.Replica(s.Context()), s.DB, read)
+		if got := s.Executed(read); len(got) != 2 || got[1] == "n1" {
 			s.Errorf("with a hint for replicas the read was executed on %v, want n1 and then a replica", got)
 		}
 		s.Node(1).Inject(read, 1, pgfake.Fault{Then: pgfake.Cut})
-		if got := one[int](s, s.Context(), s.db, read); got != 7 {
+		if got := stage.One[int](s, s.Context(), s.DB, read); got != 7 {
 			s.Errorf("after a lost connection got %d, want 7", got)
 		}
 	})

@@ -22,10 +22,11 @@ import (
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
-// echo makes nodes answer "SELECT echo …" with the arguments as text.
-func (s *stage) echo() {
+// answerEcho makes nodes answer "SELECT echo …" with the arguments as text.
+func answerEcho(s *stage.Stage) {
 	s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
 		if !strings.HasPrefix(q.SQL, "SELECT echo") {
 			return pgfake.Reply{}, false
@@ -77,7 +78,7 @@ func everyType() pgfake.Reply {
 }
 
 func TestColumnsAreScannedAsTheirGoTypes(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		s.Handle("SELECT * FROM types", everyType())
 		for range 2 {
 			var (
@@ -93,7 +94,7 @@ func TestColumnsAreScannedAsTheirGoTypes(t *testing.T) {
 				v, x   string
 				anyway [13]any
 			)
-			if err := s.db.QueryRow("SELECT * FROM types").Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x); err != nil {
+			if err := s.DB.QueryRow("SELECT * FROM types").Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x); err != nil {
 				s.Fatal(err)
 			}
 			got := fmt.Sprintln(b, i2, i4, i8, f4, f8, t, slices.Equal(y, []byte{0, 1, 255}), d.Format(time.DateOnly), tz.UTC().Format(time.RFC3339), n, v, x)
@@ -104,7 +105,7 @@ func TestColumnsAreScannedAsTheirGoTypes(t *testing.T) {
 			for i := range anyway {
 				into[i] = &anyway[i]
 			}
-			if err := s.db.QueryRow("SELECT * FROM types").Scan(into...); err != nil {
+			if err := s.DB.QueryRow("SELECT * FROM types").Scan(into...); err != nil {
 				s.Fatal(err)
 			}
 			var types []string
@@ -120,9 +121,9 @@ func TestColumnsAreScannedAsTheirGoTypes(t *testing.T) {
 }
 
 func TestColumnTypes(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		s.Handle("SELECT * FROM types", everyType())
-		rows, err := s.db.Query("SELECT * FROM types")
+		rows, err := s.DB.Query("SELECT * FROM types")
 		if err != nil {
 			s.Fatal(err)
 		}
@@ -155,16 +156,16 @@ func TestColumnTypes(t *testing.T) {
 // Rows that were read to their end have given their connection back. If another session then
 // registers types on the connection, the column types of the rows must not change.
 func TestColumnTypesDoNotChangeAfterTheRowsEnded(t *testing.T) {
-	play(t, 1, rare+"&pool_max_conns=1", func(s *stage) {
+	stage.Play(t, 1, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
 		empty := everyType()
 		empty.Rows = nil
 		s.Handle("SELECT * FROM types", empty)
-		rows, err := s.db.Query("SELECT * FROM types")
+		rows, err := s.DB.Query("SELECT * FROM types")
 		if err != nil {
 			s.Fatal(err)
 		}
 		defer rows.Close()
-		conn := s.session()
+		conn := s.Session()
 		defer conn.Close()
 		err = conn.Raw(func(dc any) error {
 			c, err := dc.(*helios.Conn).PgxConn(s.Context())
@@ -188,7 +189,7 @@ func TestColumnTypesDoNotChangeAfterTheRowsEnded(t *testing.T) {
 }
 
 func TestNULLIsScannedAsNil(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		reply := everyType()
 		reply.Rows = [][]any{make([]any, len(reply.Columns))}
 		s.Handle("SELECT * FROM nulls", reply)
@@ -207,7 +208,7 @@ func TestNULLIsScannedAsNil(t *testing.T) {
 			v  any
 			x  sql.RawBytes
 		)
-		rows, err := s.db.Query("SELECT * FROM nulls")
+		rows, err := s.DB.Query("SELECT * FROM nulls")
 		if err != nil {
 			s.Fatal(err)
 		}
@@ -216,14 +217,17 @@ func TestNULLIsScannedAsNil(t *testing.T) {
 			if err := rows.Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x); err != nil {
 				s.Fatal(err)
 			}
-			if b.Valid || i2.Valid || i4 != nil || i8.Valid || f4 != nil || f8.Valid || t.Valid || y != nil || d.Valid || tz != nil || n != nil || v != nil || x != nil {
+			hasNumber := i2.Valid || i4 != nil || i8.Valid || f4 != nil || f8.Valid
+			hasTime := d.Valid || tz != nil
+			hasOther := t.Valid || y != nil || n != nil || v != nil || x != nil
+			if b.Valid || hasNumber || hasTime || hasOther {
 				s.Error("NULL was scanned as a value")
 			}
 		}
 		if err := rows.Err(); err != nil {
 			s.Error(err)
 		}
-		if err := s.db.QueryRow("SELECT * FROM nulls").Scan(new(bool)); err == nil {
+		if err := s.DB.QueryRow("SELECT * FROM nulls").Scan(new(bool)); err == nil {
 			s.Error("NULL was scanned into a bool without an error")
 		}
 	})
@@ -235,8 +239,8 @@ type celsius float64
 func (c celsius) Value() (driver.Value, error) { return fmt.Sprintf("%g°", float64(c)), nil }
 
 func TestArgumentsMayHaveAnyTypeOfPgx(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		s.echo()
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		answerEcho(s)
 		text := "now"
 		for name, tt := range map[string]struct {
 			arg  any
@@ -254,7 +258,7 @@ func TestArgumentsMayHaveAnyTypeOfPgx(t *testing.T) {
 			"a pgtype":            {pgtype.Text{String: "p", Valid: true}, sql.NullString{String: "p", Valid: true}},
 			"bytes":               {[]byte("b"), sql.NullString{String: "b", Valid: true}},
 		} {
-			if got := one[sql.NullString](s, s.Context(), s.db, "SELECT echo($1)", tt.arg); got != tt.want {
+			if got := stage.One[sql.NullString](s, s.Context(), s.DB, "SELECT echo($1)", tt.arg); got != tt.want {
 				s.Errorf("%s: the server was sent %v, want %v", name, got, tt.want)
 			}
 		}
@@ -262,23 +266,23 @@ func TestArgumentsMayHaveAnyTypeOfPgx(t *testing.T) {
 }
 
 func TestQueryOptionsOfPgxWork(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		s.echo()
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		answerEcho(s)
 		for _, mode := range []pgx.QueryExecMode{
 			pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 			pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol,
 		} {
 			for range 2 {
-				if got := one[string](s, s.Context(), s.db, "SELECT echo($1)", mode, "a"); got != "a" {
+				if got := stage.One[string](s, s.Context(), s.DB, "SELECT echo($1)", mode, "a"); got != "a" {
 					s.Errorf("%v: got %q, want a", mode, got)
 				}
 			}
-			s.exec(s.Context(), s.db, insert, mode)
+			s.Exec(s.Context(), s.DB, stage.Insert, mode)
 		}
-		if got := one[string](s, s.Context(), s.db, "SELECT echo(@name)", pgx.NamedArgs{"name": "b"}); got != "b" {
+		if got := stage.One[string](s, s.Context(), s.DB, "SELECT echo(@name)", pgx.NamedArgs{"name": "b"}); got != "b" {
 			s.Errorf("NamedArgs: got %q, want b", got)
 		}
-		if got := one[string](s, s.Context(), s.db, "SELECT echo(@name)", pgx.QueryExecModeExec, pgx.NamedArgs{"name": "c"}); got != "c" {
+		if got := stage.One[string](s, s.Context(), s.DB, "SELECT echo(@name)", pgx.QueryExecModeExec, pgx.NamedArgs{"name": "c"}); got != "c" {
 			s.Errorf("a mode and NamedArgs: got %q, want c", got)
 		}
 		s.Handle("SELECT * FROM types", everyType())
@@ -287,17 +291,17 @@ func TestQueryOptionsOfPgxWork(t *testing.T) {
 		for i := range row {
 			into[i] = &row[i]
 		}
-		if err := s.db.QueryRow("SELECT * FROM types", pgx.QueryResultFormats{pgtype.TextFormatCode}).Scan(into...); err != nil {
+		if err := s.DB.QueryRow("SELECT * FROM types", pgx.QueryResultFormats{pgtype.TextFormatCode}).Scan(into...); err != nil {
 			s.Errorf("text formats: %v", err)
 		} else if row[3] != int64(math.MinInt64) || row[0] != true {
 			s.Errorf("text formats: got %v", row)
 		}
-		if err := s.db.QueryRow("SELECT * FROM types", pgx.QueryResultFormatsByOID{pgtype.Int8OID: pgtype.BinaryFormatCode}).Scan(into...); err != nil {
+		if err := s.DB.QueryRow("SELECT * FROM types", pgx.QueryResultFormatsByOID{pgtype.Int8OID: pgtype.BinaryFormatCode}).Scan(into...); err != nil {
 			s.Errorf("formats by OID: %v", err)
 		} else if row[3] != int64(math.MinInt64) || row[1] != int64(-2) {
 			s.Errorf("formats by OID: got %v", row)
 		}
-		one[bool](s, s.Context(), s.db, "SELECT pg_is_in_recovery()")
+		stage.One[bool](s, s.Context(), s.DB, "SELECT pg_is_in_recovery()")
 	})
 }
 
@@ -306,11 +310,11 @@ func TestASingleStatementNeverUsesTheSimpleProtocol(t *testing.T) {
 		"without arguments": nil, "asked for": {pgx.QueryExecModeSimpleProtocol},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 1, rare+"&default_query_exec_mode=simple_protocol", func(s *stage) {
-				for _, text := range []string{insert, where, "CREATE TABLE u (v int)"} {
-					s.exec(s.Context(), s.db, text, args...)
+			stage.Play(t, 1, stage.Rare+"&default_query_exec_mode=simple_protocol", func(s *stage.Stage) {
+				for _, text := range []string{stage.Insert, stage.Where, "CREATE TABLE u (v int)"} {
+					s.Exec(s.Context(), s.DB, text, args...)
 					before := s.Node(1).Counters()
-					s.exec(s.Context(), s.db, text, args...)
+					s.Exec(s.Context(), s.DB, text, args...)
 					if after := s.Node(1).Counters(); after.Parses == before.Parses {
 						s.Errorf("%s was not parsed: it was sent with the simple protocol", text)
 					}
@@ -321,8 +325,8 @@ func TestASingleStatementNeverUsesTheSimpleProtocol(t *testing.T) {
 }
 
 func TestSeveralStatementsHaveSeveralResults(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		rows, err := s.db.Query("SELECT 1 AS a; SELECT 2 AS b, 3 AS c; " + where)
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		rows, err := s.DB.Query("SELECT 1 AS a; SELECT 2 AS b, 3 AS c; " + stage.Where)
 		if err != nil {
 			s.Fatal(err)
 		}
@@ -353,10 +357,10 @@ func TestSeveralStatementsHaveSeveralResults(t *testing.T) {
 		if want := []string{"[a] [1]", "[b c] [2 3]", "[column1] [n2]"}; !slices.Equal(got, want) {
 			s.Errorf("got %v, want %v", got, want)
 		}
-		if _, err := s.db.Exec("SELECT 1; SELECT $1::int", 1); err == nil || errors.As(err, new(*pgconn.PgError)) {
+		if _, err := s.DB.Exec("SELECT 1; SELECT $1::int", 1); err == nil || errors.As(err, new(*pgconn.PgError)) {
 			s.Errorf("several statements with arguments = %v, want an error of the driver", err)
 		}
-		rows, err = s.db.Query("SELECT 1; SELECT 2")
+		rows, err = s.DB.Query("SELECT 1; SELECT 2")
 		if err != nil {
 			s.Fatal(err)
 		}
@@ -364,38 +368,38 @@ func TestSeveralStatementsHaveSeveralResults(t *testing.T) {
 			s.Errorf("Close() = %v", err)
 		}
 		s.Node(2).Inject("SELECT 5", 1, pgfake.Fail("22012", "division by zero"))
-		rows, err = s.db.Query("SELECT 4; SELECT 5")
+		rows, err = s.DB.Query("SELECT 4; SELECT 5")
 		if err == nil {
 			for rows.Next() || rows.NextResultSet() {
 			}
 			err = rows.Err()
 			rows.Close()
 		}
-		s.wantCode("the second statement", err, "22012")
+		s.WantCode("the second statement", err, "22012")
 	})
 }
 
 func TestAnErrorInALaterStatementIsReturned(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		s.Node(1).Inject("UPDATE*", 0, pgfake.Fail("23505", "duplicate"))
-		_, err := s.db.Exec(insert + "; UPDATE t SET v = 1")
-		s.wantCode("Exec", err, "23505")
-		s.exec(s.Context(), s.db, insert)
+		_, err := s.DB.Exec(stage.Insert + "; UPDATE t SET v = 1")
+		s.WantCode("Exec", err, "23505")
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	})
 }
 
 func TestRowsMayBeClosedEarly(t *testing.T) {
-	play(t, 2, rare+"&pool_max_conns=1", func(s *stage) {
+	stage.Play(t, 2, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
 		reply := pgfake.Reply{Columns: []pgfake.Column{{Name: "v", OID: pgtype.Int8OID}}}
 		for i := range 1000 {
 			reply.Rows = append(reply.Rows, []any{i})
 		}
 		s.Handle("SELECT v FROM many", reply)
-		s.Handle(returning, reply)
+		s.Handle(stage.Returning, reply)
 		for range 3 {
-			for _, text := range []string{"SELECT v FROM many", returning} {
+			for _, text := range []string{"SELECT v FROM many", stage.Returning} {
 				before := s.Node(1).Position().LSN
-				rows, err := s.db.Query(text)
+				rows, err := s.DB.Query(text)
 				if err != nil {
 					s.Fatal(err)
 				}
@@ -405,7 +409,7 @@ func TestRowsMayBeClosedEarly(t *testing.T) {
 				if err := rows.Close(); err != nil {
 					s.Errorf("Close() = %v", err)
 				}
-				if committed := s.Node(1).Position().LSN > before; committed != (text == returning) {
+				if committed := s.Node(1).Position().LSN > before; committed != (text == stage.Returning) {
 					s.Errorf("%s: committed = %v", text, committed)
 				}
 			}
@@ -419,13 +423,13 @@ func TestRowsMayBeClosedEarly(t *testing.T) {
 }
 
 func TestASessionMayHaveSeveralOpenRowsUnlessItIsPinned(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		conn := s.session()
-		first, err := conn.QueryContext(s.Context(), where)
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		conn := s.Session()
+		first, err := conn.QueryContext(s.Context(), stage.Where)
 		if err != nil {
 			s.Fatal(err)
 		}
-		second, err := conn.QueryContext(s.Context(), where)
+		second, err := conn.QueryContext(s.Context(), stage.Where)
 		if err != nil {
 			s.Fatalf("the second Query = %v", err)
 		}
@@ -437,38 +441,38 @@ func TestASessionMayHaveSeveralOpenRowsUnlessItIsPinned(t *testing.T) {
 		if err := errors.Join(first.Close(), second.Close()); err != nil {
 			s.Error(err)
 		}
-		s.exec(s.Context(), conn, "SET application_name = 'mine'")
-		first, err = conn.QueryContext(s.Context(), where)
+		s.Exec(s.Context(), conn, "SET application_name = 'mine'")
+		first, err = conn.QueryContext(s.Context(), stage.Where)
 		if err != nil {
 			s.Fatal(err)
 		}
-		if _, err := conn.ExecContext(s.Context(), insert); !errors.Is(err, engine.ErrBusy) {
+		if _, err := conn.ExecContext(s.Context(), stage.Insert); !errors.Is(err, engine.ErrBusy) {
 			s.Errorf("Exec while rows are open on a pinned session = %v, want %v", err, engine.ErrBusy)
 		}
 		if err := first.Close(); err != nil {
 			s.Error(err)
 		}
-		s.exec(s.Context(), conn, insert)
-		s.finish(conn)
+		s.Exec(s.Context(), conn, stage.Insert)
+		s.Finish(conn)
 	})
 }
 
 func TestAStatementOutlivesItsSession(t *testing.T) {
-	play(t, 2, "", func(s *stage) {
-		conn := s.session()
-		ofConn, err := conn.PrepareContext(s.Context(), where)
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		conn := s.Session()
+		ofConn, err := conn.PrepareContext(s.Context(), stage.Where)
 		if err != nil {
 			s.Fatal(err)
 		}
 		if err := ofConn.QueryRow().Scan(new(string)); err != nil {
 			s.Error(err)
 		}
-		stmt := s.prepare(insert)
-		s.finish(conn)
+		stmt := prepare(s, stage.Insert)
+		s.Finish(conn)
 		if _, err := stmt.Exec(); err != nil {
 			s.Error(err)
 		}
-		tx, err := s.db.Begin()
+		tx, err := s.DB.Begin()
 		if err != nil {
 			s.Fatal(err)
 		}
@@ -484,7 +488,7 @@ func TestAStatementOutlivesItsSession(t *testing.T) {
 		if _, err := stmt.Exec(); err != nil {
 			s.Errorf("after a failover: %v", err)
 		}
-		s.wantExecuted(insert, "n1", "n1", "n2")
+		s.WantExecuted(stage.Insert, "n1", "n1", "n2")
 		if err := stmt.Close(); err != nil {
 			s.Error(err)
 		}
@@ -492,13 +496,13 @@ func TestAStatementOutlivesItsSession(t *testing.T) {
 }
 
 func TestNoRowsAndRowsAffected(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		s.Handle("SELECT v FROM empty", pgfake.Reply{Columns: []pgfake.Column{{Name: "v", OID: pgtype.Int8OID}}})
-		err := s.db.QueryRow("SELECT v FROM empty").Scan(new(int))
-		s.wantError("QueryRow without a row", err, sql.ErrNoRows)
+		err := s.DB.QueryRow("SELECT v FROM empty").Scan(new(int))
+		s.WantError("QueryRow without a row", err, sql.ErrNoRows)
 		for tag, want := range map[string]int64{"INSERT 0 3": 3, "UPDATE 12345": 12345, "DELETE 0": 0, "SELECT 2": 2, "CREATE TABLE": 0} {
 			s.Handle("UPDATE counted*", pgfake.Reply{Tag: tag})
-			res, err := s.db.Exec("UPDATE counted SET v = 1")
+			res, err := s.DB.Exec("UPDATE counted SET v = 1")
 			if err != nil {
 				s.Fatal(err)
 			}
@@ -513,34 +517,34 @@ func TestNoRowsAndRowsAffected(t *testing.T) {
 }
 
 func TestInvalidArgumentsAreNotSent(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		s.echo()
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		answerEcho(s)
 		for name, args := range map[string][]any{
 			"too few": {}, "too many": {1, 2}, "not encodable": {make(chan int)}, "an empty Option": {helios.Option{}},
 		} {
-			_, err := s.db.Exec("SELECT echo($1)", args...)
+			_, err := s.DB.Exec("SELECT echo($1)", args...)
 			if err == nil || errors.As(err, new(*pgconn.PgError)) {
 				s.Errorf("%s: %v, want an error of the driver", name, err)
 			}
 		}
-		if got := s.tried("SELECT echo($1)"); got != 0 {
+		if got := s.Tried("SELECT echo($1)"); got != 0 {
 			s.Errorf("%d statements were executed", got)
 		}
-		if got := one[string](s, s.Context(), s.db, "SELECT echo($1)", "a"); got != "a" {
+		if got := stage.One[string](s, s.Context(), s.DB, "SELECT echo($1)", "a"); got != "a" {
 			s.Errorf("after the errors, SELECT echo returned %q, want a", got)
 		}
-		tx, err := s.db.Begin()
+		tx, err := s.DB.Begin()
 		if err != nil {
 			s.Fatal(err)
 		}
 		if _, err := tx.Exec("SELECT echo($1)"); err == nil {
 			s.Error("too few arguments in a transaction: no error")
 		}
-		s.exec(s.Context(), tx, insert)
+		s.Exec(s.Context(), tx, stage.Insert)
 		if err := tx.Commit(); err != nil {
 			s.Errorf("Commit() = %v", err)
 		}
-		s.wantExecuted(insert, "n1")
+		s.WantExecuted(stage.Insert, "n1")
 	})
 }
 
@@ -549,40 +553,40 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 func TestOptionsOfAFailedCallDoNotApplyToTheNext(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	for name, call := range map[string]func(s *stage, conn *sql.Conn) error{
-		"an empty Option": func(s *stage, conn *sql.Conn) error {
-			_, err := conn.ExecContext(s.Context(), where, helios.OnPrimary, helios.Option{})
-			s.wantError("an empty Option", err, engine.ErrEmptyOption)
+	for name, call := range map[string]func(s *stage.Stage, conn *sql.Conn) error{
+		"an empty Option": func(s *stage.Stage, conn *sql.Conn) error {
+			_, err := conn.ExecContext(s.Context(), stage.Where, helios.OnPrimary, helios.Option{})
+			s.WantError("an empty Option", err, engine.ErrEmptyOption)
 			return err
 		},
-		"an argument with an invalid name": func(s *stage, conn *sql.Conn) error {
-			_, err := conn.ExecContext(s.Context(), where, helios.OnPrimary, sql.Named("1", 1))
+		"an argument with an invalid name": func(s *stage.Stage, conn *sql.Conn) error {
+			_, err := conn.ExecContext(s.Context(), stage.Where, helios.OnPrimary, sql.Named("1", 1))
 			return err
 		},
-		"the same in Query": func(s *stage, conn *sql.Conn) error {
-			return conn.QueryRowContext(s.Context(), where, helios.OnPrimary, sql.Named("1", 1)).Scan(new(string))
+		"the same in Query": func(s *stage.Stage, conn *sql.Conn) error {
+			return conn.QueryRowContext(s.Context(), stage.Where, helios.OnPrimary, sql.Named("1", 1)).Scan(new(string))
 		},
-		"the same with a prepared statement": func(s *stage, conn *sql.Conn) error {
-			stmt, err := conn.PrepareContext(s.Context(), where)
+		"the same with a prepared statement": func(s *stage.Stage, conn *sql.Conn) error {
+			stmt, err := conn.PrepareContext(s.Context(), stage.Where)
 			if err != nil {
 				s.Fatal(err)
 			}
 			defer stmt.Close()
 			return stmt.QueryRowContext(s.Context(), helios.OnPrimary, sql.Named("1", 1)).Scan(new(string))
 		},
-		"an argument that has no encoding": func(s *stage, conn *sql.Conn) error {
+		"an argument that has no encoding": func(s *stage.Stage, conn *sql.Conn) error {
 			_, err := conn.ExecContext(s.Context(), "SELECT echo($1)", helios.OnPrimary, make(chan int))
 			return err
 		},
-		"a wrong number of arguments": func(s *stage, conn *sql.Conn) error {
+		"a wrong number of arguments": func(s *stage.Stage, conn *sql.Conn) error {
 			_, err := conn.ExecContext(s.Context(), "SELECT echo($1)", helios.OnPrimary, 1, 2)
 			return err
 		},
-		"a context that has ended": func(_ *stage, conn *sql.Conn) error {
-			_, err := conn.ExecContext(ended, where, helios.OnPrimary)
+		"a context that has ended": func(_ *stage.Stage, conn *sql.Conn) error {
+			_, err := conn.ExecContext(ended, stage.Where, helios.OnPrimary)
 			return err
 		},
-		"a wrapper that cancels the call": func(_ *stage, conn *sql.Conn) error {
+		"a wrapper that cancels the call": func(_ *stage.Stage, conn *sql.Conn) error {
 			return conn.Raw(func(dc any) error {
 				err := dc.(driver.NamedValueChecker).CheckNamedValue(&driver.NamedValue{Ordinal: 1, Value: helios.OnPrimary})
 				return errors.Join(err, errors.New("cancelled by the wrapper"))
@@ -590,23 +594,23 @@ func TestOptionsOfAFailedCallDoNotApplyToTheNext(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
-				s.echo()
-				conn := s.session()
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+				answerEcho(s)
+				conn := s.Session()
 				if err := call(s, conn); err == nil {
 					s.Error("the call did not fail, so the test shows nothing")
 				}
-				if got := s.node(s.Context(), conn); got != "n2" {
+				if got := s.ReadNode(s.Context(), conn); got != "n2" {
 					s.Errorf("the next call went to %s, want n2", got)
 				}
-				s.finish(conn)
+				s.Finish(conn)
 			})
 		})
 	}
 }
 
 func TestTransactionOptionsAreSentWithBegin(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		for _, tt := range []struct {
 			opts sql.TxOptions
 			want string
@@ -619,18 +623,18 @@ func TestTransactionOptionsAreSentWithBegin(t *testing.T) {
 			{sql.TxOptions{Isolation: sql.LevelSerializable}, "BEGIN ISOLATION LEVEL SERIALIZABLE"},
 		} {
 			s.ResetLog()
-			tx, err := s.db.BeginTx(s.Context(), &tt.opts)
+			tx, err := s.DB.BeginTx(s.Context(), &tt.opts)
 			if err != nil {
 				s.Fatal(err)
 			}
-			s.node(s.Context(), tx)
+			s.ReadNode(s.Context(), tx)
 			if err := tx.Commit(); err != nil {
 				s.Error(err)
 			}
-			s.wantExecuted(tt.want, "n1")
+			s.WantExecuted(tt.want, "n1")
 		}
 		for _, level := range []sql.IsolationLevel{sql.LevelLinearizable, sql.LevelWriteCommitted, 99} {
-			if tx, err := s.db.BeginTx(s.Context(), &sql.TxOptions{Isolation: level}); err == nil {
+			if tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{Isolation: level}); err == nil {
 				s.Errorf("isolation level %v was accepted; Rollback() = %v", level, tx.Rollback())
 			}
 		}
@@ -638,27 +642,27 @@ func TestTransactionOptionsAreSentWithBegin(t *testing.T) {
 }
 
 func TestAWriteInAReadOnlyTransactionIsRefusedByTheServer(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		tx, err := s.db.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
 		if err != nil {
 			s.Fatal(err)
 		}
-		_, err = tx.Exec(insert)
-		s.wantCode("Exec", err, fault.CodeReadOnly)
+		_, err = tx.Exec(stage.Insert)
+		s.WantCode("Exec", err, fault.CodeReadOnly)
 		if err := tx.Rollback(); err != nil {
 			s.Error(err)
 		}
-		s.wantExecuted(insert)
-		s.wantHealthy()
+		s.WantExecuted(stage.Insert)
+		s.WantHealthy()
 	})
 }
 
 func TestClusterOfReturnsTheClusterOfTheDB(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		if got, err := helios.ClusterOf(s.db); err != nil || got != s.cluster {
-			s.Errorf("ClusterOf() = %p, %v, want %p", got, err, s.cluster)
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		if got, err := helios.ClusterOf(s.DB); err != nil || got != s.Driver {
+			s.Errorf("ClusterOf() = %p, %v, want %p", got, err, s.Driver)
 		}
-		if got := reflect.TypeOf(s.db.Driver()); got != reflect.TypeFor[helios.Driver]() {
+		if got := reflect.TypeOf(s.DB.Driver()); got != reflect.TypeFor[helios.Driver]() {
 			s.Errorf("Driver() is a %v", got)
 		}
 	})
@@ -674,25 +678,25 @@ func TestAfterConnectRunsAgainAfterAReset(t *testing.T) {
 		_, err := conn.Exec(ctx, "SET application_name = 'hooked'")
 		return err
 	})
-	play(t, 1, rare+"&pool_max_conns=1", func(s *stage) {
-		if got := one[string](s, s.Context(), s.db, "SHOW application_name"); got != "hooked" {
+	stage.Play(t, 1, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
+		if got := stage.One[string](s, s.Context(), s.DB, "SHOW application_name"); got != "hooked" {
 			s.Errorf("application_name = %q, want hooked", got)
 		}
-		conn := s.session()
-		s.exec(s.Context(), conn, "SET application_name = 'mine'")
-		s.finish(conn)
-		if got := one[string](s, s.Context(), s.db, "SHOW application_name"); got != "hooked" {
+		conn := s.Session()
+		s.Exec(s.Context(), conn, "SET application_name = 'mine'")
+		s.Finish(conn)
+		if got := stage.One[string](s, s.Context(), s.DB, "SHOW application_name"); got != "hooked" {
 			s.Errorf("after a reset application_name = %q, want hooked", got)
 		}
-		conn = s.session()
-		defer s.finish(conn)
+		conn = s.Session()
+		defer s.Finish(conn)
 		if err := conn.Raw(func(dc any) error {
 			_, err := dc.(*helios.Conn).PgxConn(s.Context())
 			return err
 		}); err != nil {
 			s.Fatal(err)
 		}
-		if got := one[string](s, s.Context(), conn, "SHOW application_name"); got != "hooked" {
+		if got := stage.One[string](s, s.Context(), conn, "SHOW application_name"); got != "hooked" {
 			s.Errorf("on a connection that was lent to the application, application_name = %q, want hooked", got)
 		}
 	}, hook)
@@ -701,9 +705,9 @@ func TestAfterConnectRunsAgainAfterAReset(t *testing.T) {
 func TestNoticesAreGivenToTheHandler(t *testing.T) {
 	var told []string
 	handler := helios.WithOnNotice(func(_ *pgconn.PgConn, n *pgconn.Notice) { told = append(told, n.Message) })
-	play(t, 1, rare, func(s *stage) {
-		s.Node(1).Inject(insert, 1, pgfake.Fault{Notices: []pgfake.Error{{Severity: "NOTICE", Code: "00000", Message: "hello"}}})
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		s.Node(1).Inject(stage.Insert, 1, pgfake.Fault{Notices: []pgfake.Error{{Severity: "NOTICE", Code: "00000", Message: "hello"}}})
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		synctest.Wait()
 		if !slices.Equal(told, []string{"hello"}) {
 			s.Errorf("the handler got %q, want hello", told)
@@ -712,17 +716,17 @@ func TestNoticesAreGivenToTheHandler(t *testing.T) {
 }
 
 func TestNothingIsSentForACancelledContext(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		ctx, cancel := context.WithCancel(s.Context())
 		cancel()
-		for _, text := range []string{where, insert} {
-			_, err := s.db.ExecContext(ctx, text)
-			s.wantError("Exec", err, context.Canceled)
+		for _, text := range []string{stage.Where, stage.Insert} {
+			_, err := s.DB.ExecContext(ctx, text)
+			s.WantError("Exec", err, context.Canceled)
 		}
-		if _, err := s.db.BeginTx(ctx, nil); !errors.Is(err, context.Canceled) {
+		if _, err := s.DB.BeginTx(ctx, nil); !errors.Is(err, context.Canceled) {
 			s.Errorf("BeginTx = %v", err)
 		}
-		if got := s.trips(); got != 0 {
+		if got := s.Trips(); got != 0 {
 			s.Errorf("%d round trips", got)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/internal/testkit/stored"
 )
 
@@ -56,19 +57,19 @@ func TestATokenOfAnEarlierReleaseExcludesStaleReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sameSystem := func(s *stage) { s.SystemID = token.SystemID }
-		playPrepared(t, "15.18", 2, rare, sameSystem, func(s *stage) {
+		sameSystem := func(s *stage.Stage) { s.SystemID = token.SystemID }
+		stage.PlayPrepared(t, "15.18", 2, stage.Rare, sameSystem, func(s *stage.Stage) {
 			s.Node(2).StopReplay()
-			s.exec(s.Context(), s.db, insert)
+			s.Exec(s.Context(), s.DB, stage.Insert)
 			if at := s.Node(1).Position().LSN; at != token.LSN {
 				s.Fatalf("the commit ends at %s, want the token's %s", at, token.LSN)
 			}
 			without, with := helios.NewSession(), helios.NewSession()
 			with.Advance(token)
-			if got := s.node(helios.WithSession(s.Context(), without), s.db); got != "n2" {
+			if got := s.ReadNode(helios.WithSession(s.Context(), without), s.DB); got != "n2" {
 				s.Errorf("a read without the token was answered by %s, want the replica", got)
 			}
-			if got := s.node(helios.WithSession(s.Context(), with), s.db); got != "n1" {
+			if got := s.ReadNode(helios.WithSession(s.Context(), with), s.DB); got != "n1" {
 				s.Errorf("a read with the token was answered by %s, want the primary: the replica is stale", got)
 			}
 		})

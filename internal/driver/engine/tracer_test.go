@@ -14,6 +14,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // traced contains a line for each report of a tracer: statement, node, attempts, and "failed" after
@@ -26,7 +27,9 @@ func (t *traced) option() helios.ClusterOption {
 		if e.Err != nil {
 			text += " failed"
 		}
-		if ctx == nil || e.Begun.IsZero() || e.Waited > e.Took || e.Database != "shop" || (e.Node != "" && (e.Reason == "" || e.Host+":5432" != e.Node || e.Port != 5432)) {
+		wrongTimes := e.Begun.IsZero() || e.Waited > e.Took
+		wrongNode := e.Node != "" && (e.Reason == "" || e.Host+":5432" != e.Node || e.Port != 5432)
+		if ctx == nil || wrongTimes || e.Database != "shop" || wrongNode {
 			text = fmt.Sprintf("incomplete: %+v", e)
 		}
 		*t = append(*t, text)
@@ -35,27 +38,27 @@ func (t *traced) option() helios.ClusterOption {
 
 func TestTheTracerHearsOfEveryStatement(t *testing.T) {
 	var got traced
-	play(t, 2, rare, func(s *stage) {
-		s.node(s.Context(), s.db)
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		s.ReadNode(s.Context(), s.DB)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		s.Node(1).Inject("UPDATE t SET x = 1", 1, pgfake.Fault{Err: &pgfake.Error{Code: "23505"}})
-		if _, err := s.db.ExecContext(s.Context(), "UPDATE t SET x = 1"); err == nil {
+		if _, err := s.DB.ExecContext(s.Context(), "UPDATE t SET x = 1"); err == nil {
 			s.Error("no error")
 		}
-		if err := helios.InTx(s.Context(), s.db, nil, func(ctx context.Context, tx *sql.Tx) error {
-			s.node(ctx, tx)
+		if err := helios.InTx(s.Context(), s.DB, nil, func(ctx context.Context, tx *sql.Tx) error {
+			s.ReadNode(ctx, tx)
 			return nil
 		}); err != nil {
 			s.Error(err)
 		}
-		s.wantError("InTx", helios.InTx(s.Context(), s.db, nil, func(ctx context.Context, tx *sql.Tx) error {
-			s.exec(ctx, tx, insert)
+		s.WantError("InTx", helios.InTx(s.Context(), s.DB, nil, func(ctx context.Context, tx *sql.Tx) error {
+			s.Exec(ctx, tx, stage.Insert)
 			return context.Canceled
 		}), context.Canceled)
 	}, got.option())
 	want := []string{
-		where + " @n2:5432 x1", insert + " @n1:5432 x1", "UPDATE t SET x = 1 @n1:5432 x1 failed",
-		where + " @n1:5432 x1", "COMMIT @n1:5432 x1", insert + " @n1:5432 x1", "ROLLBACK @n1:5432 x1",
+		stage.Where + " @n2:5432 x1", stage.Insert + " @n1:5432 x1", "UPDATE t SET x = 1 @n1:5432 x1 failed",
+		stage.Where + " @n1:5432 x1", "COMMIT @n1:5432 x1", stage.Insert + " @n1:5432 x1", "ROLLBACK @n1:5432 x1",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the tracer got\n%q, want\n%q", got, want)
@@ -64,11 +67,11 @@ func TestTheTracerHearsOfEveryStatement(t *testing.T) {
 
 func TestTheTracerTellsHowLongAStatementHasWaited(t *testing.T) {
 	var got []helios.Execution
-	play(t, 2, "", func(s *stage) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
 		s.Node(1).Kill()
 		time.AfterFunc(time.Second, func() { s.Promote(s.Node(2)) })
 		got = nil
-		s.exec(s.Context(), s.db, insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	}, helios.WithTracer(func(_ context.Context, e helios.Execution) { got = append(got, e) }))
 	if len(got) != 1 || got[0].Waited < time.Second || got[0].Node != "n2:5432" || got[0].Err != nil {
 		t.Errorf("after a failover the tracer got %+v, want one statement that has waited for a second", got)
@@ -77,10 +80,10 @@ func TestTheTracerTellsHowLongAStatementHasWaited(t *testing.T) {
 
 func TestTheTracerHearsOfStatementsThatWereNotSent(t *testing.T) {
 	var got []helios.Execution
-	play(t, 1, "failover_wait=1s", func(s *stage) {
+	stage.Play(t, 1, "failover_wait=1s", func(s *stage.Stage) {
 		s.Node(1).Kill()
-		_, err := s.db.ExecContext(s.Context(), insert)
-		s.wantError("Exec", err, helios.ErrNoPrimary)
+		_, err := s.DB.ExecContext(s.Context(), stage.Insert)
+		s.WantError("Exec", err, helios.ErrNoPrimary)
 	}, helios.WithTracer(func(_ context.Context, e helios.Execution) { got = append(got, e) }))
 	if len(got) != 1 || !errors.Is(got[0].Err, helios.ErrNoPrimary) {
 		t.Errorf("the tracer got %+v, want one statement with %v", got, helios.ErrNoPrimary)
@@ -89,8 +92,8 @@ func TestTheTracerHearsOfStatementsThatWereNotSent(t *testing.T) {
 
 func TestAllTracersHearOfAStatement(t *testing.T) {
 	var first, second traced
-	play(t, 1, rare, func(s *stage) {
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	}, first.option(), second.option())
 	if len(first) != 1 || !slices.Equal(first, second) {
 		t.Errorf("the tracers got %q and %q, want the same statement", first, second)
@@ -99,10 +102,10 @@ func TestAllTracersHearOfAStatement(t *testing.T) {
 
 func TestTheTracerGetsTheNumberOfArguments(t *testing.T) {
 	var got []int
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		s.Handle("INSERT INTO u VALUES ($1)", pgfake.Reply{Tag: "INSERT 0 1"})
-		s.exec(s.Context(), s.db, insert)
-		s.exec(s.Context(), s.db, "INSERT INTO u VALUES ($1)", 7)
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		s.Exec(s.Context(), s.DB, "INSERT INTO u VALUES ($1)", 7)
 	}, helios.WithTracer(func(_ context.Context, e helios.Execution) { got = append(got, e.Args) }))
 	if !slices.Equal(got, []int{0, 1}) {
 		t.Errorf("Args = %v, want 0 and 1", got)
@@ -111,9 +114,9 @@ func TestTheTracerGetsTheNumberOfArguments(t *testing.T) {
 
 func TestTheTracerHearsWhichNodeRefusedAStatement(t *testing.T) {
 	var got traced
-	play(t, 1, rare, func(s *stage) {
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		s.Node(1).Inject("UPDATE t SET x = 1", 1, pgfake.Fault{AtParse: true, Err: &pgfake.Error{Code: "42601"}})
-		if _, err := s.db.ExecContext(s.Context(), "UPDATE t SET x = 1"); err == nil {
+		if _, err := s.DB.ExecContext(s.Context(), "UPDATE t SET x = 1"); err == nil {
 			s.Error("no error")
 		}
 	}, got.option())
@@ -125,11 +128,11 @@ func TestTheTracerHearsWhichNodeRefusedAStatement(t *testing.T) {
 func TestWithOnOpenHearsOfTheEndOnce(t *testing.T) {
 	var opened *helios.Cluster
 	ends := 0
-	play(t, 1, rare, func(s *stage) {
-		if opened != s.cluster || ends != 0 {
-			s.Errorf("WithOnOpen got %p with %d ends, want %p with none", opened, ends, s.cluster)
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		if opened != s.Driver || ends != 0 {
+			s.Errorf("WithOnOpen got %p with %d ends, want %p with none", opened, ends, s.Driver)
 		}
-		s.cluster.Close()
+		s.Driver.Close()
 	}, helios.WithOnOpen(func(c *helios.Cluster) func() {
 		opened = c
 		return func() { ends++ }
@@ -143,21 +146,21 @@ func TestTheLogHasEveryStatementAtLevelDebug(t *testing.T) {
 	var log bytes.Buffer
 	var level slog.LevelVar
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: &level}))
-	play(t, 2, "", func(s *stage) {
-		s.exec(s.Context(), s.db, insert)
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
 		if strings.Contains(log.String(), "msg=statement") {
 			s.Errorf("at level INFO the log has statements:\n%s", log.String())
 		}
 		level.Set(slog.LevelDebug)
-		s.exec(s.Context(), s.db, insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
 	}, helios.WithLogger(logger))
-	if want := fmt.Sprintf("msg=statement node=n1:5432 reason=INSERT sql=%q took=", insert); strings.Count(log.String(), want) != 1 {
+	if want := fmt.Sprintf("msg=statement node=n1:5432 reason=INSERT sql=%q took=", stage.Insert); strings.Count(log.String(), want) != 1 {
 		t.Errorf("the log is\n%s\nwant once: %s", log.String(), want)
 	}
 }
 
 func TestANilLoggerIsIgnored(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		s.costs(2, "a first write", func() { s.exec(s.Context(), s.db, insert) })
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		s.Costs(2, "a first write", func() { s.Exec(s.Context(), s.DB, stage.Insert) })
 	}, helios.WithLogger(nil))
 }

@@ -5,13 +5,15 @@ import (
 	"database/sql/driver"
 	"errors"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
 // database/sql ends a transaction once. A program that uses the Conn itself may defer a Rollback, and
 // begin the next transaction before that runs.
 func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
-	play(t, 1, rare, func(s *stage) {
-		dc, err := s.engine().NewConn()
+	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
+		dc, err := s.Engine().NewConn()
 		if err != nil {
 			s.Fatal(err)
 		}
@@ -19,7 +21,7 @@ func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
 		write := func() driver.Tx {
 			tx, err := dc.BeginTx(s.Context(), driver.TxOptions{})
 			if err == nil {
-				_, err = dc.ExecContext(s.Context(), insert, nil)
+				_, err = dc.ExecContext(s.Context(), stage.Insert, nil)
 			}
 			if err != nil {
 				s.Fatal(err)
@@ -31,7 +33,7 @@ func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
 			s.Fatal(err)
 		}
 		second := write()
-		s.costs(0, "ending the first transaction again", func() {
+		s.Costs(0, "ending the first transaction again", func() {
 			if err := first.Rollback(); err != nil {
 				s.Errorf("Rollback() after Commit = %v, want nil", err)
 			}
@@ -39,7 +41,7 @@ func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
 				s.Errorf("second Commit() = %v, want %v", err, sql.ErrTxDone)
 			}
 		})
-		s.costs(1, "the COMMIT of the second transaction", func() {
+		s.Costs(1, "the COMMIT of the second transaction", func() {
 			if err := second.Commit(); err != nil {
 				s.Errorf("Commit() of the second transaction = %v, want nil", err)
 			}

@@ -4,56 +4,29 @@ import (
 	"context"
 	"database/sql"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
-// hideCommit commits a write that the primary does not show for d, as if the commit were waiting for
-// a synchronous standby. Replicas show it at once. open lists the IDs of transactions that stay open.
-func (s *stage) hideCommit(d time.Duration, open string) {
-	s.Helper()
-	before := s.Node(1).Position().LSN
-	s.exec(s.Context(), s.db, insert) // its transaction ID is 701, the first of the cluster
-	s.nodes().PrimarySnapshot().Forget()
-	until := time.Now().Add(d)
-	s.HandleFunc(func(n *pgfake.Node, sql string) (pgfake.Reply, bool) {
-		hidden := time.Now().Before(until)
-		switch at := n.Position().LSN; {
-		case strings.Contains(sql, "pg_xact_status(xid"):
-			return pgfake.Row(open), true
-		case n != s.Node(1), isProbe(sql):
-			return pgfake.Reply{}, false
-		case sql == visible && hidden:
-			return pgfake.Row(int64(before)), true
-		case strings.Contains(sql, "pg_current_snapshot()::") && hidden:
-			return pgfake.Row(at, at, "on", "000000010000000000000001", "600:701:"+open), true
-		case strings.Contains(sql, "pg_current_snapshot()::"):
-			return pgfake.Row(at, at, "on", "000000010000000000000001", "600:999:"+open), true
-		default:
-			return pgfake.Reply{}, false
-		}
-	})
-}
-
 func TestReadOnThePrimarySeesWhatTheSessionHasReadOnAReplica(t *testing.T) {
-	for name, read := range sessionReads {
-		for _, d := range []time.Duration{time.Millisecond, 5 * trip, time.Second} {
+	for name, read := range stage.SessionReads {
+		for _, d := range []time.Duration{time.Millisecond, 5 * stage.Trip, time.Second} {
 			t.Run(name+" "+d.String(), func(t *testing.T) {
-				play(t, 2, rare, func(s *stage) {
-					s.hideCommit(d, "")
+				stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+					s.HideCommit(d, "")
 					ctx := helios.WithSession(s.Context(), helios.NewSession())
-					saw := s.seen(ctx, s.db)
+					saw := s.Seen(ctx, s.DB)
 					if newest := s.Node(1).Position().LSN; saw != newest {
 						s.Fatalf("the replica shows the WAL up to %s, want %s", saw, newest)
 					}
 					for range 3 {
 						if got := read(ctx, s); got < saw {
-							s.Fatalf("a read saw the WAL up to %s, after one that saw it up to %s; log:\n%s", got, saw, s.told())
+							s.Fatalf("a read saw the WAL up to %s, after one that saw it up to %s; log:\n%s", got, saw, s.Told())
 						}
 					}
 				})
@@ -65,38 +38,38 @@ func TestReadOnThePrimarySeesWhatTheSessionHasReadOnAReplica(t *testing.T) {
 // If the write did not wait, an UPDATE could miss a row that the session has read on a replica.
 func TestWriteWaitsUntilThePrimaryShowsWhatTheSessionHasRead(t *testing.T) {
 	const update = "UPDATE t SET v = 2"
-	for name, write := range map[string]func(s *stage, ctx context.Context){
-		"single statement": func(s *stage, ctx context.Context) { s.exec(ctx, s.db, update) },
-		"in a transaction": func(s *stage, ctx context.Context) {
-			tx, err := s.db.BeginTx(ctx, nil)
+	for name, write := range map[string]func(s *stage.Stage, ctx context.Context){
+		"single statement": func(s *stage.Stage, ctx context.Context) { s.Exec(ctx, s.DB, update) },
+		"in a transaction": func(s *stage.Stage, ctx context.Context) {
+			tx, err := s.DB.BeginTx(ctx, nil)
 			if err != nil {
 				s.Fatal(err)
 			}
-			s.exec(ctx, tx, update)
+			s.Exec(ctx, tx, update)
 			if err := tx.Commit(); err != nil {
 				s.Error(err)
 			}
 		},
-		"on a sql.Conn with state": func(s *stage, ctx context.Context) {
-			conn := s.session()
-			defer s.finish(conn)
-			s.exec(s.Context(), conn, "SET work_mem = '1MB'")
-			s.exec(ctx, conn, update)
+		"on a sql.Conn with state": func(s *stage.Stage, ctx context.Context) {
+			conn := s.Session()
+			defer s.Finish(conn)
+			s.Exec(s.Context(), conn, "SET work_mem = '1MB'")
+			s.Exec(ctx, conn, update)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, 2, rare, func(s *stage) {
-				s.hideCommit(time.Second, "")
+			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+				s.HideCommit(time.Second, "")
 				until := time.Now().Add(time.Second)
 				ctx := helios.WithSession(s.Context(), helios.NewSession())
-				s.seen(ctx, s.db)
+				s.Seen(ctx, s.DB)
 				write(s, ctx)
 				log := s.Log()
 				i := slices.IndexFunc(log, func(e pgfake.Entry) bool { return e.SQL == update })
 				if log[i].At.Before(until) {
 					s.Errorf("the write ran %v before the primary showed what the session had read", until.Sub(log[i].At))
 				}
-				s.wantExecuted(update, "n1")
+				s.WantExecuted(update, "n1")
 			})
 		})
 	}
@@ -104,49 +77,49 @@ func TestWriteWaitsUntilThePrimaryShowsWhatTheSessionHasRead(t *testing.T) {
 
 // A long transaction looks like a hidden commit until a replica reports that it is not committed.
 func TestLongTransactionsDoNotDelayReads(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		s.hideCommit(0, "600,650")
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		s.HideCommit(0, "600,650")
 		ctx := helios.WithSession(s.Context(), helios.NewSession())
-		s.seen(ctx, s.db)
-		s.seen(helios.Primary(ctx), s.db)
-		s.exec(s.Context(), s.db, insert)
-		s.node(helios.Node(ctx, "n2"), s.db)
-		s.seen(ctx, s.db)
-		s.within(3*trip, "read on the primary", func() { s.seen(helios.Primary(ctx), s.db) })
-		s.costs(1, "the next read on the primary", func() { s.seen(helios.Primary(ctx), s.db) })
+		s.Seen(ctx, s.DB)
+		s.Seen(helios.Primary(ctx), s.DB)
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		s.ReadNode(helios.Node(ctx, "n2"), s.DB)
+		s.Seen(ctx, s.DB)
+		s.Within(3*stage.Trip, "read on the primary", func() { s.Seen(helios.Primary(ctx), s.DB) })
+		s.Costs(1, "the next read on the primary", func() { s.Seen(helios.Primary(ctx), s.DB) })
 	})
 }
 
 func TestSessionThatReadsOnlyOnThePrimaryNeedsNoCheck(t *testing.T) {
-	play(t, 2, rare, func(s *stage) {
-		s.warm(insert)
-		s.hideCommit(time.Hour, "")
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		s.Warm(stage.Insert)
+		s.HideCommit(time.Hour, "")
 		ctx := helios.WithSession(s.Context(), helios.NewSession())
-		s.node(helios.Primary(ctx), s.db)
-		s.costs(1, "read", func() { s.node(helios.Primary(ctx), s.db) })
-		s.costs(1, "write", func() { s.exec(ctx, s.db, insert) })
-		s.costs(1, "read after the write", func() { s.node(helios.Primary(ctx), s.db) })
+		s.ReadNode(helios.Primary(ctx), s.DB)
+		s.Costs(1, "read", func() { s.ReadNode(helios.Primary(ctx), s.DB) })
+		s.Costs(1, "write", func() { s.Exec(ctx, s.DB, stage.Insert) })
+		s.Costs(1, "read after the write", func() { s.ReadNode(helios.Primary(ctx), s.DB) })
 	})
 }
 
 func TestHiddenCommitIsReportedAfterFailoverWait(t *testing.T) {
-	play(t, 2, rare+"&failover_wait=2s", func(s *stage) {
-		s.hideCommit(time.Hour, "")
+	stage.Play(t, 2, stage.Rare+"&failover_wait=2s", func(s *stage.Stage) {
+		s.HideCommit(time.Hour, "")
 		ctx := helios.WithSession(s.Context(), helios.NewSession())
-		s.seen(ctx, s.db)
+		s.Seen(ctx, s.DB)
 		begun := time.Now()
-		err := s.db.QueryRowContext(helios.Primary(ctx), visible).Scan(new(int64))
-		s.wantError("the read", err, helios.ErrNoPrimary)
-		s.wantError("the read", err, engine.ErrHidden)
+		err := s.DB.QueryRowContext(helios.Primary(ctx), stage.Visible).Scan(new(int64))
+		s.WantError("the read", err, helios.ErrNoPrimary)
+		s.WantError("the read", err, engine.ErrHidden)
 		if took := time.Since(begun); took < 2*time.Second || took > 3*time.Second {
 			s.Errorf("it took %v, want 2s", took)
 		}
-		tx, err := s.db.BeginTx(ctx, &sql.TxOptions{})
+		tx, err := s.DB.BeginTx(ctx, &sql.TxOptions{})
 		if err != nil {
 			s.Fatal(err)
 		}
-		_, err = tx.ExecContext(ctx, insert)
-		s.wantError("the transaction", err, engine.ErrHidden)
+		_, err = tx.ExecContext(ctx, stage.Insert)
+		s.WantError("the transaction", err, engine.ErrHidden)
 		if err := tx.Rollback(); err != nil {
 			s.Error(err)
 		}

@@ -1,0 +1,26 @@
+package engine_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios"
+)
+
+func TestConfigHidesItsPassword(t *testing.T) {
+	cfg, err := helios.ParseDSN("helios://app:hush@db1/shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	asJSON, err := json.Marshal(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{fmt.Sprint(cfg), fmt.Sprintf("%+v", cfg), fmt.Sprintf("%#v", cfg), string(asJSON)} {
+		if strings.Contains(text, "hush") || !strings.Contains(text, "db1") {
+			t.Errorf("%s: want the host and no password", text)
+		}
+	}
+}
