@@ -101,7 +101,9 @@ connect_timeout=5s
 		}
 		checkRoundTrip(t, c)
 		got := mustConnect(t, c, c.Hosts[1])
-		if got.Host != "s2" || got.Port != 6432 || got.User != "sue" || got.Password != "pw" || got.Database != "sdb" || len(got.RuntimeParams) != 0 {
+		rightServer := got.Host == "s2" && got.Port == 6432
+		rightLogin := got.User == "sue" && got.Password == "pw" && got.Database == "sdb"
+		if !rightServer || !rightLogin || len(got.RuntimeParams) != 0 {
 			t.Errorf("ConnConfig: %+v", got)
 		}
 	}

@@ -71,8 +71,11 @@ func TestRowsAreDecodedByPgx(t *testing.T) {
 			s.Fatal(err)
 		}
 		users, err := pgx.CollectRows(rows, pgx.RowToStructByName[user])
-		if err != nil || len(users) != 2 || users[0].Name != "Ada" || len(users[0].Tags) != 2 || users[0].Note != nil || *users[1].Note != "n" {
-			s.Errorf("CollectRows = %+v, %v", users, err)
+		if err != nil || len(users) != 2 {
+			s.Fatalf("CollectRows = %+v, %v, want two users", users, err)
+		}
+		if users[0].Name != "Ada" || len(users[0].Tags) != 2 || users[0].Note != nil || *users[1].Note != "n" {
+			s.Errorf("CollectRows = %+v", users)
 		}
 		if tag := rows.CommandTag(); tag.RowsAffected() != 2 || !tag.Select() {
 			s.Errorf("CommandTag() = %v, want SELECT 2", tag)

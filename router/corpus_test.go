@@ -152,9 +152,10 @@ func TestWhiteSpaceCommentsAndCaseDoNotChangeTheClass(t *testing.T) {
 
 // same reports whether two texts have the same classification.
 func same(a, b *router.Statement) bool {
-	return a.Class == b.Class && a.Count == b.Count && a.Verb == b.Verb && a.TxControl == b.TxControl &&
-		a.Invalidates == b.Invalidates && a.SetsLocal == b.SetsLocal && a.UsesState == b.UsesState &&
-		a.Deallocates == b.Deallocates && a.EndsWithTx == b.EndsWithTx && a.PerServer == b.PerServer && len(a.Functions) == len(b.Functions)
+	sameKind := a.Class == b.Class && a.Count == b.Count && a.Verb == b.Verb && a.TxControl == b.TxControl
+	sameState := a.SetsLocal == b.SetsLocal && a.UsesState == b.UsesState && a.EndsWithTx == b.EndsWithTx
+	samePrepared := a.Invalidates == b.Invalidates && a.Deallocates == b.Deallocates
+	return sameKind && sameState && samePrepared && a.PerServer == b.PerServer && len(a.Functions) == len(b.Functions)
 }
 
 // A text with a write stays a write if there are reads before and after it.

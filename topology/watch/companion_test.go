@@ -189,7 +189,8 @@ func TestBulletinsArriveAtOnce(t *testing.T) {
 			a.Errorf("Authorization = %q, want the token", got)
 		}
 		st := a.listener.Status()
-		if st.Companion != c.Addr || st.Name != c.Addr || st.Away || st.Err != nil || st.Bulletins != 3 || time.Since(st.HeardAt) != 100*time.Millisecond {
+		connected := st.Companion == c.Addr && st.Name == c.Addr && !st.Away && st.Err == nil
+		if !connected || st.Bulletins != 3 || time.Since(st.HeardAt) != 100*time.Millisecond {
 			a.Errorf("Status() = %+v", st)
 		}
 	})
