@@ -85,13 +85,13 @@ test-kubernetes: ## run deploy/kubernetes.yaml on a real Kubernetes, and delete 
 soak: ## run a cluster with failovers and faults for SOAK (10m), and report
 	@scripts/setup
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_SOAK=$(SOAK) \
-		go test -race -count=1 -v -timeout=0 -run='^TestSoak$$' ./integration_test
+		go test -race -count=1 -v -timeout=0 -run='^TestSoak$$' ./integration_test/driver
 
 .PHONY: campaign
 campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with Patroni, and print a table (FAULTS=, JOBS=); the log is campaign.out
 	@scripts/setup
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_CAMPAIGN=$(ROUNDS) HELIOS_CAMPAIGN_FAULTS="$(FAULTS)" HELIOS_CAMPAIGN_JOBS=$(JOBS) \
-		go test -count=1 -v -timeout=0 -run='^TestCampaign$$' ./integration_test 2>&1 | \
+		go test -count=1 -v -timeout=0 -run='^TestCampaign$$' ./integration_test/companion 2>&1 | \
 		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*|^\|.*'
 
 .PHONY: check
@@ -109,7 +109,7 @@ bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, 
 bench-zones: ## run twenty replicas in two zones, and print the bytes between the zones; needs root on Linux; the log is zones.out
 	@scripts/setup
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_ZONES=yes \
-		go test -short -count=1 -v -timeout=30m -run='^TestTwoZones$$' ./integration_test 2>&1 | \
+		go test -short -count=1 -v -timeout=30m -run='^TestTwoZones$$' ./integration_test/companion 2>&1 | \
 		tee zones.out | grep --line-buffered -E '^(--- |FAIL|\|)'
 
 .PHONY: screenshots
@@ -117,7 +117,7 @@ screenshots: ## take pictures of the page in several states of a cluster, into b
 	@scripts/setup
 	@INSTALL=yes scripts/get-browser
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_SCREENSHOTS="$(CURDIR)/bin/screenshots" \
-		go test -count=1 -timeout=30m -run='^TestScreenshots.*$(RUN)' ./integration_test
+		go test -count=1 -timeout=30m -run='^TestScreenshots.*$(RUN)' ./integration_test/companion
 	cp bin/screenshots/healthy.png docs/page.png
 
 .PHONY: fuzz

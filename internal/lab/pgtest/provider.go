@@ -89,7 +89,7 @@ func firstAvailable(ctx context.Context, names ...string) (Provider, error) {
 		p, known := providers.byName[name]
 		providers.mu.Unlock()
 		if !known {
-			reasons = append(reasons, fmt.Errorf("%s: not linked into this program; use go test -tags=containers ./integration_test", name))
+			reasons = append(reasons, fmt.Errorf("%s: not linked into this program; use go test -tags=containers ./integration_test/driver", name))
 			continue
 		}
 		err := p.Available(ctx)

@@ -1,6 +1,6 @@
 // Command clustertests runs tests that start PostgreSQL servers:
 //
-//	go run ./internal/testkit/clustertests -race ./integration_test ./server/agent
+//	go run ./internal/testkit/clustertests -race ./integration_test/driver ./server/agent
 //
 // These tests mostly wait, for example until a lease ends or a standby has caught up. So each test
 // runs in its own process, and several run at a time. A test that hangs or panics fails alone, and

@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	o.run, o.within, _ = strings.Cut(o.run, "/")
 	o.packages = fs.Args()
 	if len(o.packages) == 0 {
-		return errors.New("no packages: name the packages whose tests start servers, such as ./integration_test")
+		return errors.New("no packages: name the packages whose tests start servers, such as ./integration_test/driver")
 	}
 	templates, err := pgtest.KeepTemplates()
 	if err != nil {

@@ -1,0 +1,135 @@
+package companion_test
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/topology"
+)
+
+// A subscriber of a slot with failover = true misses no row when the primary crashes. It also
+// misses no row in switchovers, even back to a former primary.
+func TestLogicalReplicationSurvivesAFailover(t *testing.T) {
+	if harness.Major < 17 {
+		t.Skip("needs PostgreSQL 17")
+	}
+	c := startCompanions(t, companions.Options{Nodes: 3})
+	decodeWAL(t, c)
+	s := newSubscriber(t, c)
+	s.continues("at first")
+	lost := primaryOf(t, c)
+	pgtest.OK(t, lost.Kill())
+	s.continues("after a crash of the primary")
+	pgtest.OK(t, lost.Start())
+	awaitBulletin(t, c, "the lost primary is a replica", companions.Healthy(len(c.Nodes)))
+	for range 2 {
+		s.awaitCopies()
+		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), lost.Name)
+		if now := primaryOf(t, c); now == lost && err != nil {
+			t.Fatal(err)
+		}
+		s.continues("after a switchover to " + primaryOf(t, c).Name)
+		awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(len(c.Nodes)))
+		lost = standbyOf(t, c)
+	}
+}
+
+// decodeWAL sets wal_level = logical on all nodes, standbys first.
+func decodeWAL(t testing.TB, c *companions.Cluster) {
+	t.Helper()
+	first := primaryOf(t, c)
+	for _, n := range c.Nodes {
+		execOn(t, n, "ALTER SYSTEM SET wal_level = logical")
+		if n != first {
+			pgtest.OK(t, n.StopPostgres(pgtest.Context(t), pgctl.Fast)) // the companion starts it
+			harness.Await(t, n.Name+" to run with wal_level = logical", func() bool { return valueOn(t, n, "SELECT current_setting('wal_level')") == "logical" })
+		}
+	}
+	awaitBulletin(t, c, "all standbys stream", companions.Healthy(len(c.Nodes)))
+	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), "")
+	pgtest.OK(t, err)
+	awaitBulletin(t, c, "the former primary is a replica", companions.Healthy(len(c.Nodes)))
+}
+
+// A logicalSubscriber is a server that subscribes to a table of the cluster.
+type logicalSubscriber struct {
+	t    testing.TB
+	c    *companions.Cluster
+	node *pgtest.Node
+	rows int // number of rows inserted so far
+}
+
+func newSubscriber(t *testing.T, c *companions.Cluster) *logicalSubscriber {
+	t.Helper()
+	s := &logicalSubscriber{t: t, c: c, node: pgtest.New(t, pgtest.Options{}).Primary()}
+	primary := primaryOf(t, c)
+	execOn(t, primary, "CREATE TABLE events (id int PRIMARY KEY)")
+	execOn(t, primary, "CREATE PUBLICATION events FOR TABLE events")
+	var hosts, ports []string
+	for _, n := range c.Nodes {
+		host, port, err := net.SplitHostPort(n.Postgres)
+		pgtest.OK(t, err)
+		hosts, ports = append(hosts, host), append(ports, port)
+	}
+	for _, sql := range []string{
+		"CREATE TABLE events (id int PRIMARY KEY)",
+		fmt.Sprintf("CREATE SUBSCRIPTION events CONNECTION 'host=%s port=%s user=postgres dbname=postgres target_session_attrs=read-write' PUBLICATION events WITH (failover = true)",
+			strings.Join(hosts, ","), strings.Join(ports, ",")),
+	} {
+		pgtest.OK(t, s.node.Exec(pgtest.Context(t), sql))
+	}
+	s.awaitCopies()
+	return s
+}
+
+// insert adds a row on the primary, as soon as there is one.
+func (s *logicalSubscriber) insert() {
+	s.t.Helper()
+	s.rows++
+	sql := fmt.Sprintf("WITH w AS (INSERT INTO events VALUES (%d) ON CONFLICT DO NOTHING) SELECT 'done'", s.rows)
+	harness.Await(s.t, "a primary to take a row", func() bool {
+		return slices.ContainsFunc(s.c.Nodes, func(n *companions.Node) bool { return valueOn(s.t, n, sql) == "done" })
+	})
+}
+
+// awaitCopies waits until each standby has a usable copy of the slot. It writes rows meanwhile,
+// because PostgreSQL completes a new copy only when the primary's slot moves on.
+func (s *logicalSubscriber) awaitCopies() {
+	s.t.Helper()
+	primary := primaryOf(s.t, s.c)
+	for _, n := range othersThan(s.c, primary) {
+		harness.Await(s.t, n.Name+" to have a copy of the slot", func() bool {
+			s.insert()
+			return valueOn(s.t, n, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'events' AND synced AND NOT temporary AND invalidation_reason IS NULL") == "1"
+		})
+	}
+}
+
+// continues() checks that the subscriber receives new rows and has all rows.
+func (s *logicalSubscriber) continues(when string) {
+	s.t.Helper()
+	for range 10 {
+		s.insert()
+	}
+	harness.Await(s.t, fmt.Sprintf("the subscriber to have all %d rows %s", s.rows, when), func() bool {
+		return harness.ValueOf[int](s.t, pgtest.Context(s.t), s.node, "SELECT count(*)::int FROM events") == s.rows
+	})
+}
+
+// The companions report logical slots that no standby has a copy of.
+func TestLogicalSlotsThatStayBehindAreNamed(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2})
+	decodeWAL(t, c)
+	primary := primaryOf(t, c)
+	execOn(t, primary, "SELECT pg_create_logical_replication_slot('audit', 'test_decoding')")
+	awaitBulletin(t, c, "the slot is named", func(b *topology.Bulletin) bool {
+		return slices.Equal(reportedIn(b, primary).BoundSlots, []string{"audit"})
+	})
+}

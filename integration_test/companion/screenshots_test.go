@@ -1,0 +1,105 @@
+package companion_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/client"
+)
+
+// screenshotDir returns the directory that `make screenshots` names.
+func screenshotDir(t *testing.T) string {
+	t.Helper()
+	dir := os.Getenv("HELIOS_SCREENSHOTS")
+	if dir == "" {
+		t.Skip("make screenshots runs this")
+	}
+	pgtest.OK(t, os.MkdirAll(dir, 0o755))
+	return dir
+}
+
+// fillCharts lets time pass.
+func fillCharts(t *testing.T, d time.Duration) {
+	t.Helper()
+	pgtest.OK(t, wait.For(t.Context(), d))
+}
+
+func TestScreenshotsOfThreeNodes(t *testing.T) {
+	dir := screenshotDir(t)
+	b := startBrowser(t)
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
+	startLedgerWriters(t, c, writerCount)
+	old := primaryOf(t, c)
+	fillCharts(t, 40*time.Second)
+	pgtest.OK(t, old.Kill())
+	primary := c.Node(awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name)).Primary)
+	watched := othersThan(c, old)[0]
+	if watched == primary {
+		watched = othersThan(c, old)[1]
+	}
+	b.Open(pageOf(watched))
+	b.Await("#warnings", old.Name+": its companion does not answer")
+	b.Screenshot(filepath.Join(dir, "one-down.png"))
+	b.Emulate(390, 800, false)
+	fillCharts(t, 2*time.Second)
+	b.Screenshot(filepath.Join(dir, "phone.png"))
+
+	pgtest.OK(t, old.Start())
+	b.Emulate(1280, 800, true)
+	b.Await("#verdict", "Survives 1 more failure")
+	fillCharts(t, 30*time.Second)
+	b.Screenshot(filepath.Join(dir, "dark.png"))
+	b.Emulate(1280, 800, false)
+	fillCharts(t, time.Second)
+	b.Screenshot(filepath.Join(dir, "healthy.png"))
+	b.Click(orderButton("switchover", old))
+	b.Await("#order", "No commit is lost")
+	b.Screenshot(filepath.Join(dir, "order.png"))
+	b.Click("#order-close")
+
+	// An ordered failover waits for the end of the lease, which is long enough for a picture.
+	orders, err := client.New([]string{watched.Companion}, client.Options{})
+	pgtest.OK(t, err)
+	defer orders.Close()
+	_, err = orders.ChangeSettings(t.Context(), api.SettingsPatch{Lease: new(api.Duration(12 * time.Second))})
+	pgtest.OK(t, err)
+	fillCharts(t, 2*time.Second)
+	pgtest.OK(t, primary.Freeze())
+	b.Await("#verdict", "No node takes writes")
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	orders.Failover(ctx, api.Failover{})
+	b.Await("#verdict", "Failover under way")
+	b.Screenshot(filepath.Join(dir, "failover.png"))
+
+	pgtest.OK(t, old.Kill())
+	b.Await("#warnings", "start the companions of")
+	b.Screenshot(filepath.Join(dir, "no-leader.png"))
+	pgtest.OK(t, watched.Kill())
+	b.Await("#outage", "does not answer")
+	b.Screenshot(filepath.Join(dir, "companion-gone.png"))
+}
+
+func TestScreenshotsOfTwoZones(t *testing.T) {
+	dir := screenshotDir(t)
+	b := startBrowser(t)
+	c := startCompanions(t, companions.Options{Nodes: 1, Flags: []string{"--zone=frankfurt", "--lease=10s", "--health_check_interval=1s", "--health_check_timeout=5s"}})
+	for i := 2; i <= 20; i++ {
+		_, err := c.Add(pgtest.Context(t), fmt.Sprint("n", i), false, "--zone="+[]string{"frankfurt", "virginia"}[(i-1)/10])
+		pgtest.OK(t, err)
+		awaitBulletin(t, c, "the new node streams", companions.Healthy(i))
+	}
+	startLedgerWriters(t, c, 1)
+	b.Open(pageOf(c.Nodes[1]))
+	fillCharts(t, 30*time.Second)
+	b.Await("#nodes", "n20")
+	b.Screenshot(filepath.Join(dir, "two-zones.png"))
+}
