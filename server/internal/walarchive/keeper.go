@@ -45,7 +45,7 @@ type Node struct {
 // concurrent use.
 type Keeper struct {
 	cfg    Config
-	ledger *ledger
+	stored *recordFile
 	notes  notes
 	state  atomic.Pointer[wal.Archive] // result of the last round; nil before the first
 
@@ -60,9 +60,9 @@ type Keeper struct {
 
 // New returns a keeper that is not running yet.
 func New(cfg Config) *Keeper {
-	k := &Keeper{cfg: cfg, ledger: openLedger(filepath.Join(cfg.StateDir, "archive.json")), notes: notes{cfg.Server}}
+	k := &Keeper{cfg: cfg, stored: openRecordFile(filepath.Join(cfg.StateDir, "archive.json")), notes: notes{cfg.Server}}
 	// The server may not run, and the next primary needs to know how far it has archived.
-	if k.ledger.get() != (record{}) {
+	if k.stored.get() != (record{}) {
 		k.publish(&round{result: wal.Archive{Mode: "on"}}) //nolint:errcheck // the rounds report it
 	}
 	return k
@@ -74,7 +74,7 @@ func (k *Keeper) State() *wal.Archive {
 	if last == nil {
 		return nil
 	}
-	s, rec := *last, k.ledger.get()
+	s, rec := *last, k.stored.get()
 	s.SystemID, s.Complete, s.Archived = rec.SystemID, rec.Complete, rec.Archived
 	return &s
 }
@@ -83,7 +83,7 @@ func (k *Keeper) State() *wal.Archive {
 // becomes a standby: a rewind and a standby mark files as done that are not archived.
 func (k *Keeper) Demote() error {
 	files, _ := k.cfg.Server.WALFiles() // without pg_wal there is no evidence
-	return k.ledger.change(func(r *record) {
+	return k.stored.change(func(r *record) {
 		if r.Demoted || r.Archived.Timeline == 0 {
 			return
 		}
@@ -205,7 +205,7 @@ func (k *Keeper) step(ctx context.Context) (err error) {
 		k.offSince, k.backlog = r.node.StartedAt, nil
 		k.disconnect()
 		k.state.Store(&wal.Archive{Mode: r.server.mode})
-		return k.ledger.change(func(rec *record) { *rec = record{} })
+		return k.stored.change(func(rec *record) { *rec = record{} })
 	}
 	if err := k.look(&r); err != nil {
 		return err
@@ -231,7 +231,7 @@ func (k *Keeper) look(r *round) (err error) {
 		return err
 	}
 	r.bulletin = k.cfg.Bulletin()
-	if rec := k.ledger.get(); rec.SystemID == r.node.SystemID {
+	if rec := k.stored.get(); rec.SystemID == r.node.SystemID {
 		r.complete = r.chain.clamp(rec.Complete)
 	}
 	for _, n := range r.bulletin.Nodes {
@@ -256,7 +256,7 @@ func (k *Keeper) look(r *round) (err error) {
 
 // isProven reports whether a node, this one included, has itself archived the file as the primary.
 func (k *Keeper) isProven(r *round, name string) bool {
-	if rec := k.ledger.get(); rec.SystemID == r.node.SystemID && covers(rec.Archived, r.chain.size, name) {
+	if rec := k.stored.get(); rec.SystemID == r.node.SystemID && covers(rec.Archived, r.chain.size, name) {
 		return true
 	}
 	return slices.ContainsFunc(r.others, func(n topology.Reported) bool {
@@ -266,7 +266,7 @@ func (k *Keeper) isProven(r *round, name string) bool {
 
 // save changes the record, and stores the position of the round in it.
 func (k *Keeper) save(r *round, edit func(*record)) error {
-	return k.ledger.change(func(rec *record) {
+	return k.stored.change(func(rec *record) {
 		if rec.SystemID != r.node.SystemID {
 			*rec = record{SystemID: r.node.SystemID}
 		}

@@ -219,7 +219,7 @@ func (k *Keeper) noteGap(ctx context.Context, files []file) error {
 }
 
 // tidy keeps all files of earlier timelines away from the archiver that are not due. They are
-// archived already, or the cluster's history does not contain them. A file without a mark becomes
+// archived already, or the cluster's history does not contain them. A file without a status becomes
 // ready before it is removed (XLogArchiveCheckDone in xlogarchive.c).
 func (k *Keeper) tidy(r *round, files []file) (err error) {
 	if r.server.mode == "always" {
@@ -231,8 +231,9 @@ func (k *Keeper) tidy(r *round, files []file) (err error) {
 	}
 	for name, f := range r.dir {
 		t := timelineOfName(name)
+		earlier := t != 0 && t < r.node.Timeline
 		switch {
-		case t == 0 || t >= r.node.Timeline || due[name] || f.Done:
+		case !earlier || due[name] || f.Done:
 		case f.Ready && name == t.HistoryFile() && name != r.server.failed.name:
 			// The number was skipped. A restore needs the file to find the timelines after it.
 		case f.Ready && (isWAL(name) || name == r.server.failed.name): // recovery needs no .partial or .backup file
@@ -254,10 +255,11 @@ func (k *Keeper) advance(r *round, files []file) (err error) {
 	for i, f := range files {
 		state := r.dir[f.name]
 		done := state.Done || !state.Exists // a primary removes only archived files
+		nextDone := i+1 < len(files) && r.dir[files[i+1].name].Done
 		if !r.isOwn(f) {
 			done = b.of(f.name).stage == finished
-		} else if !done && !state.Ready && i+1 < len(files) && r.dir[files[i+1].name].Done {
-			err = errors.Join(err, k.cfg.Server.MarkUnmarked(f.name, true)) // a crash has lost the mark
+		} else if !done && !state.Ready && nextDone {
+			err = errors.Join(err, k.cfg.Server.MarkUnmarked(f.name, true)) // a crash has lost the status
 		}
 		if f.timeline == r.node.Timeline {
 			if ownWaits = ownWaits || !done; !ownWaits {

@@ -20,8 +20,8 @@ type record struct {
 	Demoted bool `json:"demoted,omitempty"`
 }
 
-// A ledger stores a record. It is safe for concurrent use.
-type ledger struct {
+// A recordFile stores a record. It is safe for concurrent use.
+type recordFile struct {
 	path string
 
 	saving sync.Mutex // held during a change, so that readers do not wait for the disk
@@ -31,42 +31,42 @@ type ledger struct {
 	now record
 }
 
-// openLedger reads the record. If that fails, the record is empty: the other nodes have the same
+// openRecordFile reads the record. If that fails, the record is empty: the other nodes have the same
 // knowledge, and without any, a new primary archives more files than necessary.
-func openLedger(path string) *ledger {
-	l := &ledger{path: path}
-	if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &l.now) != nil {
-		l.now = record{}
+func openRecordFile(path string) *recordFile {
+	f := &recordFile{path: path}
+	if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &f.now) != nil {
+		f.now = record{}
 	}
-	l.saved = l.now
-	return l
+	f.saved = f.now
+	return f
 }
 
-func (l *ledger) get() record {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.now
+func (f *recordFile) get() record {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.now
 }
 
 // change edits the record. The change takes effect even if it cannot be saved.
-func (l *ledger) change(edit func(*record)) error {
-	l.saving.Lock()
-	defer l.saving.Unlock()
-	next := l.get()
+func (f *recordFile) change(edit func(*record)) error {
+	f.saving.Lock()
+	defer f.saving.Unlock()
+	next := f.get()
 	edit(&next)
-	l.mu.Lock()
-	l.now = next
-	l.mu.Unlock()
-	if next == l.saved {
+	f.mu.Lock()
+	f.now = next
+	f.mu.Unlock()
+	if next == f.saved {
 		return nil
 	}
 	text, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
-	if err := durable.Replace(l.path, append(text, '\n'), 0o600); err != nil {
+	if err := durable.Replace(f.path, append(text, '\n'), 0o600); err != nil {
 		return err
 	}
-	l.saved = next
+	f.saved = next
 	return nil
 }
