@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// An activity measures the transactions per second of a server. Agent.mu guards it.
+// An activity measures the transactions per second of a server.
 type activity struct {
 	count int64         // at the last reading
 	at    time.Duration // of the last reading; 0 before the first
@@ -28,14 +28,14 @@ func (m *activity) add(count int64, at time.Duration) {
 }
 
 // measureActivity reads the number of transactions.
-func (a *Agent) measureActivity(ctx context.Context, conn *pgx.Conn) {
+func (ck *checks) measureActivity(ctx context.Context, conn *pgx.Conn) {
 	var count int64
 	err := conn.QueryRow(ctx, activitySQL).Scan(&count)
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	ck.mu.Lock()
+	defer ck.mu.Unlock()
 	if err != nil {
-		a.condition.activity = activity{}
+		ck.condition.activity = activity{}
 		return
 	}
-	a.condition.activity.add(count, a.clock())
+	ck.condition.activity.add(count, ck.clock())
 }

@@ -18,37 +18,37 @@ import (
 // possible, and undoes its changes if a later step fails. It does not add the commit gate to a
 // running server: Promote does so when the cluster can grant a lease. Until then, commits do not
 // wait.
-func (a *Agent) takeOver(ctx context.Context) error {
-	running, err := a.pg.Adopt(ctx)
+func (fo *founder) takeOver(ctx context.Context) error {
+	running, err := fo.pg.Adopt(ctx)
 	if err != nil {
 		return err
 	}
-	if err := a.checkSyncStandbys(); err != nil {
+	if err := fo.checkSyncStandbys(); err != nil {
 		return err
 	}
 	if running {
-		a.noteRunning()
-		if a.pg.Status() == "starting" && !a.isReplica() { // an interrupted first start may have left it so
-			if err := a.pg.AwaitReady(ctx); err != nil {
+		fo.host.noteRunning()
+		if fo.pg.Status() == "starting" && !fo.cfg.isReplica() { // an interrupted first start may have left it so
+			if err := fo.pg.AwaitReady(ctx); err != nil {
 				return err
 			}
 		}
-		if err := a.checkServer(ctx, true); err != nil {
+		if err := fo.checkServer(ctx, true); err != nil {
 			return err
 		}
 	}
-	if _, err := a.pg.KeepOriginal(); err != nil {
+	if _, err := fo.pg.KeepOriginal(); err != nil {
 		return err
 	}
 	if running {
-		settings := a.cfg.settings()
+		settings := fo.cfg.settings()
 		delete(settings, gateSetting)
-		err = a.pg.Configure(settings) // Promote reloads the configuration
-	} else if err = a.startReady(ctx); err == nil {
-		err = a.checkServer(ctx, false)
+		err = fo.pg.Configure(settings) // Promote reloads the configuration
+	} else if err = fo.startReady(ctx); err == nil {
+		err = fo.checkServer(ctx, false)
 	}
 	if err != nil {
-		return errors.Join(err, a.giveUp(ctx, running))
+		return errors.Join(err, fo.giveUp(ctx, running))
 	}
 	return nil
 }
@@ -57,17 +57,17 @@ func (a *Agent) takeOver(ctx context.Context) error {
 const undoBudget = 10 * time.Second
 
 // giveUp returns a server to the configuration and the state that it had before takeOver.
-func (a *Agent) giveUp(ctx context.Context, wasRunning bool) error {
+func (fo *founder) giveUp(ctx context.Context, wasRunning bool) error {
 	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), undoBudget, fmt.Errorf("not done within %v", undoBudget))
 	defer cancel()
-	err := a.pg.Withdraw(ctx)
+	err := fo.pg.Withdraw(ctx)
 	if err == nil && !wasRunning {
-		err = a.pg.Stop(ctx, pgctl.Fast)
+		err = fo.pg.Stop(ctx, pgctl.Fast)
 	}
 	if err != nil {
 		return fmt.Errorf("agent: the previous configuration of PostgreSQL could not be restored: %w; run helios leave", err)
 	}
-	a.log.InfoContext(ctx, "restored the previous configuration of PostgreSQL")
+	fo.log.InfoContext(ctx, "restored the previous configuration of PostgreSQL")
 	return nil
 }
 
@@ -77,19 +77,19 @@ func (a *Agent) Unfound(ctx context.Context) error {
 		return err
 	}
 	defer a.unlockServer()
-	return a.giveUp(ctx, true)
+	return a.founder.giveUp(ctx, true)
 }
 
 // checkServer looks for problems that would prevent a failover, on a server that the companion did
 // not create. The parameter early is true if the companion has not written its settings yet.
-func (a *Agent) checkServer(ctx context.Context, early bool) error {
-	problems, err := a.pg.Check(ctx, a.checkOptions(early))
+func (fo *founder) checkServer(ctx context.Context, early bool) error {
+	problems, err := fo.pg.Check(ctx, fo.checkOptions(early))
 	if err != nil {
 		return err
 	}
 	var fatal []error
 	for _, p := range problems {
-		a.log.WarnContext(ctx, "a problem would prevent a failover", "what", p.What, "hint", p.Hint)
+		fo.log.WarnContext(ctx, "a problem would prevent a failover", "what", p.What, "hint", p.Hint)
 		if p.Fatal {
 			fatal = append(fatal, fmt.Errorf("agent: %s (%s)", p.What, p.Hint))
 		}
@@ -97,37 +97,23 @@ func (a *Agent) checkServer(ctx context.Context, early bool) error {
 	return errors.Join(fatal...)
 }
 
-func (a *Agent) checkOptions(early bool) pgctl.CheckOptions {
-	return pgctl.CheckOptions{Nodes: 3, Gate: gateName, Replication: a.serverConninfo(a.cfg.Self), Early: early, Primary: true}
-}
-
-// otherCluster returns an error text for operators if the system identifier is that of another
-// cluster. It returns "" if the identifier is that of the companion's cluster, or if either
-// identifier is unknown.
-func (a *Agent) otherCluster(system uint64) string {
-	if a.cfg.State == nil || system == 0 {
-		return ""
-	}
-	if ours := a.cfg.State().SystemID; ours != 0 && ours != system {
-		return fmt.Sprintf("its data belongs to another cluster, with system identifier %d instead of %d: it is left alone; "+
-			"to replace the data, run helios reinit %s", system, ours, a.cfg.Name)
-	}
-	return ""
+func (fo *founder) checkOptions(early bool) pgctl.CheckOptions {
+	return pgctl.CheckOptions{Nodes: 3, Gate: gateName, Replication: fo.cfg.serverConninfo(fo.cfg.Self), Early: early, Primary: true}
 }
 
 // checkSyncStandbys refuses a server whose commits wait for more standbys than the settings of the
 // new cluster require.
-func (a *Agent) checkSyncStandbys() error {
-	names, err := a.pg.Elsewhere(gateSetting)
+func (fo *founder) checkSyncStandbys() error {
+	names, err := fo.pg.Elsewhere(gateSetting)
 	if err != nil {
 		return err
 	}
 	n := syncStandbys(names)
-	if names == gateName || n <= a.cfg.SyncStandbys {
+	if names == gateName || n <= fo.cfg.SyncStandbys {
 		return nil
 	}
 	return fmt.Errorf("agent: synchronous_standby_names is '%s', so commits wait for %d standbys, but in the new cluster they would wait for %d; "+
-		"start the companion with --replication_mode=semisync --k=%[2]d, or remove the setting first", names, n, a.cfg.SyncStandbys)
+		"start the companion with --replication_mode=semisync --k=%[2]d, or remove the setting first", names, n, fo.cfg.SyncStandbys)
 }
 
 // countedStandbys matches the forms of synchronous_standby_names that begin with a number of

@@ -17,7 +17,6 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/server/internal/nodeconfig"
 	"github.com/heliosdb/helios/server/internal/walarchive"
-	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -36,8 +35,20 @@ type Agent struct {
 	files      *walFiles
 	probeConn  *sharedConn // for health checks
 	actionConn *sharedConn // for actions on the server
+
+	// The parts. Each owns its state: see the package comment.
 	archive    *walarchive.Keeper
 	parameters *nodeconfig.Keeper
+	source     *relaySource
+	checks     *checks
+	settings   *settingsKeeper
+	slots      *slotKeeper
+	handover   *archiveHandover
+	copier     *copier
+	upgrade    *upgrader
+	delayed    *delayedReceiver
+	founder    *founder
+	drainer    *drainer
 
 	serverLock    chan struct{}  // holds one element while an action changes the server
 	wake          chan struct{}  // an element requests the next step at once
@@ -47,37 +58,23 @@ type Agent struct {
 	ordersChanged chan struct{}  // an element requests new orders for the guard
 	runEnded      chan struct{}  // closed when Run ends
 
-	loggedPlan       failover.RejoinPlan // the last plan that was logged; guarded by serverLock
-	recovered        wal.LSN             // end of the WAL after the start of a primary, see unconfirmedSetting; 0 until it is known; guarded by serverLock
-	certificateLoads int                 // Config.CertificateLoads when PostgreSQL last read its certificates; guarded by serverLock
-
-	source  relaySource
-	clones  cloneStatus
-	upgrade upgradeWork
-
-	mu             sync.Mutex
-	assignment     failover.Assignment
-	assigned       bool
-	state          failover.ServerState
-	reason         string
-	facts          facts
-	process        process
-	fence          fence
-	upstream       upstream
-	copying        copying
-	configError    string         // lines of PostgreSQL's configuration files with errors; "" if there are none
-	boundSlots     []string       // see failover.Report.BoundSlots
-	declinesLease  bool           // the agent requests no lease until the server is up again
-	downSince      time.Duration  // when the server ended
-	downSeq        uint64         // number of the last report before the server ended
-	stoppedEpoch   failover.Epoch // the last epoch in which Stop was called
-	settingsLoaded time.Time      // value of facts.Loaded when our settings were last compared with the server's own
-	standing       standing
-	condition      condition // disks, logins and other observations for operators
-	requests       requests
-	rejoining      rejoining
-	archiving      chan struct{} // closed when finishArchiving has ended; nil if it has never run
-	changed        chan struct{}
+	// mu protects the fields below. The package comment has the order of locks.
+	mu            sync.Mutex
+	assignment    failover.Assignment
+	assigned      bool
+	state         failover.ServerState
+	reason        string
+	facts         facts
+	process       process
+	stepDown      stepDown
+	upstream      upstream
+	declinesLease bool           // the agent requests no lease until the server is up again
+	downSince     time.Duration  // when the server ended
+	downSeq       uint64         // number of the last report before the server ended
+	stoppedEpoch  failover.Epoch // the last epoch in which Stop was called
+	standing      standing
+	requests      requests
+	changed       chan struct{}
 }
 
 // New returns an agent that is not running yet. It reads the promises of earlier runs.
@@ -99,14 +96,12 @@ func New(cfg Config) (*Agent, error) {
 		serverLock: make(chan struct{}, 1), wake: make(chan struct{}, 1), probeNow: make(chan struct{}, 1), serverStarted: make(chan struct{}, 1), ordersChanged: make(chan struct{}, 1), runEnded: make(chan struct{}),
 		state: failover.ServerDown, changed: make(chan struct{}), downSince: cfg.Clock(), declinesLease: true,
 	}
-	a.probeConn, a.actionConn = newSharedConn(a.openSession), newSharedConn(a.openSession)
-	a.archive = a.newArchiveKeeper()
-	a.upgrade.wake = make(chan struct{}, 1)
-	a.parameters = a.newParameterKeeper()
-	pg.BeforeStart(a.parameters.BeforeStart)
+
 	if err := a.makeRelay(); err != nil {
 		return nil, err
 	}
+	a.makeParts()
+	pg.BeforeStart(a.parameters.BeforeStart)
 	a.gate.closeBefore(promises.get().newest())
 	return a, nil
 }
@@ -186,11 +181,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.reconcile(ctx) })
 	parts.Go(func() { a.instructGuard(ctx) })
 	parts.Go(func() { a.keepArchive(ctx) })
-	parts.Go(func() { cancel(a.followUpgrade(ctx)) })
-	parts.Go(func() { a.standInForReceiver(ctx) })
+	parts.Go(func() { cancel(a.upgrade.followUpgrade(ctx)) })
+	parts.Go(func() { a.delayed.standInForReceiver(ctx) })
 	parts.Go(func() { a.parameters.Run(ctx) })
 	if a.cfg.State != nil {
-		parts.Go(func() { a.keepSlots(ctx) })
+		parts.Go(func() { a.slots.keepSlots(ctx) })
 	}
 	<-ctx.Done()
 	halts := errors.Is(context.Cause(ctx), ErrHalt)
@@ -234,7 +229,7 @@ func (a *Agent) adopt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.dropDelay(ctx); err != nil {
+	if err := a.settings.dropDelay(ctx); err != nil {
 		return err
 	}
 	if !running {
@@ -253,7 +248,7 @@ func (a *Agent) readStopped(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f := facts{SystemID: c.SystemID, Timeline: c.Reached(), LSN: max(c.Checkpoint, c.MinRecovery.LSN), Recovery: a.isReplica()}
+	f := facts{SystemID: c.SystemID, Timeline: c.Reached(), LSN: max(c.Checkpoint, c.MinRecovery.LSN), Recovery: a.cfg.isReplica()}
 	if f.Recovery { // the primary must not start without this WAL
 		if end, err := a.pg.WALEnd(ctx); err == nil {
 			f.Timeline, f.LSN, f.Replay = end.Timeline, end.LSN, end.LSN
@@ -265,37 +260,20 @@ func (a *Agent) readStopped(ctx context.Context) error {
 	return nil
 }
 
-// isReplica reports whether the server starts as a standby.
-func (a *Agent) isReplica() bool { return exists(filepath.Join(a.cfg.DataDir, "standby.signal")) }
-
 // removeGate clears synchronous_standby_names when fencing=relaxed, so that commits wait for no
 // standby until the companion is back. A primary that may have been replaced keeps its gate.
 func (a *Agent) removeGate(ctx context.Context) {
-	if a.cfg.Fencing != FencingRelaxed || a.gate.primaryEpoch() == 0 || !a.pg.Running() || a.isRefusingWrites() {
+	runsAsPrimary := a.gate.primaryEpoch() != 0 && a.pg.Running()
+	if a.cfg.Fencing != FencingRelaxed || !runsAsPrimary || a.isRefusingWrites() {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, errors.New("no answer within 2s"))
 	defer cancel()
-	if err := a.clearStandbyNames(ctx); err != nil {
+	if err := a.settings.clearStandbyNames(ctx); err != nil {
 		a.log.ErrorContext(ctx, "could not remove the commit gate: commits wait until the companion is back", "error", err)
 		return
 	}
 	a.log.InfoContext(ctx, "removed the commit gate: commits wait for no standby until the companion is back")
-}
-
-func (a *Agent) clearStandbyNames(ctx context.Context) error {
-	settings, err := a.pg.Settings()
-	if err != nil {
-		return err
-	}
-	none := map[string]string{"synchronous_standby_names": ""}
-	if settings[flushedSetting] != "" { // servers older than PostgreSQL 17 do not have this setting
-		none[flushedSetting] = ""
-	}
-	if err := a.pg.Configure(none); err != nil {
-		return err
-	}
-	return a.pg.Reload(ctx)
 }
 
 // lockServer waits until no other action changes the server.

@@ -210,3 +210,20 @@ func (c Config) settings() map[string]string {
 	})
 	return set
 }
+
+// isReplica reports whether the server starts as a standby.
+func (c Config) isReplica() bool { return exists(filepath.Join(c.DataDir, "standby.signal")) }
+
+// otherCluster returns an error text for operators if the system identifier is that of another
+// cluster. It returns "" if the identifier is that of the companion's cluster, or if either
+// identifier is unknown.
+func (c Config) otherCluster(system uint64) string {
+	if c.State == nil || system == 0 {
+		return ""
+	}
+	if ours := c.State().SystemID; ours != 0 && ours != system {
+		return fmt.Sprintf("its data belongs to another cluster, with system identifier %d instead of %d: it is left alone; "+
+			"to replace the data, run helios reinit %s", system, ours, c.Name)
+	}
+	return ""
+}

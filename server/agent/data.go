@@ -15,20 +15,16 @@ const tidyInterval = 5 * time.Second
 // checkData brings the agent's knowledge of the data directory up to date, before each step. It completes
 // an interrupted replacement, and stops a server whose files were removed. The caller holds serverLock.
 func (a *Agent) checkData(ctx context.Context) error {
-	a.clones.cancelling.Lock()
-	if !a.clones.isHeld() {
-		a.pg.AllowClones() // a cancelled clone has ended, because it held serverLock
-	}
-	a.clones.cancelling.Unlock()
+	a.copier.allowClones()
 	// A failure must not prevent the step, which may have to stop a primary. A server whose replacement
 	// is incomplete does not start.
-	err := errors.Join(a.pg.Settle(ctx), a.noteCaughtUp())
+	err := errors.Join(a.pg.Settle(ctx), a.copier.noteCaughtUp())
 	_, statErr := os.Stat(filepath.Join(a.cfg.DataDir, "PG_VERSION"))
 	missing := errors.Is(statErr, fs.ErrNotExist)
 	a.mu.Lock()
-	ours := a.assigned && a.otherCluster(a.facts.SystemID) == ""
+	ours := a.assigned && a.cfg.otherCluster(a.facts.SystemID) == ""
 	a.mu.Unlock()
-	due := a.clones.noteData(missing, ours, a.clock())
+	due := a.copier.status.noteData(missing, ours, a.clock())
 	if due && !missing {
 		err = errors.Join(err, a.pg.Tidy())
 	}

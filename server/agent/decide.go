@@ -60,10 +60,11 @@ const restartPatience = 500 * time.Millisecond
 
 // decide returns the next step. It has no side effects.
 func decide(v view) step {
+	runsAsPrimary := v.running && v.known && !v.standby
 	switch {
 	case v.running && v.foreign && !v.cloneWanted:
 		return stepNone // the server was given to this companion by mistake, and may be in use
-	case v.assigned && v.isolated && v.running && v.known && !v.standby:
+	case v.assigned && v.isolated && runsAsPrimary:
 		return stepStopIsolated // whatever the last assignment says
 	case v.lacking && v.running && !v.standby:
 		return stepStopLacking
@@ -94,12 +95,15 @@ func decideFenced(v view) step {
 
 // decidePrimary returns the next step of the node that the assignment names as the primary.
 func decidePrimary(v view) step {
+	stillElected := v.promise.PrimaryEpoch == v.assignment.Epoch && v.leaderKnowsDown
+	hasClusterData := !v.unchecked && !v.foreign
+	hasWaited := v.stoppedIsolated || v.downFor >= restartPatience
 	switch {
 	case v.running && v.known && !v.standby:
 		return stepStayPrimary
 	case v.running || v.standby || v.assignment.Phase != failover.PhaseReady:
 		return stepNone // Promote starts or promotes it
-	case v.promise.PrimaryEpoch == v.assignment.Epoch && v.leaderKnowsDown && !v.unchecked && !v.foreign && (v.stoppedIsolated || v.downFor >= restartPatience):
+	case stillElected && hasClusterData && hasWaited:
 		return stepStartPrimary
 	default:
 		return stepNone
@@ -109,6 +113,8 @@ func decidePrimary(v view) step {
 // decideStandby returns the next step of a node that is to follow another primary.
 func decideStandby(v view) step {
 	elsewhere := v.promise.PrimaryEpoch < v.assignment.Epoch
+	mayFollow := v.running && !v.diverged
+	endUnknown := v.unproven && v.replaying
 	switch {
 	case v.running && !v.known:
 		return decideUnseen(v)
@@ -123,13 +129,13 @@ func decideStandby(v view) step {
 		return stepNone // the log will show whether the cluster has this WAL
 	case v.cloneWanted && v.assignment.Phase == failover.PhaseReady: // before PhaseReady, the new primary may lack commits that this node has
 		return stepClone
-	case v.running && !v.diverged && v.unproven && v.assignment.Phase != failover.PhaseReady:
+	case mayFollow && v.unproven && v.assignment.Phase != failover.PhaseReady:
 		return stepNone // do not follow yet: the old WAL would then count as WAL of this epoch
 	case v.walRemoved && v.assignment.Phase == failover.PhaseReady:
 		return stepClone
-	case v.running && !v.diverged && v.unproven && v.replaying, v.pinned && v.assignment.Phase == failover.PhaseReady:
+	case mayFollow && endUnknown, v.pinned && v.assignment.Phase == failover.PhaseReady:
 		return stepRejoin
-	case v.running && !v.diverged:
+	case mayFollow:
 		return stepFollow
 	case v.assignment.Phase == failover.PhaseReady:
 		return stepRejoin

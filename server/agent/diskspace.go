@@ -63,15 +63,16 @@ func readDisks(dataDir, stateDir string) diskCondition {
 
 // watchDisks checks the directories of the node periodically. It has its own goroutine, because a
 // file system may hang.
-func (a *Agent) watchDisks(ctx context.Context) {
+func (ck *checks) watchDisks(ctx context.Context) {
 	for {
-		d := readDisks(a.cfg.DataDir, a.cfg.StateDir)
-		a.mu.Lock()
-		if was := a.condition.disks; d.unusable != was.unusable || !slices.Equal(d.problems, was.problems) {
-			a.condition.disks = d
-			a.notifyLeaderLocked()
-		}
-		a.mu.Unlock()
+		d := readDisks(ck.cfg.DataDir, ck.cfg.StateDir)
+		ck.change(func(c *condition) bool {
+			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems)
+			if news {
+				c.disks = d
+			}
+			return news
+		})
 		if wait.For(ctx, wait.Next(checkupInterval)) != nil {
 			return
 		}

@@ -7,6 +7,47 @@
 // Three decisions are made without I/O: the next step for the server (decide), whether the lease is
 // valid ([Lease]), and how much WAL the commit gate may confirm (gate).
 //
+// # Files
+//
+// [Agent] keeps the state that decides whether the server may take writes under one lock:
+//
+//   - agent.go, config.go, status.go: the type, its configuration, its start and its end (halt.go).
+//   - report.go: reports and assignments. reconcile.go performs the step that decide.go chooses.
+//   - lease.go, gate.go, gatecheck.go, promise.go: the lease, the commit gate, and the promises on disk.
+//   - seal.go, promote.go, fetch.go, stop.go: the steps of a failover and of a switchover.
+//   - isolation.go, guard.go: a primary without a lease, and the orders for the guard.
+//   - standing.go, evidence.go: whether the server has the WAL that other nodes have.
+//   - health.go, facts.go, data.go: probes of the server and of its data directory.
+//   - follow.go, conninfo.go, delayed.go, limits.go, restart.go: a running standby.
+//   - firstclone.go, discard.go: a node without data, and the deletion of a new server.
+//
+// Every other job belongs to a part, which parts.go makes. A part owns its state, and reaches the
+// agent only through a small interface, its host:
+//
+//   - checks (checks.go) observes the node for operators: activity.go, configcheck.go, diskspace.go,
+//     logins.go, replay.go, sessions.go, stall.go, startcheck.go. condition.go adds the results to reports.
+//   - copier (copier.go) rewinds and clones: rejoin.go, reinit.go, clonecommand.go, intruder.go.
+//   - founder (found.go) starts the first server of a cluster: adopt.go, backup.go, preview.go.
+//   - relaySource (source.go, cascade.go) chooses the source of the relay.
+//   - settingsKeeper (settings.go, unconfirmed.go) writes the required settings.
+//   - slotKeeper (slots.go, unreadslot.go) keeps replication slots.
+//   - upgrader (upgrade.go) does the node's part in a major upgrade.
+//   - delayedReceiver (delayedreceiver.go) receives the WAL of a delayed standby.
+//   - drainer (drain.go) and archiveHandover (handover.go) work before and after the stop of a primary.
+//   - mover (move.go) restarts a server at a new address.
+//   - archive.go and parameters.go connect the keepers of packages walarchive and nodeconfig.
+//
+// # Order of locks
+//
+//  1. Agent.serverLock, for a whole action on the server.
+//  2. relaySource.mu, which is also held while an epoch is promised; or copier.cancelling.
+//  3. Agent.mu.
+//  4. The mutex of any other part, of the promises, or of the gate.
+//  5. The mutex of the lease.
+//
+// So the agent may call a part while it holds Agent.mu, but a part calls its host only without its own
+// mutex. A part that needs several fields of the agent from one moment reads them in one nodeState.
+//
 // # Invariants
 //
 //   - The agent changes nothing on the server before the first assignment since its own start. A

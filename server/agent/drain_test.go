@@ -114,7 +114,7 @@ func TestAPlannedStopWaitsForOldCommits(t *testing.T) {
 		pgtest.OK(t, observer.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')").Scan(&waits))
 		return waits
 	})
-	late, err := n1.sessions(t.Context(), lateWritesSQL, 0, 0)
+	late, err := n1.drainer.sessions(t.Context(), lateWritesSQL, 0, 0)
 	pgtest.OK(t, syscall.Kill(walsender, syscall.SIGCONT))
 	if late != 1 || err != nil {
 		t.Errorf("the stop would wait for %d writes, %v; want 1", late, err)
@@ -134,7 +134,7 @@ func TestWritesAreAcceptedAfterAFailedStop(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			epoch := m.fence()
 			pgtest.OK(t, n1.lockServer(t.Context())) // hold the lock, as a stop does: no other action may run
-			pgtest.OK(t, n1.refuseWrites(t.Context()))
+			pgtest.OK(t, n1.drainer.refuseWrites(t.Context()))
 			_, err := n1.conn().Exec(t.Context(), "INSERT INTO t VALUES (1)")
 			if !isRefusal(err) {
 				t.Errorf("a write before the stop = %v, want error 25006", err)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/wal"
@@ -69,7 +68,7 @@ func (a *Agent) fetchNext(ctx context.Context, p failover.Promote, round int, f 
 		return nil
 	}
 	m, relay := p.Fetch[round%len(p.Fetch)], round/len(p.Fetch)%2 == 0
-	if err := a.fetchFrom(p.Epoch, m, relay); err != nil {
+	if err := a.source.fetchFrom(p.Epoch, m, relay); err != nil {
 		return err
 	}
 	a.log.InfoContext(ctx, "fetching WAL before the promotion", "from", m.Name, "relay", relay, "at", f.position(), "until", p.Until)
@@ -80,19 +79,6 @@ func (a *Agent) fetchNext(ctx context.Context, p failover.Promote, round int, f 
 // newer timeline has it, since the position is in the server's history.
 func hasWAL(f facts, until wal.Position) bool {
 	return f.LSN >= until.LSN || f.Timeline > until.Timeline
-}
-
-// fetchFrom makes the relay take WAL from another member's relay or server.
-func (a *Agent) fetchFrom(epoch failover.Epoch, m failover.Member, relay bool) error {
-	cfg, err := a.cfg.PeerConn(m, relay)
-	if err != nil {
-		return fmt.Errorf("agent: connection settings for %s: %w", m.Name, err)
-	}
-	from := m.Postgres
-	if relay {
-		from = m.Companion
-	}
-	return a.setSource(epoch, "fetch from "+m.Name+" "+from, []*pgconn.Config{cfg})
 }
 
 // Times after which the next member is tried. A member that the relay is connected to gets more

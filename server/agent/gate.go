@@ -41,13 +41,13 @@ type gate struct {
 	unsettled   bool               // at the last check, fewer than K members of set had all WAL up to changed
 	confirmed   relay.Confirmation // the highest positions that were confirmed on the current timeline
 	timeline    wal.Timeline
-	waiting     mark    // WAL whose time until confirmation is being measured
+	waiting     sample  // WAL whose time until confirmation is being measured
 	measured    wal.LSN // end of the WAL that was measured last
 }
 
-// A mark is the end of the WAL at some time. The gate measures how long this WAL waits for its
-// confirmation, for one mark at a time.
-type mark struct {
+// A sample is the end of the WAL at some time. The gate measures how long this WAL waits for its
+// confirmation, for one sample at a time.
+type sample struct {
 	end wal.LSN // 0 if there is none
 	at  time.Duration
 }
@@ -84,7 +84,7 @@ func (g *gate) decide(q relay.Question) (told relay.Confirmation, settled bool) 
 		return relay.Confirmation{}, false
 	}
 	if q.Timeline != g.timeline {
-		g.timeline, g.confirmed, g.waiting, g.measured = q.Timeline, relay.Confirmation{}, mark{}, 0
+		g.timeline, g.confirmed, g.waiting, g.measured = q.Timeline, relay.Confirmation{}, sample{}, 0
 	}
 	next, may := g.allowsLocked(q)
 	if may && g.unsettled && next.Flush >= g.changed {
@@ -100,24 +100,24 @@ func (g *gate) decide(q relay.Question) (told relay.Confirmation, settled bool) 
 	return g.confirmed, settled
 }
 
-// measureWait returns how long the marked WAL has waited, or false if it is not confirmed yet. When
-// no WAL is marked, it marks the newest WAL, which ends at head.
+// measureWait returns how long the sampled WAL has waited, or false if it is not confirmed yet. When
+// no WAL is sampled, it samples the newest WAL, which ends at head.
 func (g *gate) measureWait(head, confirmed wal.LSN, arrived time.Duration) (waited time.Duration, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.epoch == 0 {
-		g.waiting = mark{}
+		g.waiting = sample{}
 		return 0, false
 	}
 	if g.waiting.end == 0 && head > g.measured {
-		g.waiting = mark{head, arrived}
+		g.waiting = sample{head, arrived}
 	}
 	if g.waiting.end == 0 || confirmed < g.waiting.end {
 		return 0, false
 	}
-	waited, g.measured, g.waiting = g.clock()-g.waiting.at, confirmed, mark{}
+	waited, g.measured, g.waiting = g.clock()-g.waiting.at, confirmed, sample{}
 	if head > confirmed {
-		g.waiting = mark{head, arrived}
+		g.waiting = sample{head, arrived}
 	}
 	return waited, true
 }
@@ -151,7 +151,9 @@ func (g *gate) setEpoch(epoch failover.Epoch) {
 func (g *gate) setSyncSet(epoch failover.Epoch, set failover.SyncSet) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if epoch != g.epoch || epoch == 0 || (g.hasSet && sameSet(set, g.set)) {
+	ownEpoch := epoch == g.epoch && epoch != 0
+	unchanged := g.hasSet && sameSet(set, g.set)
+	if !ownEpoch || unchanged {
 		return false
 	}
 	// WAL up to here may have been confirmed by the previous set.

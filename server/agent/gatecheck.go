@@ -38,7 +38,7 @@ func (t gateCheck) due(now time.Duration, loaded time.Time, needed bool) bool {
 
 // checkGate tests whether the commit gate can connect, if that is due.
 func (a *Agent) checkGate(ctx context.Context) {
-	connected := a.isGateConnected()
+	connected := a.source.isGateConnected()
 	a.mu.Lock()
 	loaded := a.facts.Loaded
 	due := a.process.known && a.process.gateCheck.due(a.clock(), loaded, !a.facts.Recovery && !connected)
@@ -54,7 +54,7 @@ func (a *Agent) checkGateNow(ctx context.Context, loaded time.Time) {
 	ctx, cancel := context.WithTimeoutCause(ctx, a.cfg.HealthTimeout, errSilent)
 	defer cancel()
 	problem := ""
-	if !a.isGateConnected() {
+	if !a.source.isGateConnected() {
 		found, err := a.pg.CheckGate(ctx)
 		if err != nil {
 			return
@@ -81,13 +81,6 @@ func (a *Agent) checkGateNow(ctx context.Context, loaded time.Time) {
 	a.log.InfoContext(ctx, "the commit gate can connect to PostgreSQL")
 }
 
-// isGateConnected reports whether the relay receives WAL from the local server.
-func (a *Agent) isGateConnected() bool {
-	a.source.mu.Lock()
-	defer a.source.mu.Unlock()
-	return a.source.name == a.localSource() && a.relay.Status().Connected
-}
-
 // gateError returns an error if the commit gate cannot connect or the server refuses every session,
 // because the server can then not be the primary. It repeats the test of the gate only if the last one
 // has failed, so that an election does not wait.
@@ -100,7 +93,7 @@ func (a *Agent) gateError(ctx context.Context) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return errorOf(cmp.Or(a.process.gateCheck.problem, a.refusalLocked()))
+	return errorOf(cmp.Or(a.process.gateCheck.problem, a.checks.latest().admission.problem()))
 }
 
 // errorOf returns an error with the text of a problem; nil for "".

@@ -73,13 +73,14 @@ func (a *Agent) orders() guard.Orders {
 	defer a.mu.Unlock()
 	o := guard.Orders{Now: a.clock(), Silence: a.orderInterval() * 5 / 2}
 	to := a.assignment.Primary
+	otherIsPrimary := to.Name != "" && to.Name != a.cfg.Name && a.assignment.Phase != failover.PhaseFenced
 	switch {
 	case epoch != 0, promised.PrimaryEpoch != 0 && a.process.known && !a.facts.Recovery:
 		// 1 is a time in the past: without a lease, another node may be the primary already.
-		o.WritesUntil, o.RefuseWrites = max(until, a.fence.awayUntil, 1), a.fence.refusesWrites
+		o.WritesUntil, o.RefuseWrites = max(until, a.stepDown.awayUntil, 1), a.stepDown.refusesWrites
 		a.addOthersLocked(&o)
-	case to.Name != "" && to.Name != a.cfg.Name && a.assignment.Phase != failover.PhaseFenced && a.assignment.Epoch >= promised.newest():
-		o.Upstream, o.Silence = a.directConninfo(to), standbySilence
+	case otherIsPrimary && a.assignment.Epoch >= promised.newest():
+		o.Upstream, o.Silence = a.cfg.directConninfo(to), standbySilence
 	}
 	return o
 }
@@ -104,7 +105,8 @@ func (a *Agent) addOthersLocked(o *guard.Orders) {
 			o.Others = append(o.Others, m.Companion)
 		}
 	}
-	o.Stop = candidates > 0 && s.Settings.AutoFailover && !s.Paused && a.fence.awayUntil == 0 && a.cfg.Fencing == FencingStrict
+	failsOver := candidates > 0 && s.Settings.AutoFailover && !s.Paused
+	o.Stop = failsOver && a.stepDown.awayUntil == 0 && a.cfg.Fencing == FencingStrict
 }
 
 // Away tells the agent that this process ends, and that the leader will not replace the primary
@@ -112,7 +114,7 @@ func (a *Agent) addOthersLocked(o *guard.Orders) {
 func (a *Agent) Away(until time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.fence.awayUntil = until
+	a.stepDown.awayUntil = until
 }
 
 // setRefusesWrites sets whether the server must refuse writes, as a primary without a lease. The
@@ -121,10 +123,10 @@ func (a *Agent) Away(until time.Duration) {
 func (a *Agent) setRefusesWrites(on bool) (changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.fence.refusesWrites == on {
+	if a.stepDown.refusesWrites == on {
 		return false
 	}
-	a.fence.refusesWrites = on
+	a.stepDown.refusesWrites = on
 	notify(a.ordersChanged)
 	notify(a.wake)
 	return true
@@ -133,5 +135,12 @@ func (a *Agent) setRefusesWrites(on bool) (changed bool) {
 func (a *Agent) isRefusingWrites() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.fence.refusesWrites
+	return a.stepDown.refusesWrites
+}
+
+// resign gives the lease back, closes the gate, and tells the guard.
+func (a *Agent) resign() {
+	a.lease.GiveBack(a.clock())
+	a.gate.setEpoch(0)
+	notify(a.ordersChanged)
 }

@@ -51,9 +51,9 @@ type process struct {
 // noteRunning records that a server was started or adopted.
 func (a *Agent) noteRunning() {
 	a.mu.Lock()
-	a.state, a.reason, a.fence.stopped = failover.ServerStarting, "", ""
+	a.state, a.reason, a.stepDown.stopped = failover.ServerStarting, "", ""
 	a.process = process{startedAt: a.clock()}
-	a.condition.admission, a.condition.replay, a.condition.config.version = admission{}, "", ""
+	a.checks.noteStart(a.process.startedAt)
 	a.mu.Unlock()
 	notify(a.serverStarted)
 	notify(a.probeNow)
@@ -78,21 +78,21 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	a.lease.GiveBack(a.clock()) // in case the lease was granted again
 	a.mu.Lock()
 	switch {
-	case a.fence.stopped != "":
-		a.reason = a.fence.stopped // a probe may have changed the reason meanwhile
+	case a.stepDown.stopped != "":
+		a.reason = a.stepDown.stopped // a probe may have changed the reason meanwhile
 	case a.state == failover.ServerHung:
 	case end.Cause == "":
 		a.reason = "the postmaster has ended"
 	default:
 		a.reason = "the postmaster has ended: " + end.Cause
 		if !end.Ordered {
-			a.noteFailureLocked(end.Cause)
+			a.checks.noteFailure(end.Cause)
 		}
 	}
 	// A primary that was stopped because it was isolated still requests its lease: if no other node
 	// has taken over, it can continue.
-	a.state, a.process.known, a.declinesLease = failover.ServerDown, false, a.fence.stopped == ""
-	a.downSeq, a.fence.mustStop = a.requests.seq, ""
+	a.state, a.process.known, a.declinesLease = failover.ServerDown, false, a.stepDown.stopped == ""
+	a.downSeq, a.stepDown.mustStop = a.requests.seq, ""
 	a.notifyLeaderLocked()
 	a.mu.Unlock()
 	a.probeConn.close()
@@ -108,9 +108,9 @@ const salvageBudget = 500 * time.Millisecond
 // standbys can then get it, so no acknowledged commit is lost even in async mode. It does nothing
 // if the epoch is sealed.
 func (a *Agent) salvage(ctx context.Context) {
-	a.source.mu.Lock()
-	defer a.source.mu.Unlock()
-	if a.source.name != a.localSource() || failover.Epoch(a.source.epoch.Load()) < a.promises.get().newest() {
+	a.source.hold()
+	defer a.source.release()
+	if !a.source.isLocalLocked() || a.source.setIn() < a.promises.get().newest() {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, salvageBudget, fmt.Errorf("not done within %v", salvageBudget))
@@ -130,7 +130,7 @@ func (a *Agent) salvage(ctx context.Context) {
 // watchHealth observes the node until ctx ends.
 func (a *Agent) watchHealth(ctx context.Context) {
 	var parts sync.WaitGroup
-	for _, watch := range []func(context.Context){a.watchServer, a.watchSessions, a.watchLogins, a.watchDisks} {
+	for _, watch := range []func(context.Context){a.watchServer, a.checks.watchSessions, a.checks.watchLogins, a.checks.watchDisks} {
 		parts.Go(func() { watch(ctx) })
 	}
 	parts.Wait()
@@ -154,7 +154,7 @@ func (a *Agent) watchServer(ctx context.Context) {
 		case <-a.probeNow:
 		}
 		hurry := false
-		a.checkStall(&stall)
+		a.checks.checkStall(&stall)
 		if a.pg.Running() {
 			a.leaveStoppingServer()
 			asked := a.clock()
@@ -175,8 +175,8 @@ func (a *Agent) watchServer(ctx context.Context) {
 				}
 			case a.isAnswering() && now-checked >= checkupInterval:
 				checked = now
-				a.checkConfig(ctx)
-				a.checkReplay(ctx, &blocked)
+				a.checks.checkConfig(ctx)
+				a.checks.checkReplay(ctx, &blocked)
 				a.forgetFailure()
 			}
 		} else {
@@ -222,7 +222,7 @@ func (a *Agent) hasAnswered() bool {
 func (a *Agent) isAnswering() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.process.known && a.refusalLocked() == ""
+	return a.process.known && a.checks.latest().admission.problem() == ""
 }
 
 // A hangDetector decides from failed probes whether a server hangs.
@@ -282,7 +282,7 @@ func (a *Agent) probe(parent context.Context) bool {
 	if parent.Err() != nil {
 		return true
 	}
-	conn, err := a.openSession(ctx)
+	conn, err := a.checks.openSession(ctx)
 	if err == nil {
 		err = conn.Close(ctx)
 	}
@@ -298,7 +298,8 @@ func (a *Agent) probe(parent context.Context) bool {
 // no connections. A server that reacts is not stopped, but it is up only if it accepts sessions: see
 // admission.
 func showsLife(err error) bool {
-	return !pgconn.Timeout(err) && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, errSilent) && !errors.Is(err, syscall.EAGAIN)
+	timedOut := pgconn.Timeout(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errSilent)
+	return !timedOut && !errors.Is(err, syscall.EAGAIN)
 }
 
 // readServer reads the facts about the server.
@@ -326,9 +327,9 @@ func (a *Agent) noteFacts(f facts) {
 	if a.process.diverged && f.Recovery {
 		state = failover.ServerDiverged
 	}
-	news := !a.process.known || a.state != state ||
-		f.Recovery != a.facts.Recovery || f.Timeline != a.facts.Timeline || f.Receiver != a.facts.Receiver ||
-		f.Host != a.facts.Host || f.Port != a.facts.Port
+	otherRole := f.Recovery != a.facts.Recovery || f.Timeline != a.facts.Timeline
+	otherUpstream := f.Receiver != a.facts.Receiver || f.Host != a.facts.Host || f.Port != a.facts.Port
+	news := !a.process.known || a.state != state || otherRole || otherUpstream
 	if state == failover.ServerUp {
 		a.reason, a.declinesLease = "", false
 	}
@@ -355,3 +356,12 @@ func (a *Agent) stopHung(ctx context.Context) {
 
 // hungGrace is how long a hung server gets for an immediate shutdown before it is killed.
 const hungGrace = 200 * time.Millisecond
+
+// forgetFailure tells the checks that the server answers. Under the lock, no failure is recorded meanwhile.
+func (a *Agent) forgetFailure() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.process.known {
+		a.checks.noteAnswering()
+	}
+}

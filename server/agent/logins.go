@@ -31,18 +31,16 @@ const codePassword = "wrong_password"
 // watchLogins tests periodically whether this node can log in to the servers that it may have to
 // follow. A connection that is open continues after a change of the password or of pg_hba.conf, so
 // nothing else fails before the next change of the primary.
-func (a *Agent) watchLogins(ctx context.Context) {
+func (ck *checks) watchLogins(ctx context.Context) {
 	var last, every time.Duration
 	tested := "" // configCondition.version at the last test
 	for wait.For(ctx, wait.Next(checkupInterval)) == nil {
-		a.mu.Lock()
-		version, known := a.condition.config.version, a.process.known
-		a.mu.Unlock()
-		if !known || (version == tested && a.clock()-last < every) {
+		version, known := ck.latest().config.version, ck.host.current().process.known
+		if !known || (version == tested && ck.clock()-last < every) {
 			continue
 		}
-		last, every, tested = a.clock(), loginInterval, version
-		if len(a.checkLogins(ctx)) > 0 {
+		last, every, tested = ck.clock(), loginInterval, version
+		if len(ck.checkLogins(ctx)) > 0 {
 			every = loginRetry
 		}
 	}
@@ -50,18 +48,20 @@ func (a *Agent) watchLogins(ctx context.Context) {
 
 // checkLogins tests the logins, and records and returns their problems. A standby logs in to the
 // primary, and a primary to all standbys. Each also tests its password at its own server.
-func (a *Agent) checkLogins(ctx context.Context) []topology.Problem {
-	if a.cfg.State == nil {
+func (ck *checks) checkLogins(ctx context.Context) []topology.Problem {
+	if ck.cfg.State == nil {
 		return nil
 	}
-	s := a.cfg.State()
+	s := ck.cfg.State()
 	var problems []topology.Problem
 	for _, m := range s.Members {
-		own := m.Name == a.cfg.Name
-		if m.Witness || m.Postgres == "" || (!own && m.Name != s.Primary && a.cfg.Name != s.Primary) {
+		own := m.Name == ck.cfg.Name
+		hasServer := !m.Witness && m.Postgres != ""
+		eitherIsPrimary := m.Name == s.Primary || ck.cfg.Name == s.Primary
+		if !hasServer || (!own && !eitherIsPrimary) {
 			continue
 		}
-		user, refused := a.refusedLogin(ctx, m)
+		user, refused := ck.refusedLogin(ctx, m)
 		if refused != nil && refused.Code == "28P01" { // invalid_password; all servers have the same roles
 			problems = []topology.Problem{{
 				Code: codePassword, What: fmt.Sprintf("the password with which its companion logs in as %s does not work at %s", user, m.Name),
@@ -76,21 +76,22 @@ func (a *Agent) checkLogins(ctx context.Context) []topology.Problem {
 			})
 		}
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !slices.Equal(problems, a.condition.logins) {
-		a.condition.logins = problems
-		a.notifyLeaderLocked()
-	}
+	ck.change(func(c *condition) bool {
+		news := !slices.Equal(problems, c.logins)
+		if news {
+			c.logins = problems
+		}
+		return news
+	})
 	return problems
 }
 
 // refusedLogin logs in to a member's server as the walreceiver and pg_rewind do. It returns the role
 // and the server's refusal. A server that is away or full refuses nothing.
-func (a *Agent) refusedLogin(ctx context.Context, m failover.Member) (user string, refused *pgconn.PgError) {
+func (ck *checks) refusedLogin(ctx context.Context, m failover.Member) (user string, refused *pgconn.PgError) {
 	ctx, cancel := context.WithTimeoutCause(ctx, loginLimit, errSilent)
 	defer cancel()
-	cfg, err := a.cfg.PeerConn(m, false)
+	cfg, err := ck.cfg.PeerConn(m, false)
 	if err != nil {
 		return "", nil // following the member fails with this error
 	}
@@ -111,8 +112,8 @@ func (a *Agent) refusedLogin(ctx context.Context, m failover.Member) (user strin
 
 // checkReturn returns an error if the primary could not come back as a standby after a switchover,
 // because its password does not work.
-func (a *Agent) checkReturn(ctx context.Context) error {
-	for _, p := range a.checkLogins(ctx) {
+func (ck *checks) checkReturn(ctx context.Context) error {
+	for _, p := range ck.checkLogins(ctx) {
 		if p.Code == codePassword {
 			return fmt.Errorf("it could not follow the next primary: %s: %s", p.What, p.Fix)
 		}

@@ -27,7 +27,7 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 	if err != nil {
 		return p, err
 	}
-	a := &Agent{cfg: cfg, pg: pg}
+	fo := &founder{cfg: cfg, log: cfg.Log, pg: pg}
 	p.Running, err = pg.Adopt(ctx)
 	if err != nil {
 		return p, err
@@ -36,7 +36,7 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 	if pgctl.IsBackup(cfg.DataDir) {
 		first = first && !wasMember(cfg.StateDir)
 		if first {
-			a.previewBackup(&p)
+			fo.previewBackup(&p)
 			return p, nil
 		}
 		p.Problems = []pgctl.Problem{{What: "this is a restored backup: the node would be a member of an existing cluster, and may be cloned again"}}
@@ -46,14 +46,14 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 		}
 	}
 	if first {
-		if err := a.checkSyncStandbys(); err != nil {
+		if err := fo.checkSyncStandbys(); err != nil {
 			p.Problems = append(p.Problems, pgctl.Problem{What: err.Error(), Fatal: true})
 		}
 	}
 	if !p.Running {
 		p.Problems = append(p.Problems, pgctl.Problem{What: "the server does not run, so most checks were left out", Hint: "start it and check again"})
 	} else {
-		options := a.checkOptions(true)
+		options := fo.checkOptions(true)
 		if !first {
 			options.Primary, options.Replication = false, ""
 		}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,9 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -84,4 +87,40 @@ func (p *promises) change(edit func(*promise)) error {
 	}
 	p.now = next
 	return nil
+}
+
+// checkCaughtUp returns an error if the node is at pos with a copy by clone_command that has not caught up.
+// It may have confirmed commits that the copy lacks, so its position must not count in an election.
+func (p *promises) checkCaughtUp(pos wal.Position) error {
+	if need := p.get().CatchUp; pos.Compare(need) < 0 {
+		return fmt.Errorf("its data is a copy by clone_command that has not reached %s yet", need)
+	}
+	return nil
+}
+
+// setCatchUp sets promise.CatchUp.
+func (p *promises) setCatchUp(at wal.Position) error {
+	return p.change(func(next *promise) { next.CatchUp = at })
+}
+
+// dropOrder forgets an operator's order to clone.
+func (p *promises) dropOrder() error {
+	return p.change(func(next *promise) { next.CloneWanted, next.CloneForced = false, false })
+}
+
+// duringEpoch calls do with a context that ends when the agent learns of a newer epoch, so that a frozen
+// primary does not delay a promotion.
+func (p *promises) duringEpoch(ctx context.Context, epoch failover.Epoch, do func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	watching.Go(func() {
+		for wait.For(ctx, 20*time.Millisecond) == nil {
+			if p.get().newest() != epoch {
+				cancel(fmt.Errorf("epoch %d has ended", epoch))
+			}
+		}
+	})
+	return do(ctx)
 }

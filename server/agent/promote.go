@@ -56,12 +56,12 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 			return pgctl.Promotion{}, err
 		}
 	}
-	if err := a.ensureGate(ctx); err != nil {
+	if err := a.settings.ensureGate(ctx); err != nil {
 		return pgctl.Promotion{}, err
 	}
 	// Connect the commit gate now, so that the first commits after the promotion need not wait for
 	// it.
-	if err := a.sourceLocal(p.Epoch); err != nil {
+	if err := a.source.sourceLocal(p.Epoch); err != nil {
 		return pgctl.Promotion{}, err
 	}
 	var took pgctl.Promotion
@@ -80,7 +80,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 	a.standing.served, a.standing.ahead = a.standing.served || recovery, ""
 	a.mu.Unlock()
 	a.awaitGate(ctx, took.Timeline)
-	a.awaitConfirmed(ctx)
+	a.settings.awaitConfirmed(ctx)
 	if !took.Already {
 		a.checkpointLater(ctx)
 	}
@@ -90,7 +90,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 // startForPromotion starts the server if it does not run. Unless the server is going to fetch WAL, it
 // must have all marks before it can write anything.
 func (a *Agent) startForPromotion(ctx context.Context, p failover.Promote) error {
-	if !a.isReplica() && p.Until == (wal.Position{}) {
+	if !a.cfg.isReplica() && p.Until == (wal.Position{}) {
 		if err := a.requireMarks(p.Marks); err != nil {
 			return err
 		}
@@ -133,12 +133,13 @@ func (a *Agent) prepareStandbyStart(ctx context.Context, p failover.Promote) err
 	if running, err := a.pg.Adopt(ctx); err != nil || running {
 		return err
 	}
+	lastReadyPrimary := p.Ruler
 	switch {
-	case a.isReplica():
+	case a.cfg.isReplica():
 		return a.forgetPrimary(ctx) // primary_conninfo may name a primary whose epoch is closed
-	case p.Forced && p.Ruler == a.cfg.Name: // it may have lost WAL, and must not write other WAL in its place
+	case p.Forced && lastReadyPrimary == a.cfg.Name: // it may have lost WAL, and must not write other WAL in its place
 		return a.forgetPrimary(ctx)
-	case p.Ruler == a.cfg.Name || p.Ruler == "":
+	case lastReadyPrimary == a.cfg.Name || lastReadyPrimary == "":
 		return nil
 	}
 	c, err := a.pg.ControlData(ctx)
@@ -166,8 +167,8 @@ func (a *Agent) inRecovery(ctx context.Context) (bool, error) {
 
 // promisePrimary promises that this node is the primary of epoch, unless a newer epoch is known.
 func (a *Agent) promisePrimary(epoch failover.Epoch) error {
-	a.source.mu.Lock()
-	defer a.source.mu.Unlock()
+	a.source.hold()
+	defer a.source.release()
 	if newest := a.promises.get().newest(); epoch < newest {
 		return fmt.Errorf("agent: epoch %d is already known, and %d is older", newest, epoch)
 	}
@@ -180,7 +181,7 @@ func (a *Agent) promisePrimary(epoch failover.Epoch) error {
 	a.gate.setEpoch(epoch)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.fence.refusesWrites = false
+	a.stepDown.refusesWrites = false
 	notify(a.ordersChanged)
 	if a.assignment.Epoch == epoch && a.assignment.Primary.Name == a.cfg.Name {
 		a.gate.setSyncSet(epoch, a.assignment.Gate)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
@@ -120,56 +121,36 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 	if err != nil {
 		return did, err
 	}
-	return did, a.reloadCertificates(ctx)
-}
-
-// reloadCertificates makes a running server read its certificates again if they were renewed.
-// PostgreSQL reads them only at its start and at a reload of its configuration. After a start of
-// the companion there is always one reload, because the certificates may have been renewed before.
-func (a *Agent) reloadCertificates(ctx context.Context) error {
-	if a.cfg.CertificateLoads == nil || !a.pg.Running() {
-		return nil
-	}
-	loads := a.cfg.CertificateLoads()
-	if loads == a.certificateLoads {
-		return nil
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, a.cfg.HealthTimeout, errors.New("no answer in time")) // a hanging server must not delay the next step
-	defer cancel()
-	if err := a.pg.Reload(ctx); err != nil {
-		return fmt.Errorf("agent: PostgreSQL could not read renewed certificates: %w", err)
-	}
-	a.certificateLoads = loads
-	return nil
+	return did, a.settings.reloadCertificates(ctx)
 }
 
 // view returns the current input of decide().
 func (a *Agent) view() view {
-	data, signal := a.HasData(), a.isReplica()
+	data, signal := a.HasData(), a.cfg.isReplica()
 	running, promised := a.pg.Running(), a.promises.get()
 	a.mu.Lock()
 	as := a.assignment // read once: the checks below are about this assignment
 	a.mu.Unlock()
-	unproven, behind := a.unproven(as)
+	unproven, behind := a.copier.unproven(as)
 	pinned := a.pg.PinnedTimeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	v := view{
 		self: a.cfg.Name, promise: promised, assigned: a.assigned, assignment: as, data: data,
 		standby: signal, running: running, known: a.process.known, diverged: a.process.diverged, unproven: unproven, logBehind: behind,
-		cloneWanted: a.promises.get().CloneWanted, isolated: a.fence.mustStop != "", stoppedIsolated: a.fence.stopped != "",
+		cloneWanted: a.promises.get().CloneWanted, isolated: a.stepDown.mustStop != "", stoppedIsolated: a.stepDown.stopped != "",
 		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, leaderKnowsDown: as.Run == a.run && as.Seq > a.downSeq,
 		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", unchecked: !a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
 	}
 	v.upgrading = a.upgrade.holds(as.Upgrade)
 	now := a.clock()
 	receives := false
-	v.foreign = (a.process.known || !running) && a.otherCluster(a.facts.SystemID) != ""
+	v.foreign = (a.process.known || !running) && a.cfg.otherCluster(a.facts.SystemID) != ""
 	if running && a.process.known {
 		v.standby, v.replaying, receives = a.facts.Recovery, a.facts.Replaying, a.facts.Receiver
 	}
 	if running {
-		_, long := a.stranded()
+		_, long := a.copier.stranded()
 		v.walRemoved = v.standby && !receives && long >= a.cfg.strandedFor
 	}
 	switch {
@@ -178,8 +159,8 @@ func (a *Agent) view() view {
 	case running && !a.process.known:
 		v.startingFor = now - a.process.startedAt
 	}
-	if a.fence.replacedSince != 0 {
-		v.replacedFor = now - a.fence.replacedSince
+	if a.stepDown.replacedSince != 0 {
+		v.replacedFor = now - a.stepDown.replacedSince
 	}
 	return v
 }
@@ -205,9 +186,9 @@ func (a *Agent) perform(ctx context.Context, s step, as failover.Assignment) err
 	case stepStopLacking:
 		return a.stopLacking(ctx)
 	case stepRejoin:
-		return a.rejoin(ctx, as)
+		return a.copier.rejoin(ctx, as)
 	case stepClone:
-		return a.reinit(ctx, as)
+		return a.copier.reinit(ctx, as)
 	}
 	panic(fmt.Sprintf("agent: step %q", s))
 }
@@ -222,7 +203,7 @@ func (a *Agent) keepPrimary(ctx context.Context, as failover.Assignment) error {
 			return err
 		}
 	}
-	if err := a.sourceLocal(as.Epoch); err != nil {
+	if err := a.source.sourceLocal(as.Epoch); err != nil {
 		return err
 	}
 	a.gate.setEpoch(as.Epoch)
@@ -230,7 +211,7 @@ func (a *Agent) keepPrimary(ctx context.Context, as failover.Assignment) error {
 	if a.isRefusingWrites() {
 		return nil // ensureSettings would make it take writes
 	}
-	return a.ensureSettings(ctx)
+	return a.settings.ensureSettings(ctx)
 }
 
 // start starts the server with the settings of all servers, or adopts it if it runs already.
@@ -238,10 +219,10 @@ func (a *Agent) start(ctx context.Context) error {
 	if running, err := a.pg.Adopt(ctx); err != nil || running {
 		return a.noteStartResult(err)
 	}
-	if err := a.pg.Configure(a.startSettings()); err != nil {
+	if err := a.pg.Configure(a.settings.startSettings()); err != nil {
 		return err
 	}
-	if err := a.replaceMissing(); err != nil {
+	if err := a.settings.replaceMissing(); err != nil {
 		return err
 	}
 	a.noteStarting("PostgreSQL is starting")
@@ -303,7 +284,7 @@ func (a *Agent) noteStarting(why string) {
 func (a *Agent) noteStartResult(err error) error {
 	if a.pg.Running() {
 		a.noteRunning()
-		a.retrySource()
+		a.source.retrySource()
 		if errors.Is(err, pgctl.ErrStarting) {
 			return nil
 		}
@@ -328,4 +309,29 @@ func (a *Agent) hardStop(ctx context.Context, as failover.Assignment) error {
 	a.lease.GiveBack(a.clock())
 	a.log.WarnContext(ctx, "another node is the primary: stopping PostgreSQL immediately", "epoch", as.Epoch, "primary", as.Primary.Name)
 	return a.pg.HardStop(ctx, time.Second)
+}
+
+// noteStartFailureLocked records why the server did not start.
+func (a *Agent) noteStartFailureLocked() {
+	// The error of the start quotes only the server's output, and not the file of the logging collector.
+	if end := pglog.EndOf(a.cfg.DataDir, ""); strings.Contains(a.reason, "logging collector") && end.Cause != "" {
+		a.reason = "PostgreSQL could not be started: " + end.Cause
+	}
+	a.checks.noteFailure(pglog.OneLine(a.reason))
+}
+
+// adoptRestarted adopts a server that another program, such as pg_ctl restart, has started.
+// Otherwise the cluster would treat a running replica as down, and a primary that was replaced
+// meanwhile would continue as a second primary.
+func (a *Agent) adoptRestarted(ctx context.Context) error {
+	if a.pg.Running() || !a.HasData() {
+		return nil
+	}
+	found, err := a.pg.Adopt(ctx)
+	if err != nil || !found {
+		return err
+	}
+	a.log.InfoContext(ctx, "adopted PostgreSQL, which another program has started", "pid", a.pg.PID())
+	a.noteRunning()
+	return nil
 }

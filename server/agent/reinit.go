@@ -10,160 +10,133 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
-	"github.com/heliosdb/helios/internal/wait"
 )
 
 // Reinit requests a new clone of the data directory from the primary. It returns an error if the clone
 // cannot succeed, for example for lack of space. It does not wait for the clone.
-func (a *Agent) Reinit(ctx context.Context) error { return a.orderClone(ctx, false) }
+func (a *Agent) Reinit(ctx context.Context) error { return a.copier.orderClone(ctx, false) }
 
 // ForceReinit is like [Agent.Reinit], and also replaces data that is ahead of the primary; see
 // [failover.Report.Ahead].
-func (a *Agent) ForceReinit(ctx context.Context) error { return a.orderClone(ctx, true) }
+func (a *Agent) ForceReinit(ctx context.Context) error { return a.copier.orderClone(ctx, true) }
 
-func (a *Agent) orderClone(ctx context.Context, force bool) error {
-	if a.gate.primaryEpoch() != 0 {
+func (cp *copier) orderClone(ctx context.Context, force bool) error {
+	if cp.gate.primaryEpoch() != 0 {
 		return errors.New("the server is the primary")
 	}
-	a.mu.Lock()
-	as, copying := a.assignment, a.copying.from != ""
-	a.mu.Unlock()
+	as, copying := cp.host.current().assignment, cp.isCopying()
 	// A copy that is in progress uses the space that the check would ask for.
 	if as.Primary.Name != "" && !copying {
-		if err := a.checkClone(ctx, as.Primary); err != nil {
+		if err := cp.checkClone(ctx, as.Primary); err != nil {
 			return err
 		}
 	}
 	// The order must survive a restart of the companion, because the operator was told that the clone has
 	// begun.
-	if err := a.promises.change(func(p *promise) { p.CloneWanted, p.CloneForced = true, force }); err != nil {
+	if err := cp.promises.change(func(p *promise) { p.CloneWanted, p.CloneForced = true, force }); err != nil {
 		return err
 	}
-	a.clones.reset(false)
-	notify(a.wake)
+	cp.status.reset(false)
+	notify(cp.wake)
 	return nil
 }
 
 // CancelReinit withdraws the order of [Agent.Reinit], and ends the copy that is in progress. The server
 // then runs with its old data, if it can. If the node cannot do without the clone, no other one begins
 // before the next Reinit or the next start of the agent.
-func (a *Agent) CancelReinit() error {
-	a.clones.cancelling.Lock()
-	defer a.clones.cancelling.Unlock()
-	ordered := a.promises.get().CloneWanted
-	if err := a.dropOrder(); err != nil {
+func (a *Agent) CancelReinit() error { return a.copier.cancelClone() }
+
+func (cp *copier) cancelClone() error {
+	cp.cancelling.Lock()
+	defer cp.cancelling.Unlock()
+	ordered := cp.promises.get().CloneWanted
+	if err := cp.promises.dropOrder(); err != nil {
 		return err
 	}
-	ended := a.pg.ForbidClones()
-	needed := !a.HasData() || (ended && !ordered)
+	ended := cp.pg.ForbidClones()
+	needed := !hasData(cp.cfg.DataDir) || (ended && !ordered)
 	if !ordered && !ended && !needed {
 		return errors.New("no clone is in progress")
 	}
-	a.clones.reset(needed)
-	notify(a.wake)
+	cp.status.reset(needed)
+	notify(cp.wake)
 	return nil
-}
-
-// dropOrder forgets an operator's order to clone.
-func (a *Agent) dropOrder() error {
-	return a.promises.change(func(p *promise) { p.CloneWanted, p.CloneForced = false, false })
 }
 
 // checkBudget limits the time for adding up the primary's files.
 const checkBudget = time.Minute
 
 // checkClone returns an error if a clone of the primary cannot succeed.
-func (a *Agent) checkClone(ctx context.Context, primary failover.Member) error {
+func (cp *copier) checkClone(ctx context.Context, primary failover.Member) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, checkBudget, fmt.Errorf("no answer of %s within %v", primary.Name, checkBudget))
 	defer cancel()
-	return a.pg.CheckClone(ctx, pgctl.RejoinOptions{Source: a.serverConninfo(primary)})
+	return cp.pg.CheckClone(ctx, pgctl.RejoinOptions{Source: cp.cfg.serverConninfo(primary)})
 }
 
 // reinit clones the data directory again. It stops the server only if the clone can succeed. If the
 // clone fails, an operator's order ends, so that the next steps start the server with its old data.
-func (a *Agent) reinit(ctx context.Context, as failover.Assignment) error {
-	order := a.promises.get()
-	if at, long := a.stranded(); !order.CloneWanted {
-		if !a.clones.mayRepeat(a.clock()) {
+func (cp *copier) reinit(ctx context.Context, as failover.Assignment) error {
+	order := cp.promises.get()
+	if at, long := cp.stranded(); !order.CloneWanted {
+		if !cp.status.mayRepeat(cp.clock()) {
 			return nil
 		}
-		a.log.WarnContext(ctx, "the WAL that the standby needs was removed: cloning it again", "from", at, "after", long.Round(time.Second))
+		cp.log.WarnContext(ctx, "the WAL that the standby needs was removed: cloning it again", "from", at, "after", long.Round(time.Second))
 	}
-	err := a.duringEpoch(ctx, order.newest(), func(ctx context.Context) error { return a.checkClone(ctx, as.Primary) })
-	if err == nil && order.CloneWanted && !a.promises.get().CloneWanted {
+	err := cp.promises.duringEpoch(ctx, order.newest(), func(ctx context.Context) error { return cp.checkClone(ctx, as.Primary) })
+	if err == nil && order.CloneWanted && !cp.promises.get().CloneWanted {
 		err = pgctl.ErrCloneCancelled
 	}
 	if err == nil {
-		err = a.becomeStandby(ctx, as, pgctl.Reclone)
+		err = cp.becomeStandby(ctx, as, pgctl.Reclone)
 	}
 	switch {
 	case err == nil:
-		a.clones.reset(false)
-		return a.dropOrder()
+		cp.status.reset(false)
+		return cp.promises.dropOrder()
 	case errors.Is(err, pgctl.ErrCloneCancelled):
-		a.log.InfoContext(ctx, "the clone was cancelled")
+		cp.log.InfoContext(ctx, "the clone was cancelled")
 		return nil
-	case ctx.Err() != nil, a.promises.get().newest() != order.newest():
+	case ctx.Err() != nil, cp.promises.get().newest() != order.newest():
 		return err // the next agent continues, or this one with the next primary
 	case !order.CloneWanted:
-		a.clones.noteResult("the clone has failed", err, a.clock())
+		cp.status.noteResult("the clone has failed", err, cp.clock())
 		return err
 	}
-	a.log.WarnContext(ctx, "reinit has failed: the node keeps its old data", "error", err)
-	a.clones.noteResult("reinit has failed", err, a.clock())
-	return a.dropOrder()
-}
-
-// duringEpoch calls do with a context that ends when the agent learns of a newer epoch, so that a frozen
-// primary does not delay a promotion.
-func (a *Agent) duringEpoch(ctx context.Context, epoch failover.Epoch, do func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer cancel(nil)
-	watching.Go(func() {
-		for wait.For(ctx, 20*time.Millisecond) == nil {
-			if a.promises.get().newest() != epoch {
-				cancel(fmt.Errorf("epoch %d has ended", epoch))
-			}
-		}
-	})
-	return do(ctx)
+	cp.log.WarnContext(ctx, "reinit has failed: the node keeps its old data", "error", err)
+	cp.status.noteResult("reinit has failed", err, cp.clock())
+	return cp.promises.dropOrder()
 }
 
 // rejoinFiles runs [pgctl.Instance.Rejoin], and logs what an operator needs to know about a clone.
-func (a *Agent) rejoinFiles(ctx context.Context, opt pgctl.RejoinOptions) (pgctl.Rejoined, error) {
-	opt.Undo = a.promises.get().CloneWanted
+func (cp *copier) rejoinFiles(ctx context.Context, opt pgctl.RejoinOptions) (pgctl.Rejoined, error) {
+	opt.Undo = cp.promises.get().CloneWanted
 	opt.NoRewind = func(why error) {
-		if a.clones.isNewCause(firstLine(why)) {
-			a.log.WarnContext(ctx, "the server cannot be rewound: cloning it again", "error", why)
+		if cp.status.isNewCause(firstLine(why)) {
+			cp.log.WarnContext(ctx, "the server cannot be rewound: cloning it again", "error", why)
 		}
 	}
-	done, err := a.pg.Rejoin(ctx, opt)
+	done, err := cp.pg.Rejoin(ctx, opt)
 	if err == nil || errors.Is(err, pgctl.ErrStarting) {
 		if done.Rung == pgctl.Reclone {
-			a.noteCloned(ctx, done)
+			cp.noteCloned(ctx, done)
 		}
-		a.clones.isNewCause("")
+		cp.status.isNewCause("")
 	}
 	for _, dir := range done.Occupied {
-		a.log.WarnContext(ctx, "the directory of a tablespace or of WAL contains other files: the copy is in a new directory on its volume", "directory", dir)
+		cp.log.WarnContext(ctx, "the directory of a tablespace or of WAL contains other files: the copy is in a new directory on its volume", "directory", dir)
 	}
 	return done, err
 }
 
 // A cloneStatus is what reports say about missing data and failed clones. It is safe for concurrent use.
 type cloneStatus struct {
-	// cancelling is held while clones are forbidden or allowed again.
-	cancelling sync.Mutex
-
 	mu       sync.Mutex
 	missing  bool          // the data directory contains no server
 	held     bool          // an operator has cancelled a clone that the node needs
 	failure  string        // why the last clone has failed; "" if it has not
 	failedAt time.Duration // when it has failed
 	cause    string        // why the last rewind gave way to a clone; "" after a success
-	replaced strand        // what the relay knew about the data that the last clone has replaced
 	tidiedAt time.Duration // when checkData has last tidied the directories; 0 for never
 }
 

@@ -12,7 +12,8 @@ func TestAReinitIsRememberedByTheNextCompanion(t *testing.T) {
 	dir := t.TempDir()
 	p, err := openPromises(dir)
 	must.OK(t, err)
-	a := &Agent{promises: p, gate: &gate{}, wake: make(chan struct{}, 1)}
+	a := new(Agent)
+	a.copier = &copier{host: a, promises: p, gate: &gate{}, wake: make(chan struct{}, 1)}
 	must.OK(t, a.Reinit(t.Context()))
 	next, err := openPromises(dir)
 	must.OK(t, err)

@@ -15,83 +15,69 @@ import (
 )
 
 // rejoin makes the server a standby of the primary in the quickest safe way.
-func (a *Agent) rejoin(ctx context.Context, as failover.Assignment) error {
-	return a.becomeStandby(ctx, as, pgctl.Follow)
+func (cp *copier) rejoin(ctx context.Context, as failover.Assignment) error {
+	return cp.becomeStandby(ctx, as, pgctl.Follow)
 }
 
 // becomeStandby makes the server a standby of the primary. The parameter from is the first method
 // to try.
-func (a *Agent) becomeStandby(ctx context.Context, as failover.Assignment, from pgctl.Rung) error {
-	began := a.clock()
-	if a.pg.Running() {
-		a.noteStarting("becoming a standby of " + as.Primary.Name)
-		if err := a.pg.HardStop(ctx, stopBudget); err != nil {
-			return a.noteStartResult(err)
+func (cp *copier) becomeStandby(ctx context.Context, as failover.Assignment, from pgctl.Rung) error {
+	began := cp.clock()
+	if cp.pg.Running() {
+		cp.host.noteStarting("becoming a standby of " + as.Primary.Name)
+		if err := cp.pg.HardStop(ctx, stopBudget); err != nil {
+			return cp.host.noteStartResult(err)
 		}
 	}
-	a.closeArchive(ctx)
-	opt, err := a.planRejoin(ctx, as, from)
+	cp.handover.closeArchive(ctx)
+	opt, err := cp.planRejoin(ctx, as, from)
 	if err != nil {
-		return a.noteStartResult(err)
+		return cp.host.noteStartResult(err)
 	}
-	a.noteStarting("becoming a standby of " + as.Primary.Name)
+	cp.host.noteStarting("becoming a standby of " + as.Primary.Name)
 	if opt.From != pgctl.Follow {
-		a.awaitArchiving(ctx)
+		cp.handover.awaitArchiving(ctx)
 	}
-	if err := a.pg.Configure(a.cfg.settings()); err != nil {
-		return a.noteStartResult(err)
+	if err := cp.pg.Configure(cp.cfg.settings()); err != nil {
+		return cp.host.noteStartResult(err)
 	}
-	// Call sourceFrom only after planRejoin, because sourceFrom marks the data as WAL of the present
+	// Call sourceFrom only after planRejoin, because sourceFrom records the data as WAL of the present
 	// epoch.
-	if err := a.sourceFrom(as); err != nil {
-		return a.noteStartResult(err)
+	if err := cp.source.sourceFrom(as); err != nil {
+		return cp.host.noteStartResult(err)
 	}
-	guarded, finish := a.guardFiles(ctx)
-	opt.Command = a.cloneCommand(ctx, as.Primary)
-	done, err := a.copyFrom(guarded, as.Primary, opt)
+	watched, finish := cp.watchIntruders(ctx)
+	opt.Command = cp.cloneCommand(ctx, as.Primary)
+	done, err := cp.copyFrom(watched, as.Primary, opt)
 	finish()
 	if err != nil && !errors.Is(err, pgctl.ErrStarting) {
-		return a.noteStartResult(err)
+		return cp.host.noteStartResult(err)
 	}
-	if err := a.promises.change(func(p *promise) { p.ForeignWAL = false }); err != nil {
-		return a.noteStartResult(err)
+	if err := cp.promises.change(func(p *promise) { p.ForeignWAL = false }); err != nil {
+		return cp.host.noteStartResult(err)
 	}
-	a.mu.Lock()
-	a.upstream.conninfo, a.process.diverged = opt.Primary, false
-	a.rejoining = rejoining{string(done.Rung), began}
-	a.mu.Unlock()
-	a.log.InfoContext(ctx, "the server is now a standby", "of", as.Primary.Name, "by", string(done.Rung), "was", done.Was.Position,
-		"fork", done.Fork, "diverged", done.Diverged, "kept", cmp.Or(done.Archived, done.Kept), "took", (a.clock() - began).Round(time.Millisecond))
-	return a.noteStartResult(nil)
-}
-
-// A copying is a clone or a rewind in progress. The zero value means none.
-type copying struct {
-	from string // name of the primary
-	stop context.CancelCauseFunc
-}
-
-// noteAssignment ends the copying if another node is the primary: pg_basebackup and pg_rewind would
-// wait for ever for a frozen one.
-func (c copying) noteAssignment(as failover.Assignment) {
-	if c.from != "" && as.Phase == failover.PhaseReady && as.Primary.Name != c.from {
-		c.stop(fmt.Errorf("%s is no longer the primary", c.from))
-	}
+	cp.host.noteStandby(opt.Primary)
+	cp.mu.Lock()
+	cp.rejoining = rejoining{string(done.Rung), began}
+	cp.mu.Unlock()
+	cp.log.InfoContext(ctx, "the server is now a standby", "of", as.Primary.Name, "by", string(done.Rung), "was", done.Was.Position,
+		"fork", done.Fork, "diverged", done.Diverged, "kept", cmp.Or(done.Archived, done.Kept), "took", (cp.clock() - began).Round(time.Millisecond))
+	return cp.host.noteStartResult(nil)
 }
 
 // copyFrom makes the server a standby of m.
-func (a *Agent) copyFrom(ctx context.Context, m failover.Member, opt pgctl.RejoinOptions) (pgctl.Rejoined, error) {
+func (cp *copier) copyFrom(ctx context.Context, m failover.Member, opt pgctl.RejoinOptions) (pgctl.Rejoined, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	a.mu.Lock()
-	a.copying = copying{m.Name, cancel}
-	a.mu.Unlock()
+	cp.mu.Lock()
+	cp.copying = copying{m.Name, cancel}
+	cp.mu.Unlock()
 	defer func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.copying = copying{}
+		cp.mu.Lock()
+		defer cp.mu.Unlock()
+		cp.copying = copying{}
 	}()
-	return a.rejoinFiles(ctx, opt)
+	return cp.rejoinFiles(ctx, opt)
 }
 
 // A rejoining describes how and when the server was last made a standby. It is cleared when the
@@ -102,56 +88,57 @@ type rejoining struct {
 }
 
 // countRejoin counts a server that streams again.
-func (a *Agent) countRejoin() {
-	a.mu.Lock()
-	back := a.rejoining
-	a.rejoining = rejoining{}
-	a.mu.Unlock()
+func (cp *copier) countRejoin() {
+	cp.mu.Lock()
+	back := cp.rejoining
+	cp.rejoining = rejoining{}
+	cp.mu.Unlock()
 	if back.by != "" {
-		a.cfg.Metrics.Rejoined(back.by, a.clock()-back.began)
+		cp.cfg.Metrics.Rejoined(back.by, cp.clock()-back.began)
 	}
 }
 
 // planRejoin decides how the server becomes a standby of the primary.
-func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgctl.Rung) (pgctl.RejoinOptions, error) {
+func (cp *copier) planRejoin(ctx context.Context, as failover.Assignment, from pgctl.Rung) (pgctl.RejoinOptions, error) {
 	opt := pgctl.RejoinOptions{
-		Source: a.serverConninfo(as.Primary), Primary: a.standbyConninfo(as.Primary), From: from, DropOld: true, StartLimit: startLimit,
+		Source: cp.cfg.serverConninfo(as.Primary), Primary: cp.host.standbyConninfo(as.Primary), From: from, DropOld: true, StartLimit: startLimit,
 	}
-	if err := a.readHistory(ctx, as.Primary, &opt); err != nil {
+	if err := cp.readHistory(ctx, as.Primary, &opt); err != nil {
 		return opt, fmt.Errorf("agent: cannot read the timeline history of %s: %w", as.Primary.Name, err)
 	}
 	if opt.Target < as.Timeline {
 		return opt, fmt.Errorf("agent: %s is on timeline %s, but the cluster is on %s", as.Primary.Name, opt.Target, as.Timeline)
 	}
-	local, err := a.pg.LocalData(ctx)
+	local, err := cp.pg.LocalData(ctx)
 	if ctx.Err() != nil {
 		return opt, context.Cause(ctx)
 	}
 	if err != nil { // the end and the origin of the WAL are unknown: only a clone helps
-		a.log.WarnContext(ctx, "cannot read the state of the data directory: cloning it again", "error", err)
+		cp.log.WarnContext(ctx, "cannot read the state of the data directory: cloning it again", "error", err)
 		opt.From, opt.DropOld = pgctl.Reclone, false
-		return opt, a.promises.change(func(p *promise) { p.ForeignWAL = true })
+		return opt, cp.promises.change(func(p *promise) { p.ForeignWAL = true })
 	}
-	known := a.localData(local)
-	known.Differs, err = a.compareWAL(ctx, as.Primary, local, opt)
+	known := cp.localData(local)
+	known.Differs, err = cp.compareWAL(ctx, as.Primary, local, opt)
 	if err != nil {
 		return opt, fmt.Errorf("agent: cannot compare the WAL with that of %s: %w", as.Primary.Name, err)
 	}
-	if err := a.promises.change(func(p *promise) { p.ForeignWAL = known.Foreign }); err != nil {
+	if err := cp.promises.change(func(p *promise) { p.ForeignWAL = known.Foreign }); err != nil {
 		return opt, err
 	}
 	opt.DropOld = !known.Foreign && !known.Differs // data of another origin is kept, because WAL that exists only there cannot be saved separately
 	plan := failover.Rejoin(known, opt.History, opt.Target, opt.SystemID)
-	if plan != a.loggedPlan {
-		a.log.InfoContext(ctx, "chose how the server becomes a standby", "step", string(plan.Step), "reason", plan.Reason)
-		a.loggedPlan = plan
+	if plan != cp.loggedPlan {
+		cp.log.InfoContext(ctx, "chose how the server becomes a standby", "step", string(plan.Step), "reason", plan.Reason)
+		cp.loggedPlan = plan
 	}
-	if plan.Step != failover.RejoinStart && (known.Foreign || known.Differs || known.Position.Timeline >= opt.Target) {
-		a.relay.Forget() // the relay's buffer may contain WAL of the wrong timeline
+	otherHistory := known.Foreign || known.Differs || known.Position.Timeline >= opt.Target
+	if plan.Step != failover.RejoinStart && otherHistory {
+		cp.relay.Forget() // the relay's buffer may contain WAL of the wrong timeline
 	}
-	a.noteAhead("")
+	cp.host.noteAhead("")
 	if known.Ahead(opt.Target) {
-		a.noteAhead(plan.Reason)
+		cp.host.noteAhead(plan.Reason)
 	}
 	switch plan.Step {
 	case failover.RejoinStart:
@@ -160,14 +147,16 @@ func (a *Agent) planRejoin(ctx context.Context, as failover.Assignment, from pgc
 	case failover.RejoinClone:
 		opt.From = pgctl.Reclone
 	case failover.RejoinQuarantine:
-		order := a.promises.get()
-		if !order.CloneWanted || (!order.CloneForced && a.Picture().Ahead) || opt.Target == 0 || opt.SystemID == 0 {
+		order := cp.promises.get()
+		mayReplace := order.CloneWanted && (order.CloneForced || !cp.host.Picture().Ahead)
+		primaryKnown := opt.Target != 0 && opt.SystemID != 0
+		if !mayReplace || !primaryKnown {
 			return opt, errors.New("agent: the data directory is left alone: " + plan.Reason)
 		}
 		// An operator asked for a new clone. The old data exists nowhere else, so it is kept beside
 		// the new directory.
 		opt.From, opt.DropOld, opt.ReplaceForeign = pgctl.Reclone, false, true
-		a.noteAhead("")
+		cp.host.noteAhead("")
 	}
 	return opt, nil
 }
@@ -181,34 +170,35 @@ func slowerRung(a, b pgctl.Rung) pgctl.Rung {
 }
 
 // localData adds what the agent knows about the origin of the data.
-func (a *Agent) localData(d pgctl.LocalData) failover.LocalData {
+func (cp *copier) localData(d pgctl.LocalData) failover.LocalData {
 	local := failover.LocalData{
 		Empty: d.Empty, SystemID: d.SystemID, Position: d.Position, History: d.History, CleanShutdown: d.CleanShutdown, CanRewind: d.CanRewind,
-		Standby: a.isReplica(),
+		Standby: cp.cfg.isReplica(),
 	}
-	local.Foreign = a.isAstray(d.Position)
-	local.Forgotten = a.cfg.State != nil && a.cfg.State().Forgotten(a.promises.get().WALEpoch)
+	local.Foreign = cp.isAstray(d.Position)
+	local.Forgotten = cp.cfg.State != nil && cp.cfg.State().Forgotten(cp.promises.get().WALEpoch)
 	return local
 }
 
 // isAstray reports whether the data, whose WAL ends at p, came from a primary that never became
 // ready. The cluster may have used the number of that primary's timeline again.
-func (a *Agent) isAstray(p wal.Position) bool {
-	promised := a.promises.get()
-	return promised.ForeignWAL || (a.cfg.State != nil && a.cfg.State().Astray(promised.WALEpoch, p))
+func (cp *copier) isAstray(p wal.Position) bool {
+	promised := cp.promises.get()
+	return promised.ForeignWAL || (cp.cfg.State != nil && cp.cfg.State().Astray(promised.WALEpoch, p))
 }
 
 // unproven reports whether the last WAL was received in an older epoch that never became ready.
 // Only the next ready epoch shows whether the cluster has this WAL. The answer comes from the local
 // copy of the log. The result behind is true if this copy lacks entries that the leader had, as it
 // may after a start.
-func (a *Agent) unproven(as failover.Assignment) (unproven, behind bool) {
-	taken := a.promises.get().WALEpoch
-	if a.cfg.State == nil || taken >= as.Epoch {
+func (cp *copier) unproven(as failover.Assignment) (unproven, behind bool) {
+	taken := cp.promises.get().WALEpoch
+	if cp.cfg.State == nil || taken >= as.Epoch {
 		return false, false
 	}
-	s := a.cfg.State()
-	behind = s.Epoch < as.Epoch || (s.Epoch == as.Epoch && s.Phase != failover.PhaseReady && as.Phase == failover.PhaseReady)
+	s := cp.cfg.State()
+	missesReady := s.Phase != failover.PhaseReady && as.Phase == failover.PhaseReady
+	behind = s.Epoch < as.Epoch || (s.Epoch == as.Epoch && missesReady)
 	for _, t := range s.History {
 		if t.Epoch == taken {
 			return t.Timeline == 0, behind
@@ -221,10 +211,10 @@ func (a *Agent) unproven(as failover.Assignment) (unproven, behind bool) {
 
 // readHistory asks a primary for its system identifier, its timeline and the history of that
 // timeline, and stores them in opt.
-func (a *Agent) readHistory(ctx context.Context, m failover.Member, opt *pgctl.RejoinOptions) error {
+func (cp *copier) readHistory(ctx context.Context, m failover.Member, opt *pgctl.RejoinOptions) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, historyTimeout, fmt.Errorf("no answer within %v", historyTimeout))
 	defer cancel()
-	cfg, err := a.cfg.PeerConn(m, false)
+	cfg, err := cp.cfg.PeerConn(m, false)
 	if err != nil {
 		return err
 	}
@@ -255,3 +245,25 @@ func (a *Agent) readHistory(ctx context.Context, m failover.Member, opt *pgctl.R
 
 // historyTimeout is the time limit for the primary's answers.
 const historyTimeout = 5 * time.Second
+
+// compareWAL returns whether the stopped server's WAL differs from the primary's where both should be
+// the same: at its end, or at the fork if it ends after that.
+func (cp *copier) compareWAL(ctx context.Context, primary failover.Member, local pgctl.LocalData, opt pgctl.RejoinOptions) (bool, error) {
+	sameSystem := !local.Empty && !local.Broken && local.SystemID == opt.SystemID
+	if !sameSystem || !opt.History.Ancestor(local.Position.Timeline, opt.Target) {
+		return false, nil
+	}
+	at := local.Position
+	fork, _ := local.Fork(opt.Target, opt.History)
+	at.LSN = min(at.LSN, fork)
+	if at.LSN <= cp.files.began(at.Timeline) {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, historyTimeout, fmt.Errorf("no answer within %v", historyTimeout))
+	defer cancel()
+	cfg, err := cp.cfg.PeerConn(primary, false)
+	if err != nil {
+		return false, err
+	}
+	return cp.files.differsFrom(ctx, cfg, at)
+}

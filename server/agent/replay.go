@@ -49,19 +49,19 @@ func (k replayWaitKind) problem(f facts) (topology.Problem, bool) {
 }
 
 // readReplayWait asks a standby what its replay waits for. It returns "" if there is no answer.
-func (a *Agent) readReplayWait(ctx context.Context) (kind replayWaitKind) {
-	_ = a.probeConn.do(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, replayWaitSQL).Scan(&kind) }) // the probe notices a failure
+func (ck *checks) readReplayWait(ctx context.Context) (kind replayWaitKind) {
+	_ = ck.probeConn.do(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, replayWaitSQL).Scan(&kind) }) // the probe notices a failure
 	return kind
 }
 
 // endBlockers ends the transactions on a standby, except that of the session spared. PostgreSQL does
 // not tell which of them blocks the replay. A lower max_standby_streaming_delay would not help, because
 // the startup process does not reload its settings while it waits (WaitExceedsMaxStandbyDelay in standby.c).
-func (a *Agent) endBlockers(ctx context.Context, spared uint32) {
+func (ck *checks) endBlockers(ctx context.Context, spared uint32) {
 	var ended int
-	err := a.probeConn.do(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, endBlockersSQL, spared).Scan(&ended) })
+	err := ck.probeConn.do(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, endBlockersSQL, spared).Scan(&ended) })
 	if ended > 0 || err != nil {
-		a.log.WarnContext(ctx, "ending the transactions on the standby: one blocks the replay, and commits wait for it", "sessions", ended, "error", err)
+		ck.log.WarnContext(ctx, "ending the transactions on the standby: one blocks the replay, and commits wait for it", "sessions", ended, "error", err)
 	}
 }
 
@@ -84,8 +84,8 @@ func (a *Agent) unblockReplay(ctx context.Context) (stop func()) {
 		for wait.For(running, unblockInterval) == nil {
 			// A cancelled query would break the connection.
 			ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(running), a.cfg.HealthTimeout, errSilent)
-			if a.readReplayWait(ctx) == waitsForQuery {
-				a.endBlockers(ctx, own)
+			if a.checks.readReplayWait(ctx) == waitsForQuery {
+				a.checks.endBlockers(ctx, own)
 			}
 			cancel()
 		}
@@ -100,39 +100,38 @@ const neededAfter = 3
 // checkReplay records what the replay of a standby waits for, if it is delayed or receives no WAL. If commits
 // need the standby, it ends the transactions that block the replay. The parameter blocked counts the checks
 // that have found this.
-func (a *Agent) checkReplay(ctx context.Context, blocked *int) {
-	ctx, cancel := context.WithTimeoutCause(ctx, a.cfg.HealthTimeout, errSilent)
+func (ck *checks) checkReplay(ctx context.Context, blocked *int) {
+	ctx, cancel := context.WithTimeoutCause(ctx, ck.cfg.HealthTimeout, errSilent)
 	defer cancel()
-	a.mu.Lock()
-	idle, delayed := a.facts.Recovery && !a.facts.Receiver, a.facts.Recovery && a.facts.Delay != ""
-	a.mu.Unlock()
+	f := ck.host.current().facts
+	idle, delayed := f.Recovery && !f.Receiver, f.Recovery && f.Delay != ""
 	var kind replayWaitKind
 	if idle || delayed {
-		kind = a.readReplayWait(ctx)
+		kind = ck.readReplayWait(ctx)
 	}
-	a.mu.Lock()
-	a.condition.replay = kind
-	a.mu.Unlock()
-	if kind != waitsForQuery || delayed || !a.commitsNeedStandby() {
+	ck.mu.Lock()
+	ck.condition.replay = kind
+	ck.mu.Unlock()
+	if kind != waitsForQuery || delayed || !ck.cfg.commitsNeedStandby() {
 		*blocked = 0
 	} else if *blocked++; *blocked >= neededAfter {
-		a.endBlockers(ctx, 0)
+		ck.endBlockers(ctx, 0)
 	}
 }
 
 // commitsNeedStandby reports whether commits of a ready primary may wait for this node: it is in the
 // sync set, or the set has too few standbys without it.
-func (a *Agent) commitsNeedStandby() bool {
-	if a.cfg.State == nil {
+func (c Config) commitsNeedStandby() bool {
+	if c.State == nil {
 		return false
 	}
-	s := a.cfg.State()
-	if m, _ := s.Member(a.cfg.Name); s.Phase != failover.PhaseReady || s.Settings.Mode != failover.Semisync || !m.CanSync() {
+	s := c.State()
+	if m, _ := s.Member(c.Name); s.Phase != failover.PhaseReady || s.Settings.Mode != failover.Semisync || !m.CanSync() {
 		return false
 	}
 	others := len(s.SyncSet.Members)
 	if s.SyncSet.Has(s.Primary) {
 		others--
 	}
-	return s.SyncSet.Has(a.cfg.Name) || others < s.Settings.MinReplicas
+	return s.SyncSet.Has(c.Name) || others < s.Settings.MinReplicas
 }

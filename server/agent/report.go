@@ -22,7 +22,7 @@ func (a *Agent) Report() failover.Report {
 	r, f := a.makeReport(true)
 	a.addEvidence(&r, f)
 	if r.Streaming {
-		a.countRejoin()
+		a.copier.countRejoin()
 	}
 	return r
 }
@@ -32,38 +32,41 @@ func (a *Agent) Report() failover.Report {
 // again.
 func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	status, gated := a.relay.Status(), a.gate.state()
-	promised, reign, runs := a.promises.get(), a.gate.primaryEpoch(), a.pg.Running()
+	promised, primaryEpoch, runs := a.promises.get(), a.gate.primaryEpoch(), a.pg.Running()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	f := a.facts
+	leadsNewest := primaryEpoch != 0 && primaryEpoch >= promised.newest()
+	answers := runs && a.process.known
 	r := failover.Report{
 		Node: a.cfg.Name, Run: a.run, Epoch: max(promised.newest(), a.assignment.Epoch), Term: a.assignment.Term, Number: a.assignment.Number,
 		Postgres: a.state, Reason: a.reason, SystemID: f.SystemID, Primary: f.SystemID != 0 && !f.Recovery, Timeline: f.Timeline,
 		LSN: f.LSN, ReplayLSN: f.Replay, StartedAt: f.StartedAt, Reign: promised.WALEpoch,
-		GivesBack: a.declinesLease, WantsLease: reign != 0 && reign >= promised.newest() && !a.declinesLease && runs && a.process.known, Gate: gated,
+		GivesBack: a.declinesLease, WantsLease: leadsNewest && answers && !a.declinesLease, Gate: gated,
 	}
 	r.Archive = a.archive.State()
-	r.Cascades, r.Via = !a.cfg.NoCascade, a.via(status)
+	r.Cascades, r.Via = !a.cfg.NoCascade, a.source.via(status)
 	switch {
 	case !f.Recovery:
 		a.addPrimary(&r, status)
 	default:
 		a.addStandby(&r, status)
 	}
-	if other := a.otherCluster(f.SystemID); other != "" && r.Postgres == failover.ServerUp {
+	if other := a.cfg.otherCluster(f.SystemID); other != "" && r.Postgres == failover.ServerUp {
 		r.Postgres, r.Reason = failover.ServerDiverged, other // the server must get no reads of this cluster
 	}
 	r.GateError = a.process.gateCheck.problem
 	if r.GateError != "" && r.Reason == "" {
 		r.Reason = r.GateError
 	}
+	checked := a.checks.latest()
 	if r.Reason == "" && r.Postgres == failover.ServerUp {
-		r.Reason = a.configError
+		r.Reason = checked.config.errors
 	}
 	a.addStandingLocked(&r)
-	r.Reason = a.clones.addTo(r.Reason, r.Postgres, a.clock())
+	r.Reason = a.copier.status.addTo(r.Reason, r.Postgres, a.clock())
 	a.upgrade.addTo(&r, a.assignment.Upgrade)
-	a.addConditionLocked(&r)
+	checked.addTo(&r, a.currentLocked(), a.cfg.delay(f), a.parameters.Problems())
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)
 	}
@@ -76,7 +79,7 @@ func (a *Agent) addPrimary(r *failover.Report, status relay.Status) {
 		return
 	}
 	r.LSN = max(r.LSN, status.Head)
-	r.ReplayLSN, r.BoundSlots = r.LSN, a.boundSlots
+	r.ReplayLSN, r.BoundSlots = r.LSN, a.slots.boundSlots()
 	r.Confirmed, r.Lags = map[string]wal.LSN{}, map[string]time.Duration{}
 	for _, s := range status.Subscribers {
 		if s.Name == gateName || s.Timeline != status.Timeline {
@@ -97,23 +100,25 @@ func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
 	if r.Paused && r.Reason == "" {
 		r.Reason = "replay is paused"
 	}
-	r.ApplyDelay = a.delayLocked()
-	follows := failover.Epoch(a.source.epoch.Load())
+	r.ApplyDelay = a.cfg.delay(a.facts)
+	follows := a.source.setIn()
 	r.Source = status.Source
 	for _, s := range status.Subscribers {
-		if s.Name == a.cfg.Name && s.Via == "" && s.Timeline != 0 && s.Timeline == r.Timeline {
+		local := s.Name == a.cfg.Name && s.Via == ""
+		if local && s.Timeline != 0 && s.Timeline == r.Timeline {
 			r.LSN, r.ReplayLSN = max(r.LSN, s.Confirmed.Flush), max(r.ReplayLSN, s.Confirmed.Apply)
 			r.Streaming = status.Connected && r.Postgres == failover.ServerUp && follows == r.Epoch
 		}
 	}
-	if at, _ := a.stranded(); at != 0 && !r.Streaming && r.Reason == "" {
+	if at, _ := a.copier.stranded(); at != 0 && !r.Streaming && r.Reason == "" {
 		r.Reason = fmt.Sprintf("it needs WAL from %s on, which was removed at %s", at, cmp.Or(a.assignment.Primary.Name, "the primary"))
 	}
-	if !r.Streaming && a.facts.Receiver && r.Postgres == failover.ServerUp && a.upstream.otherSince != 0 && follows == r.Epoch {
+	bypassesRelay := a.facts.Receiver && a.upstream.otherSince != 0
+	if !r.Streaming && bypassesRelay && r.Postgres == failover.ServerUp && follows == r.Epoch {
 		r.Streaming = true // directly from the primary
 		r.Source = a.facts.Host
 	}
-	if !r.Streaming && a.needsStandInLocked(a.process.startedAt) {
+	if !r.Streaming && a.currentLocked().needsStandIn(a.process.startedAt) {
 		r.Reason = cmp.Or(r.Reason, a.process.standIn.err)
 	}
 }
@@ -164,9 +169,7 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 		return
 	}
 	a.checkMarks(as.Marks)
-	if a.upgrade.due(as.Upgrade) {
-		notify(a.upgrade.wake)
-	}
+	a.upgrade.noteAssignment(as.Upgrade)
 	mine := as.Primary.Name == a.cfg.Name && (as.Phase == failover.PhaseElected || as.Phase == failover.PhaseReady)
 	switch {
 	case mine:
@@ -178,7 +181,8 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 		a.gate.setEpoch(0)
 	}
 	a.gate.closeBefore(as.Epoch)
-	if mine && as.Lease > 0 && sent > 0 && as.Run == a.run {
+	answersOwnReport := sent > 0 && as.Run == a.run
+	if mine && as.Lease > 0 && answersOwnReport {
 		a.mu.Lock()
 		made, asked := a.requests.sent(as.Seq)
 		asked = asked && a.standing.mayLead(as)
@@ -216,8 +220,8 @@ func (a *Agent) accept(as failover.Assignment) bool {
 		notify(a.ordersChanged)
 	}
 	a.assignment, a.assigned = as, true
-	a.fence.noteAssignment(as, a.cfg.Name, a.clock())
-	a.copying.noteAssignment(as)
+	a.stepDown.noteAssignment(as, a.cfg.Name, a.clock())
+	a.copier.noteAssignment(as)
 	return true
 }
 

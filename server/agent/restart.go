@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,7 +11,6 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/companion/pglog"
-	"github.com/heliosdb/helios/internal/wait"
 )
 
 // readNextStart reads what a restart would change.
@@ -46,10 +44,10 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 	if err := a.readNextStart(ctx); err != nil {
 		return fmt.Errorf("its settings cannot be read: %w", err)
 	}
-	if err := a.checkRestart(ctx); err != nil {
+	if err := a.checks.checkRestart(ctx); err != nil {
 		return err
 	}
-	return a.checkReturn(ctx)
+	return a.checks.checkReturn(ctx)
 }
 
 // RestartReplica stops the standby whose postmaster started at startedAt. The next step starts it
@@ -74,9 +72,9 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 	}
 	a.log.InfoContext(ctx, "restarting the replica, as an operator has ordered")
 	// A stop that has begun is finished: the server accepts no sessions any more.
-	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), a.stopLimit(), errStopTooSlow)
+	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), a.cfg.stopLimit(), errStopTooSlow)
 	defer cancel()
-	if err := a.drainReplica(ctx); err != nil {
+	if err := a.drainer.drainReplica(ctx); err != nil {
 		a.log.DebugContext(ctx, "the replica was not drained", "error", err)
 	}
 	if a.pg.Stop(ctx, pgctl.Fast) != nil { // a promotion may wait for the lock
@@ -98,33 +96,4 @@ func (a *Agent) isStandbyOf(startedAt time.Time) (bool, error) {
 		return false, errors.New("the primary has changed")
 	}
 	return true, nil
-}
-
-// endIdleSQL ends the other sessions that are in no transaction, and counts all other sessions.
-const endIdleSQL = `SELECT count(CASE WHEN state = 'idle' THEN pg_terminate_backend(pid) ELSE true END)
-  FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()`
-
-// drainReplica gives the transactions on a standby up to lateLimit to finish. It begins a smart
-// shutdown, which admits no new session, and ends each session between two transactions. Drivers
-// repeat a single statement on another node, but cannot move a transaction.
-func (a *Agent) drainReplica(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, lateLimit, errors.New("transactions are still open"))
-	defer cancel()
-	conn, err := a.pg.ConnectSafely(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close(ctx) //nolint:errcheck // the server is stopping
-	pid := a.pg.PID()
-	if pid == 0 {
-		return nil
-	}
-	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
-		return err
-	}
-	return wait.Until(ctx, drainPoll, func() (bool, error) {
-		var left int
-		err := conn.QueryRow(ctx, endIdleSQL).Scan(&left)
-		return left == 0, err
-	})
 }

@@ -40,7 +40,7 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 	if err := a.readPosition(ctx, &answer.Sealed); err != nil {
 		answer.Sealed.Err = err.Error()
 	}
-	if err := a.checkCaughtUp(answer.Sealed.Position); err != nil {
+	if err := a.promises.checkCaughtUp(answer.Sealed.Position); err != nil {
 		answer.Sealed.Position, answer.Sealed.ReplayLSN, answer.Sealed.Err = wal.Position{}, 0, err.Error()
 	}
 	answer.Sealed.Began = a.files.began(answer.Sealed.Position.Timeline)
@@ -52,8 +52,8 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 
 // promiseEpoch closes all epochs before the given one. It fails if the node knows a newer epoch.
 func (a *Agent) promiseEpoch(epoch failover.Epoch) error {
-	a.source.mu.Lock()
-	defer a.source.mu.Unlock()
+	a.source.hold()
+	defer a.source.release()
 	newest := a.promises.get().newest()
 	if epoch < newest {
 		return fmt.Errorf("agent: epoch %d is already known, and %d is older", newest, epoch)
@@ -69,7 +69,7 @@ func (a *Agent) promiseEpoch(epoch failover.Epoch) error {
 	if sealed == epoch { // WAL that was received since then is of this epoch
 		return nil
 	}
-	return a.setRouteLocked(route{})
+	return a.source.setRouteLocked(route{})
 }
 
 // readPosition reads the server's WAL position. A node without a position does not count in an
@@ -91,7 +91,7 @@ func (a *Agent) readPosition(ctx context.Context, s *failover.Sealed) error {
 		}
 		return a.awaitFlush(ctx, conn, &f, sealWait)
 	})
-	if other := a.otherCluster(f.SystemID); other != "" {
+	if other := a.cfg.otherCluster(f.SystemID); other != "" {
 		return errors.New(other)
 	}
 	s.Position, s.ReplayLSN = f.position(), f.Replay
@@ -157,7 +157,8 @@ func (a *Agent) awaitFlush(ctx context.Context, conn *pgx.Conn, f *facts, most t
 	defer tick.Stop()
 	by := a.clock() + most
 	head := a.relay.Replicator().Position()
-	for head.Timeline == f.Timeline && f.LSN < head.LSN && a.streamsHere() && a.clock() < by {
+	behind := func() bool { return head.Timeline == f.Timeline && f.LSN < head.LSN }
+	for behind() && a.streamsHere() && a.clock() < by {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -197,7 +198,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 	a.mu.Lock()
 	end, system := a.process.salvaged, a.facts.SystemID
 	a.mu.Unlock()
-	if other := a.otherCluster(system); other != "" {
+	if other := a.cfg.otherCluster(system); other != "" {
 		return errors.New(other)
 	}
 	if end == (wal.Position{}) || end.Compare(a.relay.Replicator().Position()) < 0 {
@@ -207,7 +208,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 		}
 	}
 	s.Position, s.ReplayLSN = end, wal.LSN(0)
-	if !a.isReplica() {
+	if !a.cfg.isReplica() {
 		return nil
 	}
 	if delayed, _ := a.pg.StartsDelayed(ctx); delayed { // with an error in its configuration, the server will not start
@@ -239,7 +240,8 @@ func (a *Agent) forgetOldPrimary(ctx context.Context) {
 		v := a.view()
 		// Meanwhile there may be a new primary to follow, or this node may be the primary.
 		followed := v.assignment.Epoch >= v.promise.Sealed && v.assignment.Phase != failover.PhaseFenced
-		if !v.running || !v.standby || followed || v.promise.PrimaryEpoch >= v.promise.Sealed {
+		runsAsStandby, elected := v.running && v.standby, v.promise.PrimaryEpoch >= v.promise.Sealed
+		if !runsAsStandby || followed || elected {
 			return
 		}
 		if err := a.setPrimaryConninfo(ctx, a.standbyConninfo(failover.Member{})); err != nil {

@@ -36,27 +36,28 @@ func admissionOf(err error) (admission, bool) {
 }
 
 // openSession opens a superuser's session, and records whether the server accepts it.
-func (a *Agent) openSession(ctx context.Context) (*pgx.Conn, error) {
-	began := a.clock()
-	conn, err := a.pg.ConnectSafely(ctx)
+func (ck *checks) openSession(ctx context.Context) (*pgx.Conn, error) {
+	began := ck.clock()
+	conn, err := ck.pg.ConnectSafely(ctx)
 	if result, ok := admissionOf(err); ok {
 		result.began = began
-		a.noteAdmission(result)
+		ck.noteAdmission(result)
 	}
 	return conn, err
 }
 
 // noteAdmission records the result of an attempt, unless that of a later one is known.
-func (a *Agent) noteAdmission(result admission) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	was := a.condition.admission
-	if result.began < max(was.began, a.process.startedAt) {
-		return
+func (ck *checks) noteAdmission(result admission) {
+	ck.mu.Lock()
+	was := ck.condition.admission
+	newest := result.began >= max(was.began, ck.startedAt)
+	if newest {
+		ck.condition.admission = result
 	}
-	a.condition.admission = result
-	if a.process.known && (result.refusal != was.refusal || result.denial != was.denial) {
-		a.notifyLeaderLocked()
+	ck.mu.Unlock()
+	differs := result.refusal != was.refusal || result.denial != was.denial
+	if newest && differs && ck.host.current().process.known {
+		ck.host.notifyLeader()
 	}
 }
 
@@ -69,28 +70,27 @@ const sessionInterval = 5 * time.Second
 const sessionPatience = 5
 
 // watchSessions tests periodically whether the server accepts a new session.
-func (a *Agent) watchSessions(ctx context.Context) {
+func (ck *checks) watchSessions(ctx context.Context) {
 	for wait.For(ctx, wait.Next(checkupInterval)) == nil {
-		a.mu.Lock()
-		last, known := a.condition.admission, a.process.known
-		a.mu.Unlock()
-		if known && (last.refusal != "" || last.denial != "" || a.clock()-last.began >= sessionInterval) {
-			a.testSession(ctx)
+		known, last := ck.host.current().process.known, ck.latest().admission
+		failed := last.refusal != "" || last.denial != ""
+		if known && (failed || ck.clock()-last.began >= sessionInterval) {
+			ck.testSession(ctx)
 		}
 	}
 }
 
-func (a *Agent) testSession(parent context.Context) {
-	limit, began := sessionPatience*a.cfg.HealthTimeout, a.clock()
+func (ck *checks) testSession(parent context.Context) {
+	limit, began := sessionPatience*ck.cfg.HealthTimeout, ck.clock()
 	ctx, cancel := context.WithTimeoutCause(parent, limit, errSilent)
 	defer cancel()
-	conn, err := a.openSession(ctx)
+	conn, err := ck.openSession(ctx)
 	switch {
 	case err == nil:
-		a.measureActivity(ctx, conn)
+		ck.measureActivity(ctx, conn)
 		conn.Close(ctx) //nolint:errcheck // it was only queried
 	case !showsLife(err) && parent.Err() == nil:
-		a.noteAdmission(admission{began: began, refusal: "no answer within " + limit.String()})
+		ck.noteAdmission(admission{began: began, refusal: "no answer within " + limit.String()})
 	}
 }
 
@@ -103,10 +103,10 @@ func (a *Agent) leaveStoppingServer() {
 	}
 }
 
-// refusalLocked returns why the server refuses every new session; "" if it does not.
-func (a *Agent) refusalLocked() string {
-	if why := a.condition.admission.refusal; why != "" {
-		return "PostgreSQL accepts no new sessions: " + why
+// problem returns why the server refuses every new session; "" if it does not.
+func (m admission) problem() string {
+	if m.refusal != "" {
+		return "PostgreSQL accepts no new sessions: " + m.refusal
 	}
 	return ""
 }

@@ -30,17 +30,16 @@ func (s *stallDetector) update(head, flushed wal.LSN, now time.Duration) bool {
 }
 
 // checkStall records whether commits of the primary wait for lack of standbys.
-func (a *Agent) checkStall(s *stallDetector) {
+func (ck *checks) checkStall(s *stallDetector) {
 	why := ""
-	if set, standbys := a.gate.state().Set, a.relay.Replicator(); set.K <= 0 || a.gate.primaryEpoch() == 0 {
+	if set, standbys := ck.gate.state().Set, ck.relay.Replicator(); set.K <= 0 || ck.gate.primaryEpoch() == 0 {
 		*s = stallDetector{}
-	} else if s.update(standbys.Position().LSN, standbys.Quorum(set.K, set.Members).Flush, a.clock()) {
+	} else if s.update(standbys.Position().LSN, standbys.Quorum(set.K, set.Members).Flush, ck.clock()) {
 		why = fmt.Sprintf("commits wait for %d of the standbys (%s), but too few of them receive WAL", set.K, strings.Join(set.Members, ", "))
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.condition.stalled != why {
-		a.condition.stalled = why
-		a.notifyLeaderLocked()
-	}
+	ck.change(func(c *condition) bool {
+		news := c.stalled != why
+		c.stalled = why
+		return news
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -30,7 +29,7 @@ func (a *Agent) checkMarks(marks []failover.Mark) string {
 	own, system := a.facts.Timeline, a.facts.SystemID
 	a.mu.Unlock()
 	lacks := ""
-	if a.otherCluster(system) == "" { // otherwise the system identifier tells the leader more
+	if a.cfg.otherCluster(system) == "" { // otherwise the system identifier tells the leader more
 		lacks = a.files.lacks(marks, own)
 	}
 	if lacks != "" {
@@ -45,7 +44,7 @@ func (a *Agent) checkMarks(marks []failover.Mark) string {
 	return lacks
 }
 
-// errLacks marks the error of a promotion that was refused because the server lacks a mark.
+// errLacks is part of the error of a promotion that was refused because the server lacks a mark.
 var errLacks = errors.New("agent: the server may not be the primary")
 
 // requireMarks returns an error unless the server's WAL contains the marks.
@@ -76,34 +75,13 @@ func (a *Agent) addStandingLocked(r *failover.Report) {
 	s := a.standing
 	r.Reading, r.Lacks, r.Ahead = !s.read, s.lacks, s.ahead != ""
 	switch cluster := a.assignment.Major; {
-	case cluster != 0 && a.otherCluster(r.SystemID) != "" && a.files.major() > cluster:
+	case cluster != 0 && a.cfg.otherCluster(r.SystemID) != "" && a.files.major() > cluster:
 		r.Ahead, r.Reason = true, failover.Upgraded(cluster, a.files.major())
 	case r.Ahead:
 		r.Reason = s.ahead
 	case s.lacks != "":
 		r.Reason, r.GivesBack, r.WantsLease = s.lacks, true, false
 	}
-}
-
-// compareWAL returns whether the stopped server's WAL differs from the primary's where both should be
-// the same: at its end, or at the fork if it ends after that.
-func (a *Agent) compareWAL(ctx context.Context, primary failover.Member, local pgctl.LocalData, opt pgctl.RejoinOptions) (bool, error) {
-	if local.Empty || local.Broken || local.SystemID != opt.SystemID || !opt.History.Ancestor(local.Position.Timeline, opt.Target) {
-		return false, nil
-	}
-	at := local.Position
-	fork, _ := local.Fork(opt.Target, opt.History)
-	at.LSN = min(at.LSN, fork)
-	if at.LSN <= a.files.began(at.Timeline) {
-		return false, nil
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, historyTimeout, fmt.Errorf("no answer within %v", historyTimeout))
-	defer cancel()
-	cfg, err := a.cfg.PeerConn(primary, false)
-	if err != nil {
-		return false, err
-	}
-	return a.files.differsFrom(ctx, cfg, at)
 }
 
 // noteAhead records why the data must not be replaced; "" if it may be.

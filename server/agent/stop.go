@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
@@ -22,7 +20,7 @@ const prepareLimit = time.Second
 // the server answers, and that nothing speaks against it as the primary.
 func (a *Agent) Prepare(ctx context.Context) error {
 	if a.gate.primaryEpoch() != 0 {
-		if err := errors.Join(a.checkRestart(ctx), a.checkReturn(ctx)); err != nil {
+		if err := errors.Join(a.checks.checkRestart(ctx), a.checks.checkReturn(ctx)); err != nil {
 			return err
 		}
 		return a.checkpoint(ctx)
@@ -36,18 +34,6 @@ func (a *Agent) Prepare(ctx context.Context) error {
 	return a.checkTakeover(ctx)
 }
 
-// checkRestart returns an error if errors in PostgreSQL's configuration files would prevent the
-// next start, as a standby.
-func (a *Agent) checkRestart(ctx context.Context) error {
-	a.readConfigErrors(ctx)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.configError != "" {
-		return errors.New(a.configError)
-	}
-	return nil
-}
-
 // stopBudget is how long a stop may take if no stop_budget is known.
 const stopBudget = 5 * time.Second
 
@@ -57,7 +43,7 @@ const stopBudget = 5 * time.Second
 // server may need a little longer to end.
 func (a *Agent) Stop(ctx context.Context, epoch failover.Epoch) failover.Stopped {
 	done := failover.Stopped{Epoch: epoch}
-	limited, cancel := context.WithTimeoutCause(ctx, a.stopLimit(), errStopTooSlow)
+	limited, cancel := context.WithTimeoutCause(ctx, a.cfg.stopLimit(), errStopTooSlow)
 	defer cancel()
 	at, err := a.stop(limited, epoch)
 	if err != nil {
@@ -72,10 +58,10 @@ var errStopTooSlow = errors.New("it took too long, so PostgreSQL was stopped imm
 
 // stopLimit returns how long a stop may take. It is less than stop_budget: when stop_budget has
 // passed, the leader elects the same primary again, and the server must have ended before.
-func (a *Agent) stopLimit() time.Duration {
+func (c Config) stopLimit() time.Duration {
 	budget := stopBudget
-	if a.cfg.State != nil {
-		budget = cmp.Or(a.cfg.State().Settings.StopBudget, budget)
+	if c.State != nil {
+		budget = cmp.Or(c.State().Settings.StopBudget, budget)
 	}
 	return budget * 4 / 5
 }
@@ -117,10 +103,10 @@ func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch) (wal.Posi
 	if !a.pg.Running() { // an earlier call has stopped it
 		return a.pg.FastStop(ctx)
 	}
-	a.drain(ctx)
+	a.drainer.drain(ctx)
 	drained := a.clock()
-	walsenders := a.otherWalsenders(ctx)
-	a.endReaders(ctx) //nolint:errcheck // the server may be stopping already
+	walsenders := a.drainer.otherWalsenders(ctx)
+	a.drainer.endReaders(ctx) //nolint:errcheck // the server may be stopping already
 	at, err := a.pg.StopWriting(ctx, walsenders)
 	if err != nil {
 		return at, err
@@ -145,22 +131,6 @@ func (a *Agent) noteStopped() {
 	a.notifyLeaderLocked()
 }
 
-// otherWalsenders returns the process IDs of all walsenders except the one that serves this agent's
-// relay.
-func (a *Agent) otherWalsenders(ctx context.Context) (pids []int) {
-	err := a.probeConn.do(ctx, func(conn *pgx.Conn) error {
-		rows, err := conn.Query(ctx, "SELECT pid FROM pg_stat_replication WHERE application_name <> $1 OR client_addr IS NOT NULL", gateName)
-		if err == nil {
-			pids, err = pgx.CollectRows(rows, pgx.RowTo[int])
-		}
-		return err
-	})
-	if err != nil {
-		return nil // the server may be stopping already
-	}
-	return pids
-}
-
 // endGrace is how long a server that has written its last record may wait for its archiver, and for
 // clients that receive WAL.
 const endGrace = 500 * time.Millisecond
@@ -177,7 +147,7 @@ func (a *Agent) finishStop(ctx context.Context) {
 	if !a.awaitEnd(ctx, endGrace) {
 		a.endStopped(ctx)
 	}
-	a.leaveArchive(ctx)
+	a.handover.leaveArchive(ctx)
 	a.lease.GiveBack(a.clock())
 }
 
@@ -206,49 +176,6 @@ func (a *Agent) endStopped(ctx context.Context) {
 		if err := a.pg.HardStop(ctx, time.Second); err != nil {
 			a.log.WarnContext(ctx, "could not end PostgreSQL after a switchover", "error", err)
 		}
-	}
-}
-
-// leaveArchive makes sure that the WAL which the stopped server has not archived gets archived.
-func (a *Agent) leaveArchive(ctx context.Context) {
-	if ctx.Err() != nil || !a.pg.HasUnarchived() || a.successorArchives() {
-		return
-	}
-	ended := make(chan struct{})
-	a.mu.Lock()
-	a.archiving = ended
-	a.mu.Unlock()
-	a.inBackground(ctx, func(ctx context.Context) {
-		defer close(ended)
-		a.finishArchiving(ctx)
-	})
-}
-
-// finishArchiving archives the WAL that the server had not archived when it ended.
-func (a *Agent) finishArchiving(ctx context.Context) {
-	if err := a.pg.FinishArchiving(ctx); err != nil {
-		a.log.WarnContext(ctx, "WAL of the old primary is missing in the archive", "error", err)
-	}
-}
-
-// archiveLimit is how long a server waits for finishArchiving() before it is rewound or cloned.
-const archiveLimit = 20 * time.Second
-
-// awaitArchiving returns when finishArchiving() has ended, or after archiveLimit. Call it before a
-// rewind or a clone, because these remove WAL that is not archived yet.
-func (a *Agent) awaitArchiving(ctx context.Context) {
-	a.mu.Lock()
-	ended := a.archiving
-	a.mu.Unlock()
-	if ended == nil {
-		return
-	}
-	limit := time.NewTimer(archiveLimit)
-	defer limit.Stop()
-	select {
-	case <-ended:
-	case <-limit.C:
-	case <-ctx.Done():
 	}
 }
 
@@ -284,4 +211,16 @@ func (a *Agent) delivered(at wal.LSN) bool {
 		}
 	}
 	return true
+}
+
+// checkTakeover returns an error if a standby must not take over in a switchover.
+func (a *Agent) checkTakeover(ctx context.Context) error {
+	if err := a.readServer(ctx); err != nil {
+		return err
+	}
+	a.checks.readConfigErrors(ctx)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.checks.latest()
+	return errorOf(cmp.Or(c.admission.problem(), c.unfit(a.cfg.delay(a.facts))))
 }

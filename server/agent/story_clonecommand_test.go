@@ -18,7 +18,7 @@ func TestACopyFromABackupThatIsBehind(t *testing.T) {
 	backup := filepath.Join(filepath.Dir(n1.cfg.DataDir), "backup")
 	run := func(script string) {
 		t.Helper()
-		cmd, err := pgctl.Command(t.Context(), "/", "sh", "-ec", script, "sh", backup, n1.serverConninfo(n1.cfg.Self), n1.cfg.DataDir, n1.pg.Binaries().Dir)
+		cmd, err := pgctl.Command(t.Context(), "/", "sh", "-ec", script, "sh", backup, n1.cfg.serverConninfo(n1.cfg.Self), n1.cfg.DataDir, n1.pg.Binaries().Dir)
 		must.OK(t, err)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)
@@ -54,7 +54,7 @@ func TestACopyFromABackupThatIsBehind(t *testing.T) {
 	// The node gives up on the backup, and copies the primary, once.
 	reinit(time.Second)
 	await(t, "n2 has copied the primary", func() bool { return n2.promises.get().CatchUp.LSN == 0 })
-	if at, _ := n2.stranded(); at != 0 {
+	if at, _ := n2.copier.stranded(); at != 0 {
 		t.Errorf("the new data counts as stranded at %s, and would be cloned again", at)
 	}
 	m.wantRows(n1, 3)

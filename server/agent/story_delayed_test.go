@@ -11,7 +11,7 @@ import (
 // A delayed standby starts no walreceiver while its replay waits, so its companion receives the WAL.
 func TestLogicalSubscribersDoNotWaitForTheStandInOfADelayedStandby(t *testing.T) {
 	m, n1, n2 := foundTwo(t, async)
-	k := &slotKeeper{a: n1.Agent}
+	k := n1.slots
 	await(t, "subscribers wait for n2", func() bool { return k.flushed()["n2"] != 0 })
 	n2.halt()
 	n2.cfg.ApplyDelay = time.Hour

@@ -30,7 +30,7 @@ func TestANodeWithoutDataGivesUpTheRelayOfARetiredSystem(t *testing.T) {
 		{failover.Upgrade{Stage: failover.UpgradeRolledBack, OldSystemID: 7, NewSystemID: relayed}, ErrDataExchanged},
 		{failover.Upgrade{Stage: failover.UpgradeRolledBack, OldSystemID: relayed}, nil},
 	} {
-		if err := n2.doUpgradePart(ctx, tt.upgrade); !errors.Is(err, tt.want) {
+		if err := n2.upgrade.doUpgradePart(ctx, tt.upgrade); !errors.Is(err, tt.want) {
 			t.Errorf("doUpgradePart(%+v) = %v, want %v", tt.upgrade, err, tt.want)
 		}
 	}

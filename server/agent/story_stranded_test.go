@@ -40,7 +40,7 @@ func TestALateRequestOfReplacedDataCausesNoSecondClone(t *testing.T) {
 	await(t, "the clone has ended", func() bool { return n2.pg.Running() })
 	pgtest.OK(t, n2.lockServer(ctx))
 	defer n2.unlockServer()
-	if at, long := n2.stranded(); at != 0 {
+	if at, long := n2.copier.stranded(); at != 0 {
 		t.Errorf("the new data counts as stranded at %s for %v, and would be cloned again", at, long)
 	}
 }

@@ -57,8 +57,8 @@ func TestARollbackForgetsTheGoalOfAClone(t *testing.T) {
 	pgtest.OK(t, err)
 	u := failover.Upgrade{Stage: failover.UpgradeRolledBack, Epoch: 2, OldSystemID: n.Picture().SystemID, NewSystemID: 7}
 	pgtest.OK(t, a.pg.SetAside(ctx))
-	pgtest.OK(t, a.setCatchUp(wal.Position{Timeline: 1, LSN: 1 << 40}))
-	if err := a.rollBack(ctx, u); !errors.Is(err, ErrDataExchanged) {
+	pgtest.OK(t, a.promises.setCatchUp(wal.Position{Timeline: 1, LSN: 1 << 40}))
+	if err := a.upgrade.rollBack(ctx, u); !errors.Is(err, ErrDataExchanged) {
 		t.Fatalf("rollBack = %v, want %v", err, ErrDataExchanged)
 	}
 	if s := a.Seal(ctx, 2).Sealed; s.Position.LSN == 0 {

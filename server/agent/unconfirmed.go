@@ -31,20 +31,20 @@ const (
 // endReaders prepares a fast shutdown while commits wait for the gate. The shutdown ends the sessions one
 // after the other, so that the later ones could see these commits. endReaders begins a smart shutdown,
 // which admits no new session, and ends all sessions that do not wait for the gate.
-func (a *Agent) endReaders(ctx context.Context) error {
-	return a.probeConn.do(ctx, func(conn *pgx.Conn) error {
+func (d *drainer) endReaders(ctx context.Context) error {
+	return d.probeConn.do(ctx, func(conn *pgx.Conn) error {
 		var waits bool
 		if err := conn.QueryRow(ctx, anyWaitsSQL).Scan(&waits); err != nil || !waits {
 			return err
 		}
-		pid := a.pg.PID()
+		pid := d.pg.PID()
 		if pid == 0 {
 			return nil
 		}
 		if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 			return err
 		}
-		err := wait.Until(ctx, time.Millisecond, func() (bool, error) { return a.pg.Status() != "ready", nil })
+		err := wait.Until(ctx, time.Millisecond, func() (bool, error) { return d.pg.Status() != "ready", nil })
 		if err == nil {
 			_, err = conn.Exec(ctx, endReadersSQL)
 		}
@@ -105,72 +105,68 @@ func isUnconfirmedPrimary(ctx context.Context, client *replication.Client) bool 
 }
 
 // startSettings returns the settings for a start of the server.
-func (a *Agent) startSettings() map[string]string {
-	a.mu.Lock()
-	end := a.process.salvaged.LSN
-	a.mu.Unlock()
-	a.recovered = 0
-	return a.markedSettings(!a.isReplica() && a.syncSet().K > 0 && (end == 0 || !a.isConfirmed(end)))
+func (k *settingsKeeper) startSettings() map[string]string {
+	end := k.host.current().process.salvaged.LSN
+	k.recovered = 0
+	waitsForStandbys := !k.cfg.isReplica() && k.syncSet().K > 0
+	return k.allSettings(waitsForStandbys && (end == 0 || !k.isConfirmed(end)))
 }
 
 // runningSettings returns the settings for the running server.
-func (a *Agent) runningSettings() map[string]string {
-	a.mu.Lock()
-	known, f := a.process.known, a.facts
-	a.mu.Unlock()
-	marked := a.isMarked()
-	if marked && known {
-		a.recovered = cmp.Or(a.recovered, f.LSN)
-		marked = !f.Recovery && !a.isConfirmed(a.recovered)
+func (k *settingsKeeper) runningSettings() map[string]string {
+	node := k.host.current()
+	known, f := node.process.known, node.facts
+	unconfirmed := k.isUnconfirmed()
+	if unconfirmed && known {
+		k.recovered = cmp.Or(k.recovered, f.LSN)
+		unconfirmed = !f.Recovery && !k.isConfirmed(k.recovered)
 	}
-	return a.markedSettings(marked)
+	return k.allSettings(unconfirmed)
 }
 
-// markedSettings returns the settings of all servers, with unconfirmedSetting if it is needed.
-func (a *Agent) markedSettings(unconfirmed bool) map[string]string {
-	settings := a.cfg.settings()
+// allSettings returns the settings of all servers, with unconfirmedSetting if it is needed.
+func (k *settingsKeeper) allSettings(unconfirmed bool) map[string]string {
+	settings := k.cfg.settings()
 	switch {
 	case unconfirmed:
 		settings[unconfirmedSetting], settings[readOnlySetting] = "on", "on"
-	case a.isMarked():
+	case k.isUnconfirmed():
 		settings[unconfirmedSetting] = "off"
 	}
 	return settings
 }
 
-// isMarked reports whether unconfirmedSetting is on. It may be from an earlier run of the companion.
-func (a *Agent) isMarked() bool {
-	settings, err := a.pg.Settings()
+// isUnconfirmed reports whether unconfirmedSetting is on. It may be from an earlier run of the companion.
+func (k *settingsKeeper) isUnconfirmed() bool {
+	settings, err := k.pg.Settings()
 	return err == nil && settings[unconfirmedSetting] == "on"
 }
 
 // isConfirmed reports whether the gate has confirmed the WAL up to end, or will do so with a lease.
-func (a *Agent) isConfirmed(end wal.LSN) bool {
-	confirmed, _ := a.gate.progress()
-	set := a.syncSet()
-	return confirmed >= end || (set.K > 0 && a.gate.standbys.Quorum(set.K, set.Members).Flush >= end)
+func (k *settingsKeeper) isConfirmed(end wal.LSN) bool {
+	confirmed, _ := k.gate.progress()
+	set := k.syncSet()
+	return confirmed >= end || (set.K > 0 && k.gate.standbys.Quorum(set.K, set.Members).Flush >= end)
 }
 
 // syncSet returns the standbys that commits wait for. A promotion may begin before its assignment
 // arrives, so the set of the log counts if the assignment has none.
-func (a *Agent) syncSet() failover.SyncSet {
-	a.mu.Lock()
-	set := a.assignment.Gate
-	a.mu.Unlock()
-	if set.K == 0 && a.cfg.State != nil {
-		return a.cfg.State().SyncSet
+func (k *settingsKeeper) syncSet() failover.SyncSet {
+	set := k.host.current().assignment.Gate
+	if set.K == 0 && k.cfg.State != nil {
+		return k.cfg.State().SyncSet
 	}
 	return set
 }
 
 // awaitConfirmed waits up to gateWait until unconfirmedSetting can be turned off, so that a primary usually
 // takes writes when it is announced. Otherwise a later step turns it off.
-func (a *Agent) awaitConfirmed(ctx context.Context) {
-	began := a.clock()
+func (k *settingsKeeper) awaitConfirmed(ctx context.Context) {
+	began := k.clock()
 	wait.Until(ctx, crashPoll, func() (bool, error) {
-		if !a.isMarked() || a.clock()-began >= gateWait {
+		if !k.isUnconfirmed() || k.clock()-began >= gateWait {
 			return true, nil
 		}
-		return false, a.ensureSettings(ctx)
+		return false, k.ensureSettings(ctx)
 	})
 }

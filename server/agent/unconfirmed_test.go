@@ -13,7 +13,7 @@ func TestReadersEndBeforeAWaitingCommit(t *testing.T) {
 	ctx, n1 := pgtest.Context(t), m.nodes[0]
 	n1.exec("CREATE TABLE t (i int)")
 	reader, writer := n1.conn(), n1.conn()
-	pgtest.OK(t, n1.endReaders(ctx))
+	pgtest.OK(t, n1.drainer.endReaders(ctx))
 	pgtest.OK(t, reader.Ping(ctx)) // no commit waits
 
 	m.setGate(semisync("absent"))
@@ -24,7 +24,7 @@ func TestReadersEndBeforeAWaitingCommit(t *testing.T) {
 		done <- err
 	}()
 	await(t, "the commit waits", func() bool { return n1.count("pg_stat_activity WHERE wait_event = 'SyncRep'") == 1 })
-	pgtest.OK(t, n1.endReaders(ctx))
+	pgtest.OK(t, n1.drainer.endReaders(ctx))
 	if reader.Ping(ctx) == nil || n1.count("t") != -1 {
 		t.Error("an open or a new session can still read")
 	}

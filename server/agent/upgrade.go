@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
+	"github.com/heliosdb/helios/wal/relay"
 )
 
 // ErrDataExchanged is the result of [Agent.Run] after a major upgrade or its rollback has given the server
@@ -20,9 +22,19 @@ import (
 // which mean nothing in the other system.
 var ErrDataExchanged = errors.New("agent: the data was exchanged for that of another major version")
 
-// upgradeWork is the node's part in a major upgrade. The part is derived from the assignment and the files
+// An upgrader does the node's part in a major upgrade. The part is derived from the assignment and the files
 // alone, so every agent does it again. It is safe for concurrent use.
-type upgradeWork struct {
+type upgrader struct {
+	cfg      Config
+	log      *slog.Logger
+	pg       *pgctl.Instance
+	host     upgraderHost
+	relay    *relay.Relay
+	gate     *gate
+	promises *promises
+	copier   *copier
+	handover *archiveHandover
+
 	wake     chan struct{} // an element reports an assignment with work to do
 	checking sync.Mutex    // held during CheckUpgrade
 
@@ -30,25 +42,43 @@ type upgradeWork struct {
 	done failover.UpgradeReport
 }
 
-func (w *upgradeWork) report() failover.UpgradeReport {
+// An upgraderHost is what an upgrader needs from the agent.
+type upgraderHost interface {
+	stateReader
+	serverLocker
+	Picture() failover.Report
+	Stop(ctx context.Context, epoch failover.Epoch) failover.Stopped
+	notifyLeader()
+	readStopped(ctx context.Context) error
+	resign()
+}
+
+func (w *upgrader) report() failover.UpgradeReport {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.done
 }
 
 // due reports whether the node has yet to do its part in the present stage of u.
-func (w *upgradeWork) due(u failover.Upgrade) bool {
+func (w *upgrader) due(u failover.Upgrade) bool {
 	done := w.report()
 	return u.Stage != "" && (!done.Covers(u) || done.Err != "")
 }
 
+// noteAssignment starts the node's part in u, if that is due.
+func (w *upgrader) noteAssignment(u failover.Upgrade) {
+	if w.due(u) {
+		notify(w.wake)
+	}
+}
+
 // holds reports whether the server must be neither started nor cloned, because its data may be outdated.
-func (w *upgradeWork) holds(u failover.Upgrade) bool {
+func (w *upgrader) holds(u failover.Upgrade) bool {
 	return u.Offline() || (u.Stage != failover.UpgradeFinished && w.due(u))
 }
 
 // finish records the result of the node's part, and reports whether that is news.
-func (w *upgradeWork) finish(u failover.Upgrade, err error) bool {
+func (w *upgrader) finish(u failover.Upgrade, err error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	before := w.done
@@ -60,7 +90,7 @@ func (w *upgradeWork) finish(u failover.Upgrade, err error) bool {
 }
 
 // addTo adds the node's part in u to its report.
-func (w *upgradeWork) addTo(r *failover.Report, u failover.Upgrade) {
+func (w *upgrader) addTo(r *failover.Report, u failover.Upgrade) {
 	switch r.Upgrade = w.report(); {
 	case u.Stage == failover.UpgradeRolledBack && u.NewSystemID != 0 && r.SystemID == u.NewSystemID:
 		r.Ahead, r.Reason = false, strings.TrimSuffix(fmt.Sprintf("it returns to PostgreSQL %d: %s", u.From, r.Upgrade.Err), ": ")
@@ -75,10 +105,14 @@ func (w *upgradeWork) addTo(r *failover.Report, u failover.Upgrade) {
 // CheckUpgrade returns an error if the node cannot change to another major version. It changes nothing.
 // It returns the present version, the directory of the new programs, and the commands that use a WAL archive.
 func (a *Agent) CheckUpgrade(ctx context.Context, major int) (from int, programs string, archive []string, err error) {
-	a.upgrade.checking.Lock()
-	defer a.upgrade.checking.Unlock()
-	o, err := a.pg.CheckUpgrade(ctx, major)
-	return a.pg.Major(), o.Programs.Dir, o.Archive, err
+	return a.upgrade.check(ctx, major)
+}
+
+func (w *upgrader) check(ctx context.Context, major int) (from int, programs string, archive []string, err error) {
+	w.checking.Lock()
+	defer w.checking.Unlock()
+	o, err := w.pg.CheckUpgrade(ctx, major)
+	return w.pg.Major(), o.Programs.Dir, o.Archive, err
 }
 
 // HasFormerData reports whether the node has kept its data from before a major upgrade.
@@ -87,13 +121,11 @@ func (a *Agent) HasFormerData() bool { return a.pg.Former() != "" }
 // awaitUpgrade waits until an upgrade allows a clone, and returns the primary of that time. Without an
 // upgrade it returns m. The log may name a ready primary before the assignment does. After the restart that
 // follows setAside, it even names those of earlier epochs.
-func (a *Agent) awaitUpgrade(ctx context.Context, m failover.Member) (failover.Member, error) {
-	upgrading := a.pg.Former() != ""
+func (w *upgrader) awaitUpgrade(ctx context.Context, m failover.Member) (failover.Member, error) {
+	upgrading := w.pg.Former() != ""
 	err := wait.Until(ctx, 20*time.Millisecond, func() (bool, error) {
-		a.mu.Lock()
-		as := a.assignment
-		a.mu.Unlock()
-		held := a.upgrade.holds(as.Upgrade)
+		as := w.host.current().assignment
+		held := w.holds(as.Upgrade)
 		if upgrading = upgrading || held; !upgrading {
 			return true, nil
 		}
@@ -108,38 +140,37 @@ const upgradePause = 2 * time.Second
 
 // followUpgrade does the node's part in each stage of an upgrade. It returns ErrDataExchanged, or the cause
 // when ctx ends.
-func (a *Agent) followUpgrade(ctx context.Context) error {
+func (w *upgrader) followUpgrade(ctx context.Context) error {
 	for ctx.Err() == nil {
-		a.mu.Lock()
-		as, mayLead := a.assignment, a.standing.mayLead(a.assignment) || a.standing.lacks != ""
-		a.mu.Unlock()
-		u := as.Upgrade
+		node := w.host.current()
+		u, mayLead := node.assignment.Upgrade, node.standing.mayLead(node.assignment) || node.standing.lacks != ""
 		// The leader answers a failed conversion with a rollback. Before a conversion, it must have shown
 		// which WAL the primary needs.
 		converts := u.Stage == failover.UpgradeConverting
-		cloning := u.Stage == failover.UpgradeFinished && !a.HasData() // the clone needs the former configuration files
-		if !a.upgrade.due(u) || cloning || (converts && (a.upgrade.report().Covers(u) || !mayLead)) {
+		cloning := u.Stage == failover.UpgradeFinished && !hasData(w.cfg.DataDir) // the clone needs the former configuration files
+		awaitsLeader := converts && (w.report().Covers(u) || !mayLead)
+		if !w.due(u) || cloning || awaitsLeader {
 			select {
-			case <-a.upgrade.wake:
+			case <-w.wake:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		before := a.pg.Major()
-		err := a.doUpgradePart(ctx, u)
+		before := w.pg.Major()
+		err := w.doUpgradePart(ctx, u)
 		if ctx.Err() != nil {
 			break
 		}
 		if errors.Is(err, ErrDataExchanged) {
 			return err
 		}
-		if err != nil && a.pg.Major() != before { // the next agent completes the exchange
+		if err != nil && w.pg.Major() != before { // the next agent completes the exchange
 			return fmt.Errorf("%w, with an error: %w", ErrDataExchanged, err)
 		}
-		if a.upgrade.finish(u, err) && err != nil {
-			a.log.WarnContext(ctx, "a step of the major upgrade has failed", "stage", string(u.Stage), "error", err)
+		if w.finish(u, err) && err != nil {
+			w.log.WarnContext(ctx, "a step of the major upgrade has failed", "stage", string(u.Stage), "error", err)
 		}
-		if a.notifyLeader(); err != nil && !converts {
+		if w.host.notifyLeader(); err != nil && !converts {
 			wait.For(ctx, upgradePause)
 		}
 	}
@@ -147,106 +178,97 @@ func (a *Agent) followUpgrade(ctx context.Context) error {
 }
 
 // doUpgradePart brings the files to the state that the stage of u asks for.
-func (a *Agent) doUpgradePart(ctx context.Context, u failover.Upgrade) error {
+func (w *upgrader) doUpgradePart(ctx context.Context, u failover.Upgrade) error {
 	switch u.Stage {
 	case failover.UpgradeConverting:
-		if u.Node != a.cfg.Name {
+		if u.Node != w.cfg.Name {
 			return nil
 		}
-		return a.duringEpoch(ctx, u.Epoch, func(ctx context.Context) error { return a.convert(ctx, u) })
+		return w.promises.duringEpoch(ctx, u.Epoch, func(ctx context.Context) error { return w.convert(ctx, u) })
 	case failover.UpgradeSwitching, failover.UpgradeTrial:
-		return a.setAside(ctx, u)
+		return w.setAside(ctx, u)
 	case failover.UpgradeRolledBack:
-		return a.rollBack(ctx, u)
+		return w.rollBack(ctx, u)
 	case failover.UpgradeFinished:
-		return a.pg.DropFormer()
+		return w.pg.DropFormer()
 	}
 	return fmt.Errorf("agent: this release does not know the stage %q of an upgrade", u.Stage)
 }
 
 // convert stops the primary and runs pg_upgrade.
-func (a *Agent) convert(ctx context.Context, u failover.Upgrade) error {
-	if a.gate.primaryEpoch() != 0 && a.pg.Running() {
-		a.Stop(ctx, u.Epoch) // if the shutdown is not clean, Upgrade recovers the server
+func (w *upgrader) convert(ctx context.Context, u failover.Upgrade) error {
+	if w.gate.primaryEpoch() != 0 && w.pg.Running() {
+		w.host.Stop(ctx, u.Epoch) // if the shutdown is not clean, Upgrade recovers the server
 	}
-	if err := a.lockServer(ctx); err != nil {
+	if err := w.host.lockServer(ctx); err != nil {
 		return err
 	}
-	defer a.unlockServer()
-	if err := a.stopForUpgrade(ctx); err != nil || (a.pg.Major() == u.To && a.pg.Former() != "") {
+	defer w.host.unlockServer()
+	if err := w.stopForUpgrade(ctx); err != nil || (w.pg.Major() == u.To && w.pg.Former() != "") {
 		return err
 	}
-	a.mu.Lock()
-	lacks := a.standing.lacks
-	a.mu.Unlock()
-	if lacks != "" {
-		return fmt.Errorf("%s cannot be upgraded: %s", a.cfg.Name, lacks)
+	if lacks := w.host.current().standing.lacks; lacks != "" {
+		return fmt.Errorf("%s cannot be upgraded: %s", w.cfg.Name, lacks)
 	}
-	if system, err := a.storedSystem(ctx); err != nil || system != u.OldSystemID {
-		return errors.Join(fmt.Errorf("%s does not have the data of the cluster", a.cfg.Name), err)
+	if system, err := w.storedSystem(ctx); err != nil || system != u.OldSystemID {
+		return errors.Join(fmt.Errorf("%s does not have the data of the cluster", w.cfg.Name), err)
 	}
-	a.log.InfoContext(ctx, "running pg_upgrade", "from", u.From, "to", u.To)
-	if err := a.pg.Upgrade(ctx, u.To); err != nil {
+	w.log.InfoContext(ctx, "running pg_upgrade", "from", u.From, "to", u.To)
+	if err := w.pg.Upgrade(ctx, u.To); err != nil {
 		return err
 	}
-	a.log.InfoContext(ctx, "upgraded the data", "to", u.To, "former", a.pg.Former())
+	w.log.InfoContext(ctx, "upgraded the data", "to", u.To, "former", w.pg.Former())
 	return ErrDataExchanged
 }
 
 // stopForUpgrade ends the server, and everything else that uses its files. The caller holds serverLock.
-func (a *Agent) stopForUpgrade(ctx context.Context) error {
-	a.lease.GiveBack(a.clock())
-	a.gate.setEpoch(0)
-	notify(a.ordersChanged) // the guard must leave the servers of pg_upgrade alone
-	if err := a.pg.AbandonUpgrade(ctx); err != nil {
+func (w *upgrader) stopForUpgrade(ctx context.Context) error {
+	w.host.resign() // the guard must leave the servers of pg_upgrade alone
+	if err := w.pg.AbandonUpgrade(ctx); err != nil {
 		return err
 	}
-	if _, err := a.pg.Adopt(ctx); err != nil {
+	if _, err := w.pg.Adopt(ctx); err != nil {
 		return err
 	}
 	patient, cancel := context.WithTimeout(ctx, stopBudget)
 	defer cancel()
 	// The orderly stop of a primary would wait for the gate, which confirms nothing any more.
-	if !a.isReplica() || a.pg.Stop(patient, pgctl.Fast) != nil {
-		if err := a.pg.HardStop(ctx, time.Second); err != nil {
+	if !w.cfg.isReplica() || w.pg.Stop(patient, pgctl.Fast) != nil {
+		if err := w.pg.HardStop(ctx, time.Second); err != nil {
 			return err
 		}
 	}
-	a.awaitArchiving(ctx)
-	return a.pg.Settle(ctx)
+	w.handover.awaitArchiving(ctx)
+	return w.pg.Settle(ctx)
 }
 
 // storedSystem returns the system identifier in the server's files; 0 if there is no data.
-func (a *Agent) storedSystem(ctx context.Context) (uint64, error) {
-	if !hasData(a.cfg.DataDir) {
+func (w *upgrader) storedSystem(ctx context.Context) (uint64, error) {
+	if !hasData(w.cfg.DataDir) {
 		return 0, nil
 	}
-	c, err := a.pg.ControlData(ctx)
+	c, err := w.pg.ControlData(ctx)
 	return c.SystemID, err
 }
 
 // lockFiles takes serverLock, completes an interrupted exchange of files, and returns the system identifier
 // in them. It ends a clone, which would hold the lock for long. After an error the lock is not held.
-func (a *Agent) lockFiles(ctx context.Context, u failover.Upgrade) (system uint64, err error) {
-	a.mu.Lock()
-	if a.copying.from != "" {
-		a.copying.stop(errors.New("a major upgrade has reached another stage"))
-	}
-	a.mu.Unlock()
-	if err := a.lockServer(ctx); err != nil {
+func (w *upgrader) lockFiles(ctx context.Context, u failover.Upgrade) (system uint64, err error) {
+	w.copier.interrupt(errors.New("a major upgrade has reached another stage"))
+	if err := w.host.lockServer(ctx); err != nil {
 		return 0, err
 	}
-	if err = errors.Join(a.pg.AbandonUpgrade(ctx), a.pg.Settle(ctx)); err == nil {
-		system, err = a.storedSystem(ctx)
+	if err = errors.Join(w.pg.AbandonUpgrade(ctx), w.pg.Settle(ctx)); err == nil {
+		system, err = w.storedSystem(ctx)
 		switch {
 		case err != nil && !u.Offline() && ctx.Err() == nil:
 			system, err = unreadable, nil // the node must remain able to clone
-		case system != 0 && system != a.Picture().SystemID && !a.pg.Running():
-			err = a.readStopped(ctx) // the files were incomplete when the agent started
+		case system != 0 && system != w.host.Picture().SystemID && !w.pg.Running():
+			err = w.host.readStopped(ctx) // the files were incomplete when the agent started
 		}
 	}
 	if err != nil {
-		a.unlockServer()
+		w.host.unlockServer()
 	}
 	return system, err
 }
@@ -256,26 +278,27 @@ const unreadable = 1
 
 // setAside moves the data of the old version out of the data directory, so that no program can start it.
 // The node is then cloned like any node without data.
-func (a *Agent) setAside(ctx context.Context, u failover.Upgrade) error {
-	system, err := a.lockFiles(ctx, u)
+func (w *upgrader) setAside(ctx context.Context, u failover.Upgrade) error {
+	system, err := w.lockFiles(ctx, u)
 	if err != nil {
 		return err
 	}
-	defer a.unlockServer()
-	if u.Node == a.cfg.Name && u.Offline() && (a.pg.Major() != u.To || a.pg.Former() == "") {
+	defer w.host.unlockServer()
+	hasConverted := u.Node == w.cfg.Name && u.Offline()
+	if hasConverted && (w.pg.Major() != u.To || w.pg.Former() == "") {
 		return errors.New("its upgraded data is gone; run helios upgrade rollback")
 	}
 	if system != u.OldSystemID {
-		return a.checkRelayed(system, u.OldSystemID)
+		return w.checkRelayed(system, u.OldSystemID)
 	}
-	if err := a.stopForUpgrade(ctx); err != nil {
+	if err := w.stopForUpgrade(ctx); err != nil {
 		return err
 	}
-	if err := a.pg.SetAside(ctx); err != nil {
+	if err := w.pg.SetAside(ctx); err != nil {
 		return err
 	}
-	a.log.InfoContext(ctx, "moved the data of the old major version aside", "former", a.pg.Former())
-	if err := a.promises.change(func(p *promise) { p.WALEpoch = 0 }); err != nil { // the new system's history lacks that epoch
+	w.log.InfoContext(ctx, "moved the data of the old major version aside", "former", w.pg.Former())
+	if err := w.promises.change(func(p *promise) { p.WALEpoch = 0 }); err != nil { // the new system's history lacks that epoch
 		return err
 	}
 	return ErrDataExchanged
@@ -283,8 +306,8 @@ func (a *Agent) setAside(ctx context.Context, u failover.Upgrade) error {
 
 // checkRelayed returns ErrDataExchanged if the node has no data, but its relay has WAL of a retired system,
 // as during a first clone. That relay would refuse every later primary.
-func (a *Agent) checkRelayed(stored, retired uint64) error {
-	if stored == 0 && a.relay.Status().System == strconv.FormatUint(retired, 10) {
+func (w *upgrader) checkRelayed(stored, retired uint64) error {
+	if stored == 0 && w.relay.Status().System == strconv.FormatUint(retired, 10) {
 		return ErrDataExchanged
 	}
 	return nil
@@ -292,31 +315,32 @@ func (a *Agent) checkRelayed(stored, retired uint64) error {
 
 // rollBack gives the server the data of the old version back. A node that has none is emptied, and then
 // cloned.
-func (a *Agent) rollBack(ctx context.Context, u failover.Upgrade) error {
-	system, err := a.lockFiles(ctx, u)
+func (w *upgrader) rollBack(ctx context.Context, u failover.Upgrade) error {
+	system, err := w.lockFiles(ctx, u)
 	if err != nil {
 		return err
 	}
-	defer a.unlockServer()
+	defer w.host.unlockServer()
 	if system == u.OldSystemID {
-		return a.pg.DropFormer() // the record of an exchange that has not begun, or was undone
+		return w.pg.DropFormer() // the record of an exchange that has not begun, or was undone
 	}
-	if a.pg.Former() == "" && (system == 0 || system != u.NewSystemID) {
-		return a.checkRelayed(system, u.NewSystemID)
+	if w.pg.Former() == "" && (system == 0 || system != u.NewSystemID) {
+		return w.checkRelayed(system, u.NewSystemID)
 	}
-	if err := a.stopForUpgrade(ctx); err != nil {
+	if err := w.stopForUpgrade(ctx); err != nil {
 		return err
 	}
 	// A primary of the new version has the writes that the rollback loses. Data of another cluster is
 	// never deleted either.
-	keep := system != 0 && u.NewSystemID != 0 && (!a.isReplica() || system != u.NewSystemID)
-	if err := a.setCatchUp(wal.Position{}); err != nil { // a position of the new system would keep the old data out of elections
+	bothKnown := system != 0 && u.NewSystemID != 0
+	keep := bothKnown && (!w.cfg.isReplica() || system != u.NewSystemID)
+	if err := w.promises.setCatchUp(wal.Position{}); err != nil { // a position of the new system would keep the old data out of elections
 		return err
 	}
-	kept, err := a.pg.RestoreFormer(ctx, keep)
+	kept, err := w.pg.RestoreFormer(ctx, keep)
 	if err != nil {
 		return err
 	}
-	a.log.InfoContext(ctx, "put the data of the old major version back", "major", u.From, "kept", kept)
+	w.log.InfoContext(ctx, "put the data of the old major version back", "major", u.From, "kept", kept)
 	return ErrDataExchanged
 }

@@ -42,9 +42,9 @@ const (
 	minSilences = 2
 )
 
-// A fence contains the reasons to stop a primary, or to make it refuse writes, because another node
+// A stepDown contains the reasons to stop a primary, or to make it refuse writes, because another node
 // may be the primary.
-type fence struct {
+type stepDown struct {
 	mustStop      string        // why a primary without a lease must be stopped; "" if it may run
 	stopped       string        // why an isolated primary was stopped; "" if none was stopped since the last start
 	refusesWrites bool          // the server must refuse writes: it has no lease and may have been replaced
@@ -53,11 +53,11 @@ type fence struct {
 }
 
 // noteAssignment measures for how long assignments have named another primary than self.
-func (f *fence) noteAssignment(as failover.Assignment, self string, now time.Duration) {
+func (s *stepDown) noteAssignment(as failover.Assignment, self string, now time.Duration) {
 	if as.Primary.Name == "" || as.Primary.Name == self || as.Phase == failover.PhaseFenced {
-		f.replacedSince = 0
-	} else if f.replacedSince == 0 {
-		f.replacedSince = now
+		s.replacedSince = 0
+	} else if s.replacedSince == 0 {
+		s.replacedSince = now
 	}
 }
 
@@ -138,7 +138,8 @@ func (a *Agent) lacksLease() bool {
 	wasPrimary := a.cfg.Guard != nil && a.promises.get().PrimaryEpoch != 0
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return (a.assigned || wasPrimary) && a.process.known && !a.facts.Recovery
+	runsAsPrimary := a.process.known && !a.facts.Recovery
+	return (a.assigned || wasPrimary) && runsAsPrimary
 }
 
 // quickAnswer is the first time limit for the answers of the other companions. If too few answer in
@@ -156,7 +157,8 @@ func (a *Agent) refuseWritesUnlessReached(ctx context.Context, patience time.Dur
 	quick, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("no answer within %v", patience))
 	defer cancel()
 	seen := a.cfg.Around(quick)
-	if ctx.Err() == nil && a.lacksLease() && a.mayBeReplaced(seen) && a.setRefusesWrites(true) {
+	mustRefuse := ctx.Err() == nil && a.lacksLease() && a.mayBeReplaced(seen)
+	if mustRefuse && a.setRefusesWrites(true) {
 		a.log.WarnContext(ctx, "the primary has no lease and may have been replaced: refusing writes", "voters", seen.Voters, "unreachable", seen.Silent)
 	}
 }
@@ -201,7 +203,7 @@ func (a *Agent) noteIsolation(why string, asked time.Duration) bool {
 	if !a.assigned {
 		why = "" // nothing is stopped before the first assignment
 	}
-	a.fence.mustStop = why
+	a.stepDown.mustStop = why
 	if why != "" {
 		notify(a.wake)
 	}
@@ -212,13 +214,13 @@ func (a *Agent) noteIsolation(why string, asked time.Duration) bool {
 // old data. The server is started again when the leader can be reached.
 func (a *Agent) stopIsolated(ctx context.Context) error {
 	a.mu.Lock()
-	why := a.fence.mustStop
+	why := a.stepDown.mustStop
 	if why == "" || a.LeaseRemaining() > 0 {
 		a.mu.Unlock()
 		return nil // the reason is gone, or a lease arrived
 	}
-	a.fence.stopped = "stopped until the cluster is reachable: " + why
-	a.reason = a.fence.stopped
+	a.stepDown.stopped = "stopped until the cluster is reachable: " + why
+	a.reason = a.stepDown.stopped
 	a.mu.Unlock()
 	a.lease.GiveBack(a.clock())
 	a.log.WarnContext(ctx, "the primary is isolated: stopping PostgreSQL until the cluster is reachable", "because", why)

@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // A sharedConn is one connection to the server that stays open, so that a query needs no new
@@ -76,4 +79,16 @@ func (p *sharedConn) close() {
 		p.conn.Close(ctx) //nolint:errcheck // no data depends on it
 		p.conn = nil
 	}
+}
+
+// connectSQL opens a connection for SQL to the server in cfg.
+func connectSQL(ctx context.Context, cfg *pgconn.Config) (*pgx.Conn, error) {
+	c, err := pgx.ParseConfig("host=localhost sslmode=disable")
+	if err != nil {
+		return nil, err
+	}
+	c.Config = *cfg.Copy()
+	delete(c.RuntimeParams, "replication")
+	pgctl.SafeSession(&c.Config)
+	return pgx.ConnectConfig(ctx, c)
 }

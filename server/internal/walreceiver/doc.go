@@ -1,4 +1,4 @@
-// Package standin stands in for the walreceiver of a standby whose replay is delayed.
+// Package walreceiver stands in for the walreceiver of a standby whose replay is delayed.
 //
 // Only the startup process starts a walreceiver, and only when it has replayed all WAL that is there
 // (WaitForWALToBecomeAvailable in xlogrecovery.c). So a standby with recovery_min_apply_delay receives
@@ -13,4 +13,4 @@
 //   - A segment that exists is written in place, and never replaced. So a walreceiver that starts
 //     meanwhile writes the same bytes to the same file.
 //   - A Receiver confirms no flush. No commit can depend on its WAL.
-package standin
+package walreceiver

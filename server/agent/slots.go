@@ -4,17 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
+	"github.com/heliosdb/helios/wal/relay"
 )
 
 // Logical replication slots with failover = true survive a change of the primary on PostgreSQL 17
@@ -59,7 +61,17 @@ func slotOf(prefix, member string) string {
 // A slotKeeper keeps logical replication slots usable after a change of the primary. Its session also
 // owns unreadSlot.
 type slotKeeper struct {
-	a    *Agent
+	cfg   Config
+	log   *slog.Logger
+	pg    *pgctl.Instance
+	host  stateReader
+	relay *relay.Relay
+	wake  chan struct{} // an element requests the agent's next step
+
+	mu    sync.Mutex
+	bound []string // see failover.Report.BoundSlots
+
+	// Only the goroutine of keepSlots uses the fields below.
 	conn *sharedConn        // owns the temporary slots
 	of   *pgx.Conn          // the connection that conn had at the last survey
 	at   map[string]wal.LSN // position of each temporary slot, by member
@@ -71,16 +83,15 @@ type slotKeeper struct {
 	copies  bool      // see copiesSlots
 }
 
-// keepSlots runs a slotKeeper until ctx ends.
-func (a *Agent) keepSlots(ctx context.Context) {
-	k := &slotKeeper{a: a, conn: newSharedConn(a.pg.ConnectSafely)}
+// keepSlots looks after the slots until ctx ends.
+func (k *slotKeeper) keepSlots(ctx context.Context) {
 	defer k.conn.close()
 	for ctx.Err() == nil {
 		pause := slotSurvey
 		switch {
 		case len(k.at) > 0:
 			pause = slotAdvance
-		case a.synchronizesSlots():
+		case k.synchronizesSlots():
 			pause = slotSurvey / 10 // after a promotion, subscribers must soon wait for the standbys
 		}
 		wait.For(ctx, pause)
@@ -90,7 +101,7 @@ func (a *Agent) keepSlots(ctx context.Context) {
 			k.reset()
 		}
 		if text != "" && text != k.last {
-			a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", text)
+			k.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", text)
 		}
 		k.last = text
 	}
@@ -106,11 +117,10 @@ func (k *slotKeeper) reset() {
 
 // step does what is due now.
 func (k *slotKeeper) step(ctx context.Context) error {
-	a := k.a
-	a.mu.Lock()
-	answers, standby, as, started := a.process.known && a.state == failover.ServerUp, a.facts.Recovery, a.assignment, a.facts.StartedAt
-	a.mu.Unlock()
-	if !answers || !a.pg.Running() || as.Phase != failover.PhaseReady {
+	node := k.host.current()
+	answers := node.process.known && node.state == failover.ServerUp
+	standby, as, started := node.facts.Recovery, node.assignment, node.facts.StartedAt
+	if !answers || !k.pg.Running() || as.Phase != failover.PhaseReady {
 		k.reset()
 		return nil
 	}
@@ -136,7 +146,7 @@ func (k *slotKeeper) step(ctx context.Context) error {
 			k.started, k.copies = started, can
 		}
 		if !standby && survey {
-			if err := errors.Join(keepUnread(ctx, conn, a.relay.Replicator().Position().LSN), k.findBound(ctx, conn)); err != nil {
+			if err := errors.Join(keepUnread(ctx, conn, k.relay.Replicator().Position().LSN), k.findBound(ctx, conn)); err != nil {
 				return err
 			}
 		}
@@ -144,12 +154,12 @@ func (k *slotKeeper) step(ctx context.Context) error {
 			return nil
 		}
 		switch {
-		case standby && as.Primary.Name != a.cfg.Name:
+		case standby && as.Primary.Name != k.cfg.Name:
 			k.at = nil
 			if survey {
 				return k.synchronize(ctx, conn, as.Primary)
 			}
-		case !standby && as.Primary.Name == a.cfg.Name:
+		case !standby && as.Primary.Name == k.cfg.Name:
 			if survey {
 				if err := k.reserve(ctx, conn); err != nil {
 					return err
@@ -190,10 +200,17 @@ func (k *slotKeeper) findBound(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	k.a.mu.Lock()
-	defer k.a.mu.Unlock()
-	k.a.boundSlots = bound
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.bound = bound
 	return nil
+}
+
+// boundSlots returns the last result of findBound.
+func (k *slotKeeper) boundSlots() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.bound
 }
 
 // reserve creates, on the primary, the slots of the standbys, and names them in
@@ -247,8 +264,8 @@ func (k *slotKeeper) reserve(ctx context.Context, conn *pgx.Conn) error {
 // keepStandbySlots creates the slots that primary_slot_name names. A slot that a standby has used
 // retains WAL, so it is replaced.
 func (k *slotKeeper) keepStandbySlots(ctx context.Context, conn *pgx.Conn) error {
-	for _, m := range k.a.cfg.State().Members {
-		if m.Witness || m.Name == k.a.cfg.Name {
+	for _, m := range k.cfg.State().Members {
+		if m.Witness || m.Name == k.cfg.Name {
 			continue
 		}
 		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
@@ -267,13 +284,15 @@ func (k *slotKeeper) keepStandbySlots(ctx context.Context, conn *pgx.Conn) error
 
 // flushed returns how far each standby that streams has flushed the WAL.
 func (k *slotKeeper) flushed() map[string]wal.LSN {
-	status := k.a.relay.Status()
+	status := k.relay.Status()
 	of := map[string]wal.LSN{}
 	for _, s := range status.Subscribers {
 		if s.Confirmed.Flush == 0 { // the companion of a delayed standby confirms nothing while it receives in its place
 			continue
 		}
-		if m, ok := k.a.cfg.State().Member(s.Name); ok && !m.Witness && s.Name != k.a.cfg.Name && s.Timeline == status.Timeline {
+		m, ok := k.cfg.State().Member(s.Name)
+		otherServer := ok && !m.Witness && s.Name != k.cfg.Name
+		if otherServer && s.Timeline == status.Timeline {
 			of[s.Name] = max(of[s.Name], s.Confirmed.Flush)
 		}
 	}
@@ -306,7 +325,7 @@ func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary fa
 		return err
 	}
 	if len(there) == 0 {
-		if !k.a.synchronizesSlots() {
+		if !k.synchronizesSlots() {
 			return nil
 		}
 		return k.configure(ctx, map[string]string{"sync_replication_slots": "off", "hot_standby_feedback": "off", "primary_slot_name": ""})
@@ -324,10 +343,10 @@ func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary fa
 		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", slot); err != nil {
 			return err
 		}
-		k.a.log.InfoContext(ctx, "dropped the old copy of a logical replication slot", "slot", slot, "primary", primary.Name)
+		k.log.InfoContext(ctx, "dropped the old copy of a logical replication slot", "slot", slot, "primary", primary.Name)
 	}
 	return k.configure(ctx, map[string]string{
-		"sync_replication_slots": "on", "hot_standby_feedback": "on", "primary_slot_name": slotOf(standbySlotPrefix, k.a.cfg.Name),
+		"sync_replication_slots": "on", "hot_standby_feedback": "on", "primary_slot_name": slotOf(standbySlotPrefix, k.cfg.Name),
 		flushedSetting: "", // set while this server was the primary
 	})
 }
@@ -335,7 +354,7 @@ func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary fa
 // askPrimary returns the logical slots of the primary that are to survive a failover, and whether it
 // has the slot for this standby.
 func (k *slotKeeper) askPrimary(ctx context.Context, primary failover.Member) (slots []string, ready bool, err error) {
-	cfg, err := k.a.cfg.PeerConn(primary, false)
+	cfg, err := k.cfg.PeerConn(primary, false)
 	if err != nil {
 		return nil, false, err
 	}
@@ -347,25 +366,13 @@ func (k *slotKeeper) askPrimary(ctx context.Context, primary failover.Member) (s
 	if slots, err = failoverSlots(ctx, conn, ""); err != nil {
 		return nil, false, err
 	}
-	err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", slotOf(standbySlotPrefix, k.a.cfg.Name)).Scan(&ready)
+	err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", slotOf(standbySlotPrefix, k.cfg.Name)).Scan(&ready)
 	return slots, ready, err
-}
-
-// connectSQL opens a connection for SQL to the server in cfg.
-func connectSQL(ctx context.Context, cfg *pgconn.Config) (*pgx.Conn, error) {
-	c, err := pgx.ParseConfig("host=localhost sslmode=disable")
-	if err != nil {
-		return nil, err
-	}
-	c.Config = *cfg.Copy()
-	delete(c.RuntimeParams, "replication")
-	pgctl.SafeSession(&c.Config)
-	return pgx.ConnectConfig(ctx, c)
 }
 
 // configure changes settings of the server if they differ from wanted.
 func (k *slotKeeper) configure(ctx context.Context, wanted map[string]string) error {
-	settings, err := k.a.pg.Settings()
+	settings, err := k.pg.Settings()
 	if err != nil {
 		return err
 	}
@@ -376,15 +383,15 @@ func (k *slotKeeper) configure(ctx context.Context, wanted map[string]string) er
 	if same {
 		return nil
 	}
-	if err := k.a.pg.Configure(wanted); err != nil {
+	if err := k.pg.Configure(wanted); err != nil {
 		return err
 	}
-	notify(k.a.wake) // primary_conninfo depends on these settings
-	return k.a.pg.Reload(ctx)
+	notify(k.wake) // primary_conninfo depends on these settings
+	return k.pg.Reload(ctx)
 }
 
 // synchronizesSlots reports whether the server, as a standby, copies logical slots of the primary.
-func (a *Agent) synchronizesSlots() bool {
-	settings, err := a.pg.Settings()
+func (k *slotKeeper) synchronizesSlots() bool {
+	settings, err := k.pg.Settings()
 	return err == nil && settings["sync_replication_slots"] == "on"
 }
