@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/port"
 )
 
 // An access decides what a verified certificate permits. It compares the certificate with the nodes
@@ -87,14 +87,6 @@ func hostOf(addr string) string {
 	return host
 }
 
-// certificateOf returns the client's verified certificate, or nil.
-func certificateOf(state *tls.ConnectionState) *x509.Certificate {
-	if state == nil || len(state.VerifiedChains) == 0 {
-		return nil
-	}
-	return state.VerifiedChains[0][0]
-}
-
 // forbidden returns the API's error for a client whose certificate does not suffice.
 func forbidden(err error) error {
 	return &api.Error{Code: api.CodeForbidden, Message: err.Error()}
@@ -105,7 +97,7 @@ func (s *Server) checkCaller(ctx context.Context, m failover.Member) error {
 	if s.cfg.TLS == nil {
 		return nil
 	}
-	if err := s.access.checkMember(certificateOf(tlsOf(ctx)), m); err != nil {
+	if err := s.access.checkMember(port.CertificateOf(port.TLSOf(ctx)), m); err != nil {
 		return forbidden(err)
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/server/internal/port"
 )
 
 // issue creates an authority and a certificate that it signs, both at the given time. It returns
@@ -82,7 +83,7 @@ func TestCertificatesOfOtherAuthoritiesNeedTheAddressOfTheNode(t *testing.T) {
 }
 
 func TestACertificateWithoutVerificationIsNone(t *testing.T) {
-	if got := certificateOf(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}); got != nil {
+	if got := port.CertificateOf(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}); got != nil {
 		t.Errorf("certificateOf an unverified connection = %v, want nil", got)
 	}
 }

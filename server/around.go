@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/agent"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // knownPrimary is the primary according to a companion's copy of the log.
@@ -27,7 +28,7 @@ func knownPrimaryOf(s *failover.State) knownPrimary {
 // uses a new connection, because an existing one may still hang after a network failure has
 // ended. The own log counts as an answer: the leader may reach this companion while this one
 // looks for the others at outdated addresses, whose ports are closed.
-func askAround(ctx context.Context, s *failover.State, self string, callers *peerClient) agent.Around {
+func askAround(ctx context.Context, s *failover.State, self string, callers *peer.Client) agent.Around {
 	var seen agent.Around
 	note := func(k knownPrimary) {
 		if k.Primary != "" && k.Epoch > seen.Epoch {
@@ -47,7 +48,7 @@ func askAround(ctx context.Context, s *failover.State, self string, callers *pee
 		}
 		asking.Go(func() {
 			var k knownPrimary
-			err := callers.callMember(ctx, m, pathKnown, empty{}, &k)
+			err := callers.CallMember(ctx, m, peer.PathKnown, empty{}, &k)
 			mu.Lock()
 			defer mu.Unlock()
 			if isSilent(err) {

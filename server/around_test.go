@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/agent"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // n4 accepts connections and never answers, like a machine that hangs. Nothing listens at
@@ -25,7 +26,7 @@ func TestAskAroundReturnsTheNewestKnownPrimary(t *testing.T) {
 			m.Companion = m.Name + ":7101"
 			state.Members = append(state.Members, m)
 		}
-		callers := newPeerClient(nil, c.net.DialContext, nil).withoutKeepAlives()
+		callers := peer.NewClient(nil, c.net.DialContext, nil).WithoutKeepAlives()
 		ask := func(s *failover.State) agent.Around {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
@@ -60,7 +61,7 @@ func TestAskAroundWithOutdatedAddresses(t *testing.T) {
 			dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 				return c.net.DialContext(ctx, network, addr)
 			}
-			return askAround(t.Context(), c.members["n1"].State(), "n1", newPeerClient(nil, dial, nil).withoutKeepAlives())
+			return askAround(t.Context(), c.members["n1"].State(), "n1", peer.NewClient(nil, dial, nil).WithoutKeepAlives())
 		}
 		for addr, silent := range map[string]int{"n1:7101": 2, "n2:7101": 1, "stranger:7101": 2, "closed:7101": 0} {
 			if got := askAt(addr); got.Silent != silent {

@@ -17,7 +17,7 @@ func (l *termLog) Term() uint64 { return l.term }
 
 // newBulletinWriter returns the writer of a companion that believes it is the leader.
 func newBulletinWriter(log *termLog) *bulletinWriter {
-	return &bulletinWriter{s: &Server{log: log, board: newBoard("n1"), conductor: &conductor{leading: true}}}
+	return &bulletinWriter{s: &Server{log: completeLog(log), board: newBoard("n1"), conductor: &conductor{leading: true}}}
 }
 
 // A former leader does not know at once that another companion leads. Its bulletins must not

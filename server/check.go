@@ -7,6 +7,7 @@ import (
 	"github.com/heliosdb/helios/server/agent"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/internal/membership"
 )
 
 // A Preview is what a companion would do with the PostgreSQL server that it finds.
@@ -41,7 +42,7 @@ func Check(ctx context.Context, cfg config.Config, log *slog.Logger) (Preview, e
 	if err != nil {
 		return Preview{}, err
 	}
-	first := len(cfg.Join) == 0 && (len(cfg.Peers) == 0 || !isReplica(cfg.PGData) || mayBecomeCluster(cfg.PGData))
+	first := len(cfg.Join) == 0 && (len(cfg.Peers) == 0 || !membership.IsReplica(cfg.PGData) || membership.MayBecomeCluster(cfg.PGData))
 	found, err := agent.LookAhead(ctx, of, first)
 	p := Preview{Exists: found.Exists, Running: found.Running}
 	for _, c := range found.Changes {

@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // A Log is the replicated log that all companions agree on. *consensus.Node implements
@@ -29,16 +30,13 @@ type Log interface {
 	Transfer(ctx context.Context, to string) error
 }
 
-// callBudget limits calls that normally answer at once.
-const callBudget = 2 * time.Second
-
 // A conductor passes inputs to the engine and carries out the actions that the engine
 // returns.
 type conductor struct {
 	self   string
-	log    Log
+	log    fullLog
 	local  Node
-	peers  *peerClient
+	peers  *peer.Client
 	dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	logger *slog.Logger
 	onStep func(s *failover.State, warnings []string, in failover.Input) // called after each step of the engine, by run's goroutine
@@ -78,7 +76,7 @@ func (c *conductor) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case leads := <-c.log.Leadership():
-			term := leaderTerm(c.log)
+			term := c.log.LeaderTerm()
 			leads = leads && term != 0 // this companion may have lost the leadership again
 			lead.end()
 			c.setLeading(leads)
@@ -120,14 +118,6 @@ func (c *conductor) run(ctx context.Context) error {
 		c.onStep(state, engine.Warnings(), in)
 		timer.Reset(until(engine.Next(), now))
 	}
-}
-
-// leaderTerm returns the term in which this companion leads the log; 0 if it does not lead.
-func leaderTerm(log Log) uint64 {
-	if l, ok := log.(interface{ LeaderTerm() uint64 }); ok {
-		return l.LeaderTerm()
-	}
-	return log.Term()
 }
 
 // A leadership is the time during which this companion leads. Actions that begin during this time
@@ -299,7 +289,7 @@ func (c *conductor) assign(ctx context.Context, as failover.Assignment) {
 	}
 	as.Lease = 0 // a lease counts from the node's request, and the node has sent none
 	c.actions.Go(func() {
-		if err := c.callMember(ctx, callBudget, as.Node, pathAssign, as, &empty{}); err != nil && ctx.Err() == nil {
+		if err := c.callMember(ctx, peer.CallBudget, as.Node, peer.PathAssign, as, &empty{}); err != nil && ctx.Err() == nil {
 			c.logger.DebugContext(ctx, "an assignment could not be sent", "node", as.Node, "error", err)
 		}
 	})
@@ -313,7 +303,7 @@ func (c *conductor) callMember(ctx context.Context, budget time.Duration, node, 
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, fmt.Errorf("no answer within %v", budget))
 	defer cancel()
-	return c.peers.callMember(ctx, m, path, in, out)
+	return c.peers.CallMember(ctx, m, path, in, out)
 }
 
 // probe has the ports of a node dialled. They count as closed only if they are closed where its companion
@@ -343,14 +333,11 @@ func (c *conductor) probeAt(ctx context.Context, p failover.Probe, m failover.Me
 		return observe(ctx, c.dial, c.self, call)
 	}
 	var seen failover.Observed
-	if err := c.callMember(ctx, dialBudget+100*time.Millisecond, p.By, pathObserve, call, &seen); err != nil {
+	if err := c.callMember(ctx, peer.DialBudget+100*time.Millisecond, p.By, peer.PathObserve, call, &seen); err != nil {
 		return unanswered(p)
 	}
 	return seen
 }
-
-// dialBudget is the time after which a port that does not answer counts as silent.
-const dialBudget = 200 * time.Millisecond
 
 // observe dials the ports of a node's companion and of its PostgreSQL server.
 func observe(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), by string, call observeCall) failover.Observed {
@@ -366,7 +353,7 @@ func dialResult(ctx context.Context, dial func(context.Context, string, string) 
 	if addr == "" {
 		return failover.DialledRefused
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialBudget)
+	ctx, cancel := context.WithTimeout(ctx, peer.DialBudget)
 	defer cancel()
 	conn, err := dial(ctx, "tcp", addr)
 	switch {
@@ -392,7 +379,7 @@ func onNode[Out any](ctx context.Context, c *conductor, budget time.Duration, no
 }
 
 func (c *conductor) seal(ctx context.Context, a failover.Seal) failover.SealAnswer {
-	answer, err := onNode(ctx, c, callBudget, a.Node, pathSeal, epochCall{a.Epoch}, func(ctx context.Context) failover.SealAnswer {
+	answer, err := onNode(ctx, c, peer.CallBudget, a.Node, peer.PathSeal, epochCall{a.Epoch}, func(ctx context.Context) failover.SealAnswer {
 		return c.local.Seal(ctx, a.Epoch)
 	})
 	if err != nil {
@@ -405,7 +392,7 @@ func (c *conductor) seal(ctx context.Context, a failover.Seal) failover.SealAnsw
 func (c *conductor) prepare(ctx context.Context, a failover.Prepare) failover.Prepared {
 	done := failover.Prepared{Node: a.Node, Epoch: a.Epoch}
 	var failed error
-	_, err := onNode(ctx, c, failover.PrepareBudget, a.Node, pathPrepare, epochCall{a.Epoch}, func(ctx context.Context) empty {
+	_, err := onNode(ctx, c, failover.PrepareBudget, a.Node, peer.PathPrepare, epochCall{a.Epoch}, func(ctx context.Context) empty {
 		failed = c.local.Prepare(ctx)
 		return empty{}
 	})
@@ -416,8 +403,8 @@ func (c *conductor) prepare(ctx context.Context, a failover.Prepare) failover.Pr
 }
 
 func (c *conductor) stop(ctx context.Context, a failover.Stop) failover.Stopped {
-	budget := c.log.State().Settings.StopBudget + callBudget
-	done, err := onNode(ctx, c, budget, a.Node, pathStop, epochCall{a.Epoch}, func(ctx context.Context) failover.Stopped {
+	budget := c.log.State().Settings.StopBudget + peer.CallBudget
+	done, err := onNode(ctx, c, budget, a.Node, peer.PathStop, epochCall{a.Epoch}, func(ctx context.Context) failover.Stopped {
 		return c.local.Stop(ctx, a.Epoch)
 	})
 	if err != nil {
@@ -428,8 +415,8 @@ func (c *conductor) stop(ctx context.Context, a failover.Stop) failover.Stopped 
 }
 
 func (c *conductor) promote(ctx context.Context, a failover.Promote) failover.Promoted {
-	budget := c.log.State().Settings.PromoteBudget + callBudget
-	done, err := onNode(ctx, c, budget, a.Node, pathPromote, a, func(ctx context.Context) failover.Promoted {
+	budget := c.log.State().Settings.PromoteBudget + peer.CallBudget
+	done, err := onNode(ctx, c, budget, a.Node, peer.PathPromote, a, func(ctx context.Context) failover.Promoted {
 		return c.local.Promote(ctx, a)
 	})
 	if err != nil {
@@ -494,7 +481,7 @@ func (p *parks) reconcile(ctx context.Context, s *failover.State) {
 func (p *parks) park(ctx context.Context, node string) {
 	for ctx.Err() == nil {
 		m, _ := p.c.log.State().Member(node)
-		err := p.c.peers.park(ctx, m, func(at contact) { p.c.where.noteContact(node, at) })
+		err := p.c.peers.Park(ctx, m, func(at peer.Contact) { p.c.where.noteContact(node, at) })
 		if ctx.Err() != nil {
 			return
 		}

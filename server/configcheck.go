@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/internal/credentials"
+	"github.com/heliosdb/helios/server/internal/membership"
 )
 
 // CheckConfig returns the error with which [Run] would refuse cfg on this machine, before it looks at
@@ -23,7 +25,7 @@ func CheckConfig(ctx context.Context, cfg config.Config) error {
 	if _, err := w.binaries(); err != nil {
 		return fmt.Errorf("pg_bin: %w", err)
 	}
-	if _, err := newPassFile(cfg.State, cfg.Superuser).read(); !errors.Is(err, os.ErrPermission) { // the companion may run as another user
+	if _, err := credentials.NewPassFile(cfg.State, cfg.Superuser).Read(); !errors.Is(err, os.ErrPermission) { // the companion may run as another user
 		return err
 	}
 	return nil
@@ -36,7 +38,7 @@ func (w *wiring) check(ctx context.Context) error {
 	if err := w.secrets(); err != nil {
 		return err
 	}
-	return errors.Join(checkDirectory("pgdata", w.cfg.PGData), checkDirectory("state", w.cfg.State), checkListen(ctx, w.cfg.Listen), checkUnclaimed(w.cfg))
+	return errors.Join(checkDirectory("pgdata", w.cfg.PGData), checkDirectory("state", w.cfg.State), checkListen(ctx, w.cfg.Listen), membership.CheckUnclaimed(w.cfg))
 }
 
 // checkDirectory returns an error if a file is in the place of a directory or of one of its parents.

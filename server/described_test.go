@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/internal/openapi"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // ask sends a request to the companion of a member, as if from the member's own machine.
@@ -82,7 +83,7 @@ func TestAnswersMatchTheOpenAPIDocument(t *testing.T) {
 func TestPeerCallsOfWebPagesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, "n1")
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://n1:7101"+pathOrder, strings.NewReader(`{"pause": true}`))
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://n1:7101"+peer.PathOrder, strings.NewReader(`{"pause": true}`))
 		must.OK(t, err)
 		// After DNS rebinding, the page's own host name leads to 127.0.0.1, so that its
 		// requests are same-origin.
@@ -92,7 +93,7 @@ func TestPeerCallsOfWebPagesAreRefused(t *testing.T) {
 		must.OK(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden {
-			t.Errorf("POST %s by a web page = %s, want 403", pathOrder, resp.Status)
+			t.Errorf("POST %s by a web page = %s, want 403", peer.PathOrder, resp.Status)
 		}
 	})
 }

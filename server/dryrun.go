@@ -5,9 +5,10 @@ import (
 	"errors"
 
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
-// pathPlan forwards a dry run to the leader. A field of pathOrder would make an earlier release
+// pathPlan forwards a dry run to the leader. A field of peer.PathOrder would make an earlier release
 // carry out the order.
 const pathPlan = "/peer/plan"
 
@@ -19,12 +20,12 @@ func (s *Server) Plan(ctx context.Context, o api.Order) ([]string, error) {
 		if !ok || refusal.Code != api.CodeNotLeader || refusal.Leader == "" {
 			break
 		}
-		err = s.peers.call(ctx, refusal.Leader, pathPlan, o, &steps)
+		err = s.peers.Call(ctx, refusal.Leader, pathPlan, o, &steps)
 	}
 	switch refusal, ok := errors.AsType[*api.Error](err); {
 	case ok && refusal.Code == api.CodeNotLeader:
 		return nil, &api.Error{Code: api.CodeNoLeader, Message: refusal.Message, Hint: refusal.Hint}
-	case ok && refusal.Code == codeOlder:
+	case ok && refusal.Code == peer.CodeOlder:
 		return nil, refused("upgrade helios on all nodes first", "the leading companion is of an earlier release, which has no dry runs")
 	}
 	return steps, err

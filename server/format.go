@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/internal/membership"
 )
 
 // requireFormat refuses an order unless all members know the given format of the log. The leader calls
@@ -38,11 +39,11 @@ func (s *Server) requireFormat(ctx context.Context, format failover.Format, what
 
 // askFormats returns the format of each member: the one that it reports, or else the one in the log.
 func (s *Server) askFormats(ctx context.Context, state *failover.State) map[string]failover.Format {
-	answers := make([]answer, len(state.Members))
+	answers := make([]membership.Answer, len(state.Members))
 	var asking sync.WaitGroup
 	for i, m := range state.Members {
 		if m.Name != s.cfg.Self.Name {
-			asking.Go(func() { answers[i] = s.ask(ctx, m.Companion, hello{}) })
+			asking.Go(func() { answers[i] = s.members.Ask(ctx, m.Companion, membership.Hello{}) })
 		}
 	}
 	asking.Wait()
@@ -52,7 +53,7 @@ func (s *Server) askFormats(ctx context.Context, state *failover.State) map[stri
 		switch a := answers[i]; {
 		case m.Name == s.cfg.Self.Name:
 			formats[m.Name] = failover.CurrentFormat
-		case a.isOlder(), a.err == nil && a.Self.Name == m.Name:
+		case a.IsOlder(), a.Err == nil && a.Self.Name == m.Name:
 			formats[m.Name] = a.Format
 		}
 	}

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/membership"
 )
 
-// Companions that join at the same time become members, but no more than maxVoters of them vote.
+// Companions that join at the same time become members, but no more than membership.MaxVoters of them vote.
 func TestTheNumberOfVotersIsLimitedWhenCompanionsJoinAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, "n1")
@@ -31,8 +32,8 @@ func TestTheNumberOfVotersIsLimitedWhenCompanionsJoinAtOnce(t *testing.T) {
 				raftVoters++
 			}
 		}
-		if voters != maxVoters || raftVoters != maxVoters {
-			t.Errorf("%d members are voters, and %d in the Raft cluster; want %d", voters, raftVoters, maxVoters)
+		if voters != membership.MaxVoters || raftVoters != membership.MaxVoters {
+			t.Errorf("%d members are voters, and %d in the Raft cluster; want %d", voters, raftVoters, membership.MaxVoters)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -90,7 +91,7 @@ func (w *witness) Seal(_ context.Context, e failover.Epoch) failover.SealAnswer 
 
 // Prepare implements [Node].
 func (w *witness) Prepare(context.Context) error {
-	return &api.Error{Code: codeWitness, Message: errWitness}
+	return &api.Error{Code: peer.CodeWitness, Message: errWitness}
 }
 
 // Stop implements [Node].
@@ -111,12 +112,12 @@ func (w *witness) CloneFrom(context.Context, failover.Member) error { return nil
 
 // Reinit implements [Node].
 func (w *witness) Reinit(context.Context) error {
-	return &api.Error{Code: codeWitness, Message: errWitness}
+	return &api.Error{Code: peer.CodeWitness, Message: errWitness}
 }
 
 // Found implements [Node].
 func (w *witness) Found(context.Context) (failover.Found, error) {
-	return failover.Found{}, &api.Error{Code: codeWitness, Message: errWitness, Hint: "start the first node of a cluster without --witness"}
+	return failover.Found{}, &api.Error{Code: peer.CodeWitness, Message: errWitness, Hint: "start the first node of a cluster without --witness"}
 }
 
 // Relay implements [Node].

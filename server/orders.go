@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -37,12 +38,8 @@ func (s *Server) LeaseRemaining() time.Duration { return s.node.LeaseRemaining()
 
 // Consensus implements [api.Cluster].
 func (s *Server) Consensus() api.Consensus {
-	c := api.Consensus{Term: s.log.Term()}
-	if log, ok := s.log.(interface{ Progress() consensus.Progress }); ok {
-		p := log.Progress()
-		c.Committed, c.Applied, c.LastContact = p.Committed, p.Applied, p.LastContact
-	}
-	return c
+	term, p := s.log.Term(), s.log.Progress()
+	return api.Consensus{Term: term, Committed: p.Committed, Applied: p.Applied, LastContact: p.LastContact}
 }
 
 // Lag implements [api.Cluster].
@@ -106,7 +103,7 @@ func (s *Server) forward(ctx context.Context, leader string, o api.Order) error 
 			wait.For(ctx, 100*time.Millisecond)
 		}
 	})
-	err := s.peers.call(ctx, leader, pathOrder, o, &empty{})
+	err := s.peers.Call(ctx, leader, peer.PathOrder, o, &empty{})
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -151,7 +148,7 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 		return s.reinit(ctx, o.Reinit, o.ForceReinit)
 	case o.CancelReinit != "":
 		m, _ := state.Member(o.CancelReinit)
-		return s.peers.callMember(ctx, m, pathCancelReinit, empty{}, &empty{})
+		return s.peers.CallMember(ctx, m, peer.PathCancelReinit, empty{}, &empty{})
 	case o.IsUpgrade():
 		return s.upgrade(ctx, o)
 	case o.Remove != "":
@@ -186,7 +183,7 @@ func refusedByLog(err error) error {
 
 // changeSettings changes some settings and keeps the others.
 func (s *Server) changeSettings(ctx context.Context, patch api.SettingsPatch) error {
-	unlock, err := s.lockChanges(ctx)
+	unlock, err := s.members.LockChanges(ctx)
 	if err != nil {
 		return err
 	}
@@ -206,7 +203,7 @@ func (s *Server) changeSettings(ctx context.Context, patch api.SettingsPatch) er
 
 // changeMember edits a member in the log.
 func (s *Server) changeMember(ctx context.Context, node string, edit func(*failover.Member)) error {
-	unlock, err := s.lockChanges(ctx)
+	unlock, err := s.members.LockChanges(ctx)
 	if err != nil {
 		return err
 	}
@@ -230,15 +227,12 @@ func (s *Server) primaryIsUp() bool {
 	return false
 }
 
-// orderDial is the time limit for the test whether a member's companion answers.
-const orderDial = time.Second
-
 // switchOver requests a switchover and waits for its result.
 func (s *Server) switchOver(ctx context.Context, to string) error {
 	before := s.log.State()
 	// The companion of the new primary may have ended after its last report. Test this first,
 	// because during the switchover the cluster has no primary.
-	if m, ok := before.Member(to); ok && to != s.cfg.Self.Name && !s.answersAs(ctx, m, orderDial) {
+	if m, ok := before.Member(to); ok && to != s.cfg.Self.Name && !s.peers.AnswersAs(ctx, m, peer.OrderDial) {
 		return refused("start its companion, or name another node", "the companion of %s does not answer", to)
 	}
 	if err := s.propose(ctx, failover.Command{Switchover: &failover.Switchover{To: to, At: time.Now()}}); err != nil {
@@ -329,19 +323,13 @@ func (s *Server) reinit(ctx context.Context, node string, force bool) error {
 	if m.Witness {
 		return refused("", "%s is a witness and has no data", node)
 	}
-	return s.peers.callMember(ctx, m, pathReinit, reinitCall{state.Epoch, force}, &empty{})
+	return s.peers.CallMember(ctx, m, peer.PathReinit, reinitCall{state.Epoch, force}, &empty{})
 }
 
 // A reinitCall orders a node to clone the primary. Earlier releases neither send nor read Force.
 type reinitCall struct {
 	Epoch failover.Epoch
 	Force bool
-}
-
-// A recloner is a [Node] whose clones can be forced and cancelled.
-type recloner interface {
-	ForceReinit(ctx context.Context) error
-	CancelReinit() error
 }
 
 // handleReinit orders this companion's node to clone the primary.
@@ -351,8 +339,8 @@ func (s *Server) handleReinit(ctx context.Context, in reinitCall) (empty, error)
 		return empty{}, refused("save what you need from it first; helios reinit --force "+name+" replaces its data all the same",
 			"%s may have acknowledged commits that the primary lacks: %s", name, r.Reason)
 	}
-	if n, ok := s.node.(recloner); ok && in.Force {
-		order = n.ForceReinit
+	if in.Force {
+		order = s.node.ForceReinit
 	}
 	if err := order(ctx); err != nil {
 		return empty{}, refused("", "%s is not cloned: %v", name, err)
@@ -362,11 +350,11 @@ func (s *Server) handleReinit(ctx context.Context, in reinitCall) (empty, error)
 
 // handleCancelReinit ends the clone of this companion's node.
 func (s *Server) handleCancelReinit(context.Context, empty) (empty, error) {
-	n, ok := s.node.(recloner)
-	if !ok {
+	err := s.node.CancelReinit()
+	if errors.Is(err, errNoData) {
 		return empty{}, refused("", "%s has no data", s.cfg.Self.Name)
 	}
-	if err := n.CancelReinit(); err != nil {
+	if err != nil {
 		return empty{}, refused("", "%s: %v", s.cfg.Self.Name, err)
 	}
 	return empty{}, nil

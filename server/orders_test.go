@@ -33,7 +33,7 @@ func TestANodeThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := &reclonedNode{ahead: tt.ahead}
-			s := &Server{node: n, cfg: Config{Self: failover.Member{Name: "n2"}}}
+			s := &Server{node: completeNode(n), cfg: Config{Self: failover.Member{Name: "n2"}}}
 			_, err := s.handleReinit(t.Context(), reinitCall{Force: tt.force})
 			refusal, refused := errors.AsType[*api.Error](err)
 			if n.got != tt.want || refused != (tt.want == "") || (refused && !strings.Contains(refusal.Hint, "--force n2")) {

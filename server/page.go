@@ -37,10 +37,10 @@ func (s *Server) silentMembers(ctx context.Context) map[string]error {
 	if len(members) == 0 {
 		return silent
 	}
-	for _, a := range s.askAll(ctx, s.describe(), nil) {
+	for _, a := range s.members.AskAll(ctx, s.members.Describe(), nil) {
 		for _, m := range members {
-			if m.Companion == a.addr && a.err != nil && !a.isOlder() {
-				silent[m.Name] = a.err
+			if m.Companion == a.Addr && a.Err != nil && !a.IsOlder() {
+				silent[m.Name] = a.Err
 			}
 		}
 	}

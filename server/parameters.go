@@ -12,7 +12,9 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/membership"
 	"github.com/heliosdb/helios/server/internal/nodeconfig"
+	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
@@ -61,10 +63,10 @@ func (c *configurer) register(peers *http.ServeMux) {
 
 // keeper returns the keeper of this companion's node.
 func (c *configurer) keeper() (*nodeconfig.Keeper, error) {
-	if n, ok := c.s.node.(interface{ PostgresConfig() *nodeconfig.Keeper }); ok {
-		return n.PostgresConfig(), nil
+	if k := c.s.node.PostgresConfig(); k != nil {
+		return k, nil
 	}
-	return nil, &api.Error{Code: codeWitness, Message: errWitness}
+	return nil, &api.Error{Code: peer.CodeWitness, Message: errWitness}
 }
 
 func (c *configurer) tryHere(ctx context.Context, change nodeconfig.Change) (nodeconfig.Verdict, error) {
@@ -101,10 +103,10 @@ func askKeepers[In, Out any](ctx context.Context, s *Server, members []failover.
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, fmt.Errorf("no answer within %v", budget))
 	defer cancel()
 	return askNodes(members, func(m failover.Member) (out Out, err error) {
-		if m.Name != s.cfg.Self.Name && !s.answersAs(ctx, m, callBudget) {
+		if m.Name != s.cfg.Self.Name && !s.peers.AnswersAs(ctx, m, peer.CallBudget) {
 			return out, errAway
 		}
-		if out, err = callNode(ctx, s, budget, m.Name, path, in, here); errors.Is(err, &api.Error{Code: codeOlder}) {
+		if out, err = callNode(ctx, s, budget, m.Name, path, in, here); errors.Is(err, &api.Error{Code: peer.CodeOlder}) {
 			err = errors.New("its companion is of an earlier release")
 		}
 		return out, err
@@ -141,7 +143,7 @@ func (c *configurer) base(ctx context.Context, state *failover.State) (failover.
 		return state.PostgresConfig, nil
 	}
 	primary, _ := state.Member(state.Primary)
-	a := askKeepers(ctx, c.s, []failover.Member{primary}, callBudget, pathWrittenConfig, empty{}, c.writtenHere)[0]
+	a := askKeepers(ctx, c.s, []failover.Member{primary}, peer.CallBudget, pathWrittenConfig, empty{}, c.writtenHere)[0]
 	if a.err != nil {
 		return a.out, refused("try again when the cluster has a primary", "the configuration of the primary %s cannot be read: %v", a.node, a.err)
 	}
@@ -176,7 +178,7 @@ func (c *configurer) check(ctx context.Context, o api.Order) (change configChang
 		return change, nil
 	}
 	call := nodeconfig.Change{From: state.PostgresConfig, To: change.to}
-	for _, a := range askKeepers(ctx, c.s, state.Members, nodeconfig.TrialLimit+callBudget, pathTryConfig, call, c.tryHere) {
+	for _, a := range askKeepers(ctx, c.s, state.Members, nodeconfig.TrialLimit+peer.CallBudget, pathTryConfig, call, c.tryHere) {
 		switch {
 		case errors.Is(a.err, errAway) || a.out.Unchecked:
 			change.absent = append(change.absent, a.node)
@@ -213,12 +215,12 @@ func (c *configurer) order(ctx context.Context, o api.Order) error {
 	}
 	state := c.s.log.State()
 	// The change is stored in any case. A query shows the nodes that lack it.
-	askKeepers(ctx, c.s, state.Members, nodeconfig.AwaitLimit+callBudget, pathInspectConfig, state.PostgresConfig.Revision, c.inspectHere)
+	askKeepers(ctx, c.s, state.Members, nodeconfig.AwaitLimit+peer.CallBudget, pathInspectConfig, state.PostgresConfig.Revision, c.inspectHere)
 	return nil
 }
 
 func (c *configurer) store(ctx context.Context, o api.Order) error {
-	unlock, err := c.s.lockChanges(ctx)
+	unlock, err := c.s.members.LockChanges(ctx)
 	if err != nil {
 		return err
 	}
@@ -283,11 +285,11 @@ func (c *configurer) checkNewcomer(ctx context.Context, m failover.Member) error
 	if _, known := state.Member(m.Name); known || state.PostgresConfig.Revision == 0 {
 		return nil
 	}
-	switch a := c.s.ask(ctx, m.Companion, hello{}); {
-	case a.err != nil && !a.isOlder():
-		return a.err
+	switch a := c.s.members.Ask(ctx, m.Companion, membership.Hello{}); {
+	case a.Err != nil && !a.IsOlder():
+		return a.Err
 	case a.Format < failover.FormatOperations:
-		return &api.Error{Code: codeTaken, Message: "the cluster stores parameters for PostgreSQL, which the release of " + m.Name + " does not know", Hint: "upgrade helios on " + m.Name}
+		return &api.Error{Code: peer.CodeTaken, Message: "the cluster stores parameters for PostgreSQL, which the release of " + m.Name + " does not know", Hint: "upgrade helios on " + m.Name}
 	}
 	return nil
 }

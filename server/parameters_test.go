@@ -22,7 +22,7 @@ func TestAnOlderReleaseCannotJoinAClusterThatStoresParameters(t *testing.T) {
 		if err := leader.propose(t.Context(), failover.Command{PostgresConfig: &failover.PostgresConfig{Revision: 1}}); err != nil {
 			t.Fatal(err)
 		}
-		_, err := leader.handleJoin(t.Context(), failover.Member{Name: "w", Companion: "w:7101", Witness: true})
+		_, err := leader.members.HandleJoin(t.Context(), failover.Member{Name: "w", Companion: "w:7101", Witness: true})
 		if err == nil || !strings.Contains(err.Error(), "the release of w does not know") {
 			t.Errorf("the join = %v, want a refusal", err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // standbyInterval is the interval between reports of a standby that replays WAL. Lag figures and
@@ -142,6 +143,6 @@ func (s *Server) askLeader(ctx context.Context, r failover.Report) (failover.Ass
 		return failover.Assignment{}, fmt.Errorf("no leader is known")
 	}
 	var as failover.Assignment
-	err := s.peers.call(ctx, addr, pathReport, r, &as)
+	err := s.peers.Call(ctx, addr, peer.PathReport, r, &as)
 	return as, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/server/internal/restart"
 )
 
@@ -30,21 +31,14 @@ type (
 	restartCall struct{ StartedAt time.Time }
 )
 
-// A restartable is a [Node] whose server can be restarted.
-type restartable interface {
-	CheckRestart(ctx context.Context) error
-	RestartReplica(ctx context.Context, startedAt time.Time) error
-}
-
 // handleInspect answers an inspectCall.
 func (s *Server) handleInspect(ctx context.Context, in inspectCall) (inspection, error) {
-	n, ok := s.node.(restartable)
-	if !ok {
-		return inspection{Report: s.Local(), Objection: "its companion cannot restart it"}, nil
+	if !s.node.restarts {
+		return inspection{Report: s.Local(), Objection: cannotRestart}, nil
 	}
 	var out inspection
 	if r := s.node.Picture(); r.Postgres == failover.ServerUp && (in.Check || r.NextStart == nil) {
-		if err := n.CheckRestart(ctx); err != nil && in.Check {
+		if err := s.node.CheckRestart(ctx); err != nil && in.Check {
 			out.Objection = err.Error()
 		}
 	}
@@ -54,11 +48,7 @@ func (s *Server) handleInspect(ctx context.Context, in inspectCall) (inspection,
 
 // handleRestart answers a restartCall.
 func (s *Server) handleRestart(ctx context.Context, in restartCall) (empty, error) {
-	n, ok := s.node.(restartable)
-	if !ok {
-		return empty{}, refused("", "its companion cannot restart it")
-	}
-	return empty{}, n.RestartReplica(ctx, in.StartedAt)
+	return empty{}, s.node.RestartReplica(ctx, in.StartedAt)
 }
 
 // checkBudget limits an inspectCall with Check, which runs programs and logs in to other nodes.
@@ -68,7 +58,7 @@ const checkBudget = 20 * time.Second
 func (s *Server) inspect(ctx context.Context, state *failover.State, check func(node string) bool) restart.Cluster {
 	c := restart.Cluster{State: state, Reports: map[string]failover.Report{}, Objections: map[string]string{}}
 	answers := askNodes(state.Members, func(m failover.Member) (inspection, error) {
-		call, budget := inspectCall{check(m.Name)}, callBudget
+		call, budget := inspectCall{check(m.Name)}, peer.CallBudget
 		if call.Check {
 			budget = checkBudget
 		}

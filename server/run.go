@@ -23,6 +23,9 @@ import (
 	"github.com/heliosdb/helios/server/agent"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/internal/credentials"
+	"github.com/heliosdb/helios/server/internal/membership"
+	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/server/zstd"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal/relay"
@@ -127,7 +130,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		return nil, errors.Join(err, c.close())
 	}
 	if !c.log.Fresh() {
-		if err := checkJoinable(cfg.PGData, cfg.State); err != nil {
+		if err := membership.CheckJoinable(cfg.PGData, cfg.State); err != nil {
 			return nil, errors.Join(err, c.close())
 		}
 	}
@@ -176,12 +179,12 @@ type wiring struct {
 	dial  *tls.Config
 
 	identity *certs.Identity // nil without certificates
-	dialTLS  dialFunc        // nil without certificates
+	dialTLS  peer.DialFunc   // nil without certificates
 
-	passwords        passFile
+	passwords        credentials.PassFile
 	newPassword      string // of a server that this node may create; "" if it has one, or joins
 	token, readToken string
-	peerToken        *peerToken // nil without a token
+	peerToken        *peer.Token // nil without a token
 	metrics          *api.Metrics
 	guarding         *guard.Guard // nil until guard has made one
 }
@@ -201,7 +204,7 @@ func (w *wiring) secrets() error {
 	var err error
 	if w.cfg.TokenFile != "" {
 		w.token, err = config.ReadToken(w.cfg.TokenFile)
-		w.peerToken = &peerToken{file: w.cfg.TokenFile, value: w.token}
+		w.peerToken = peer.NewToken(w.cfg.TokenFile, w.token)
 	}
 	if err == nil && w.cfg.ReadTokenFile != "" {
 		w.readToken, err = config.ReadToken(w.cfg.ReadTokenFile)
@@ -210,9 +213,9 @@ func (w *wiring) secrets() error {
 }
 
 // others returns a client for rare calls to other companions.
-func (w *wiring) others() *peerClient {
-	c := newPeerClient(w.dial, new(net.Dialer).DialContext, w.dialTLS).withoutKeepAlives()
-	c.token = w.peerToken
+func (w *wiring) others() *peer.Client {
+	c := peer.NewClient(w.dial, new(net.Dialer).DialContext, w.dialTLS).WithoutKeepAlives()
+	c.Token = w.peerToken
 	return c
 }
 
@@ -237,8 +240,10 @@ func (w *wiring) agent(l net.Listener, state func() *failover.State) (*agent.Age
 	if err != nil {
 		return nil, err
 	}
-	if len(w.cfg.Join) == 0 && cfg.Password == "" && (!w.hasData() || cfg.RenewPassword) {
-		w.newPassword = randomPassword() // stored only if the node creates a cluster
+	mayFound := len(w.cfg.Join) == 0
+	needsPassword := cfg.Password == "" && (!w.hasData() || cfg.RenewPassword)
+	if mayFound && needsPassword {
+		w.newPassword = credentials.RandomPassword() // stored only if the node creates a cluster
 		cfg.Password = w.newPassword
 	}
 	cfg.Bulletin = w.bulletin
@@ -276,17 +281,17 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 	if w.cfg.TLS != "" {
 		role, loads = certs.NodeName, w.identity.Loads
 	}
-	ident, err := identRules(w.cfg.Superuser)
+	ident, err := credentials.IdentRules(w.cfg.Superuser)
 	if err != nil {
 		return agent.Config{}, err
 	}
-	w.passwords = newPassFile(w.cfg.State, w.cfg.Superuser)
-	password, err := w.passwords.read()
+	w.passwords = credentials.NewPassFile(w.cfg.State, w.cfg.Superuser)
+	password, err := w.passwords.Read()
 	if err != nil {
 		return agent.Config{}, err
 	}
 	if w.serve == nil {
-		wal.Users, err = w.passwords.users(password)
+		wal.Users, err = w.passwords.Users(password)
 		if err != nil {
 			return agent.Config{}, err
 		}
@@ -297,12 +302,12 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		waits = w.cfg.Settings.K
 	}
 	return agent.Config{
-		RenewPassword: needsNewPassword(w.cfg.PGData),
+		RenewPassword: membership.NeedsNewPassword(w.cfg.PGData),
 		CloneCommand:  w.cfg.CloneCommand, CloneCommandOnly: w.cfg.CloneCommandOnly,
 
 		SyncStandbys: waits,
 		Around:       func(ctx context.Context) agent.Around { return askAround(ctx, state(), w.cfg.Name, others) },
-		HBA:          accessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,
+		HBA:          credentials.AccessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,
 		Name: w.cfg.Name, DataDir: w.cfg.PGData, StateDir: w.cfg.State, State: state, Binaries: binaries,
 		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,
 		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,
@@ -375,10 +380,10 @@ func (w *wiring) conninfo() string {
 // such file. The parameter then names the file in $PGPASSFILE, because PostgreSQL itself may run
 // without this variable. Without the variable, the parameter is left out if libpq finds ~/.pgpass.
 func (w *wiring) passParameter() string {
-	file := w.passwords.path
+	file := w.passwords.Path
 	creates := len(w.cfg.Join)+len(w.cfg.Peers) == 0 && !w.hasData()
-	if password, err := w.passwords.read(); err == nil && password == "" && !creates && !madeWithPassword(w.cfg.PGData) {
-		if others := os.Getenv("PGPASSFILE"); others != "" || (w.hasData() && hasHomePassFile()) {
+	if password, err := w.passwords.Read(); err == nil && password == "" && !creates && !credentials.MadeWithPassword(w.cfg.PGData) {
+		if others := os.Getenv("PGPASSFILE"); others != "" || (w.hasData() && credentials.HasHomePassFile()) {
 			file = others
 		}
 	}

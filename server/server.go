@@ -20,8 +20,12 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/credentials"
 	"github.com/heliosdb/helios/server/internal/hook"
+	"github.com/heliosdb/helios/server/internal/membership"
 	"github.com/heliosdb/helios/server/internal/page"
+	"github.com/heliosdb/helios/server/internal/peer"
+	"github.com/heliosdb/helios/server/internal/port"
 )
 
 // A Config describes a companion. The [Server] owns everything in it after the call of
@@ -45,9 +49,9 @@ type Config struct {
 	Token     string // required for orders, and without TLS for calls between companions; "" for none
 	ReadToken string // required for queries; "" for none
 
-	passwords passFile   // password of the superuser; nodes use it for replication if there is no TLS
-	password  string     // of the superuser of a server that this node creates
-	peerToken *peerToken // follows the file of Token; nil: Token does not change, and Raft does not need it
+	passwords credentials.PassFile // password of the superuser; nodes use it for replication if there is no TLS
+	password  string               // of the superuser of a server that this node creates
+	peerToken *peer.Token          // follows the file of Token; nil: Token does not change, and Raft does not need it
 
 	hook     *hook.Runner    // nil for none
 	identity *certs.Identity // nil without TLS
@@ -75,11 +79,12 @@ type Config struct {
 // concurrent use.
 type Server struct {
 	cfg        Config
-	log        Membership
-	node       Node
-	mux        *mux
+	log        fullLog
+	node       fullNode
+	mux        *port.Mux
 	access     access
-	peers      *peerClient
+	peers      *peer.Client
+	members    *membership.Keeper
 	conductor  *conductor
 	configurer *configurer
 	board      *board
@@ -87,12 +92,6 @@ type Server struct {
 	api        *api.Handler
 	logger     *slog.Logger
 	page       *page.Page // nil if it is switched off
-
-	founding *founding
-	admitted chan struct{} // closed when the node may follow the leader; see [Server.admit]
-	older    olderCheck
-
-	changing chan struct{} // holds one element while a request changes the members or the settings
 
 	run     uint64        // a random number that identifies this start
 	seq     atomic.Uint64 // number of the last report
@@ -114,18 +113,18 @@ type Membership interface {
 
 // Listeners share the port of a companion between its protocols. The relay and the Raft node must
 // use the listeners that the methods Relay and Raft return.
-type Listeners struct{ mux *mux }
+type Listeners struct{ mux *port.Mux }
 
 // NewListeners returns Listeners that share l.
 func NewListeners(l net.Listener, config *tls.Config, log *slog.Logger) *Listeners {
-	return &Listeners{newMux(l, config, log)}
+	return &Listeners{port.New(l, config, log)}
 }
 
 // Relay returns the listener for clients that speak PostgreSQL's protocol.
-func (l *Listeners) Relay() net.Listener { return l.mux.listenerFor(protocolRelay) }
+func (l *Listeners) Relay() net.Listener { return l.mux.Listener(port.ProtocolRelay) }
 
 // Raft returns the listener for the Raft node.
-func (l *Listeners) Raft() net.Listener { return l.mux.listenerFor(protocolRaft) }
+func (l *Listeners) Raft() net.Listener { return l.mux.Listener(port.ProtocolRaft) }
 
 // New creates a companion and starts nothing. A nil node makes it a witness.
 func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
@@ -136,22 +135,22 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 		cfg.Dial = new(net.Dialer).DialContext
 	}
 	if node == nil {
-		listeners.mux.listenerFor(protocolRelay).Close() //nolint:errcheck // never fails; nothing would accept the connections
+		listeners.mux.Listener(port.ProtocolRelay).Close() //nolint:errcheck // never fails; nothing would accept the connections
 		node = &witness{start: time.Now(), state: cfg.stateDir}
 	}
 	s := &Server{
-		cfg: cfg, log: log, node: node, mux: listeners.mux, logger: cfg.Log,
-		peers: newPeerClient(cfg.PeerTLS, cfg.Dial, cfg.DialTLS), board: newBoard(cfg.Self.Name), lag: stats.NewMonitor(cfg.Interval),
-		changing: make(chan struct{}, 1), run: rand.Uint64(), closing: make(chan struct{}),
+		cfg: cfg, log: completeLog(log), node: completeNode(node), mux: listeners.mux, logger: cfg.Log,
+		peers: peer.NewClient(cfg.PeerTLS, cfg.Dial, cfg.DialTLS), board: newBoard(cfg.Self.Name), lag: stats.NewMonitor(cfg.Interval),
+		run: rand.Uint64(), closing: make(chan struct{}),
 	}
-	s.peers.token, s.mux.admitRaft = cfg.peerToken, s.admitRaft
+	s.peers.Token, s.mux.AdmitRaft = cfg.peerToken, s.admitRaft
 	if cfg.peerToken == nil && cfg.Token != "" {
-		s.peers.token = &peerToken{value: cfg.Token}
+		s.peers.Token = peer.NewToken("", cfg.Token)
 	}
-	s.founding, s.admitted = newFounding(cfg), make(chan struct{})
+	s.members = newMembers(s)
 	s.access = access{log.State}
 	s.configurer = newConfigurer(s)
-	s.mux.permitRaft = s.access.checkNode
+	s.mux.PermitRaft = s.access.checkNode
 	s.api = api.New(api.Config{
 		Cluster: s, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,
 		LagThreshold: cfg.LagThreshold, Metrics: cfg.Metrics, Log: cfg.Log,
@@ -159,7 +158,7 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	s.page = newPage(s)
 	edit := &bulletinWriter{s: s}
 	s.conductor = &conductor{
-		self: cfg.Self.Name, log: log, local: node, peers: s.peers, dial: cfg.Dial, logger: cfg.Log, onStep: edit.update,
+		self: cfg.Self.Name, log: s.log, local: node, peers: s.peers, dial: cfg.Dial, logger: cfg.Log, onStep: edit.update,
 		inputs: make(chan failover.Input, 64), waiting: make(map[reportKey]chan failover.Assignment), warned: make(map[string]time.Time), deposed: make(chan struct{}, 1),
 	}
 	return s
@@ -168,23 +167,21 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 // Run runs the companion until ctx ends or a part fails, and returns the reason. When it returns,
 // everything has ended except PostgreSQL and the Raft node.
 func (s *Server) Run(ctx context.Context) error {
-	if !s.log.Fresh() && !s.lacksPassword() {
-		close(s.admitted)
-	}
+	s.members.AdmitIfReturning()
 	group, ctx := errgroup.WithContext(ctx)
 	web := &http.Server{
 		Handler:           s.handler(),
-		ReadHeaderTimeout: helloTimeout,
+		ReadHeaderTimeout: port.HelloTimeout,
 		IdleTimeout:       2 * time.Minute,
-		ConnContext:       s.withConnection,
-		ConnState:         s.mux.conns.follow,
+		ConnContext:       s.mux.ConnContext,
+		ConnState:         s.mux.ConnState,
 		WriteTimeout:      answerTimeout,
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(s.logger.Handler(), slog.LevelDebug),
 	}
-	group.Go(func() error { return s.mux.run(ctx) })
+	group.Go(func() error { return s.mux.Run(ctx) })
 	group.Go(func() error {
-		if err := web.Serve(s.mux.listenerFor(protocolHTTP)); !errors.Is(err, http.ErrServerClosed) && ctx.Err() == nil {
+		if err := web.Serve(s.mux.Listener(port.ProtocolHTTP)); !errors.Is(err, http.ErrServerClosed) && ctx.Err() == nil {
 			return err
 		}
 		return nil
@@ -199,7 +196,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.node.Run(ctx) })
 	group.Go(func() error {
 		select {
-		case <-s.admitted:
+		case <-s.members.Admitted():
 		case <-ctx.Done():
 		}
 		return (&reporter{s: s}).run(ctx)
@@ -207,8 +204,8 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return (&restarter{s: s}).run(ctx) })
 	group.Go(func() error { return s.listen(ctx) })
 	group.Go(func() error { return s.lag.Run(ctx, s.lagObservation) })
-	group.Go(func() error { return s.becomeMember(ctx) })
-	group.Go(func() error { return s.yieldToClaim(ctx) })
+	group.Go(func() error { return s.members.Run(ctx) })
+	group.Go(func() error { return s.members.YieldToClaim(ctx) })
 	group.Go(func() error { return s.recheckSubscribers(ctx) })
 	group.Go(func() error { return s.recordFormats(ctx) })
 	if s.cfg.Metrics != nil {
@@ -219,7 +216,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	err := group.Wait()
 	s.work.Wait()
-	s.peers.close()
+	s.peers.Close()
 	return err
 }
 
@@ -237,90 +234,68 @@ func (s *Server) Leave(ctx context.Context, d time.Duration) {
 			s.logger.InfoContext(ctx, "no other companion can take over the leadership", "error", err)
 		}
 	}
-	for ctx.Err() == nil && s.isAdmitted() {
+	for ctx.Err() == nil && s.members.IsAdmitted() {
 		sent := s.node.Clock()
 		if as, err := s.askLeader(ctx, s.report()); err == nil {
 			s.node.Assign(as, sent)
-			if n, ok := s.node.(interface{ Away(until time.Duration) }); ok {
-				n.Away(sent + d - d/awayMargin)
-			}
+			s.node.Away(sent + d - d/awayMargin)
 			return
 		}
 		wait.For(ctx, 20*time.Millisecond)
 	}
 }
 
-// tlsKey is the context key of the TLS state of a request's connection.
-type tlsKey struct{}
-
 // answerTimeout limits the time until the client has read the answer to its request. Every order of
 // an operator takes less time. Streams set their own deadlines.
 const answerTimeout = 3 * time.Minute
 
-// withConnection adds the socket and the TLS state to the context. net/http cannot find
-// the TLS state, because the mux has already done the handshake.
-func (s *Server) withConnection(ctx context.Context, conn net.Conn) context.Context {
-	ctx = context.WithValue(ctx, proofKey{}, proof{s.mux.conns, socketOf(conn)})
-	if r, ok := conn.(*peekedConn); ok {
-		if state, ok := r.TLS(); ok {
-			return context.WithValue(ctx, tlsKey{}, &state)
-		}
-	}
-	return ctx
-}
-
-func tlsOf(ctx context.Context) *tls.ConnectionState {
-	state, _ := ctx.Value(tlsKey{}).(*tls.ConnectionState)
-	return state
-}
-
 // handler returns the handler of all HTTP requests: calls of companions, and the API.
 func (s *Server) handler() http.Handler {
 	peers := http.NewServeMux()
-	peers.HandleFunc("POST "+pathReport, handle(s.handleReport))
-	peers.HandleFunc("POST "+pathAssign, handle(s.handleAssignment))
-	peers.HandleFunc("POST "+pathSeal, handle(func(ctx context.Context, in epochCall) (failover.SealAnswer, error) {
+	peers.HandleFunc("POST "+peer.PathReport, handle(s.handleReport))
+	peers.HandleFunc("POST "+peer.PathAssign, handle(s.handleAssignment))
+	peers.HandleFunc("POST "+peer.PathSeal, handle(func(ctx context.Context, in epochCall) (failover.SealAnswer, error) {
 		return s.node.Seal(ctx, in.Epoch), nil
 	}))
-	peers.HandleFunc("POST "+pathPrepare, handle(func(ctx context.Context, _ epochCall) (empty, error) {
+	peers.HandleFunc("POST "+peer.PathPrepare, handle(func(ctx context.Context, _ epochCall) (empty, error) {
 		return empty{}, s.node.Prepare(ctx)
 	}))
-	peers.HandleFunc("POST "+pathStop, handle(func(ctx context.Context, in epochCall) (failover.Stopped, error) {
+	peers.HandleFunc("POST "+peer.PathStop, handle(func(ctx context.Context, in epochCall) (failover.Stopped, error) {
 		return s.node.Stop(ctx, in.Epoch), nil
 	}))
-	peers.HandleFunc("POST "+pathPromote, handle(func(ctx context.Context, in failover.Promote) (failover.Promoted, error) {
+	peers.HandleFunc("POST "+peer.PathPromote, handle(func(ctx context.Context, in failover.Promote) (failover.Promoted, error) {
 		return s.node.Promote(ctx, in), nil
 	}))
-	peers.HandleFunc("POST "+pathObserve, handle(func(ctx context.Context, in observeCall) (failover.Observed, error) {
+	peers.HandleFunc("POST "+peer.PathObserve, handle(func(ctx context.Context, in observeCall) (failover.Observed, error) {
 		return observe(ctx, s.cfg.Dial, s.cfg.Self.Name, in), nil
 	}))
-	peers.HandleFunc("POST "+pathJoin, handle(func(ctx context.Context, m failover.Member) (*failover.State, error) {
+	peers.HandleFunc("POST "+peer.PathJoin, handle(func(ctx context.Context, m failover.Member) (*failover.State, error) {
 		if err := s.checkCaller(ctx, m); err != nil {
 			return nil, err
 		}
-		return s.handleJoin(ctx, m)
+		return s.members.HandleJoin(ctx, m)
 	}))
 	peers.HandleFunc("POST "+pathPlan, handle(s.plan))
-	peers.HandleFunc("POST "+pathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
+	peers.HandleFunc("POST "+peer.PathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
 		return empty{}, s.order(ctx, o)
 	}))
 	peers.HandleFunc("POST "+pathInspect, handle(s.handleInspect))
 	peers.HandleFunc("POST "+pathRestart, handle(s.handleRestart))
-	peers.HandleFunc("POST "+pathReinit, handle(s.handleReinit))
-	peers.HandleFunc("POST "+pathCancelReinit, handle(s.handleCancelReinit))
+	peers.HandleFunc("POST "+peer.PathReinit, handle(s.handleReinit))
+	peers.HandleFunc("POST "+peer.PathCancelReinit, handle(s.handleCancelReinit))
 	peers.HandleFunc("POST "+pathCheckUpgrade, handle(s.handleCheckUpgrade))
 	peers.HandleFunc("POST "+pathFormerData, handle(s.handleFormerData))
-	peers.HandleFunc("POST "+pathKnown, handle(func(context.Context, empty) (knownPrimary, error) {
+	peers.HandleFunc("POST "+peer.PathKnown, handle(func(context.Context, empty) (knownPrimary, error) {
 		return knownPrimaryOf(s.log.State()), nil
 	}))
-	peers.HandleFunc("POST "+pathPassword, handle(s.handlePassword))
-	peers.HandleFunc("POST "+pathHello, handle(s.handleHello))
+	peers.HandleFunc("POST "+peer.PathPassword, handle(s.members.HandlePassword))
+	peers.HandleFunc("POST "+peer.PathHello, handle(s.members.HandleHello))
 	s.configurer.register(peers)
-	peers.HandleFunc("GET "+pathPark, s.handlePark)
+	peers.HandleFunc("GET "+peer.PathPark, s.handlePark)
 	all, clients := http.NewServeMux(), s.clientHandler()
 	all.Handle("/peer/", s.peersOnly(peers))
 	all.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		if !proved(r.Context(), classClient) {
+		if !port.Raise(r.Context(), port.ClassClient) {
 			w.Header().Set("Connection", "close")
 			writeError(w, &api.Error{Code: api.CodeBusy, Message: "there are too many connections", Hint: "use another companion, or raise the companion's limit of open files"})
 			return
@@ -328,12 +303,12 @@ func (s *Server) handler() http.Handler {
 		clients.ServeHTTP(w, r)
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.TLS = tlsOf(r.Context())
-		if err := s.access.checkCurrent(certificateOf(r.TLS)); err != nil {
+		r.TLS = port.TLSOf(r.Context())
+		if err := s.access.checkCurrent(port.CertificateOf(r.TLS)); err != nil {
 			writeError(w, forbidden(err))
 			return
 		}
-		limitBody(w, r)
+		port.LimitBody(w, r)
 		all.ServeHTTP(w, r)
 	})
 }
@@ -342,7 +317,7 @@ func (s *Server) handler() http.Handler {
 func (s *Server) handleReport(ctx context.Context, r failover.Report) (failover.Assignment, error) {
 	m, ok := s.log.State().Member(r.Node)
 	if !ok {
-		return failover.Assignment{}, &api.Error{Code: codeNoMember, Message: fmt.Sprintf("%s is not a member of this cluster", r.Node), Hint: "start its companion with --peers"}
+		return failover.Assignment{}, &api.Error{Code: peer.CodeNoMember, Message: fmt.Sprintf("%s is not a member of this cluster", r.Node), Hint: "start its companion with --peers"}
 	}
 	if err := s.checkCaller(ctx, m); err != nil {
 		return failover.Assignment{}, err
@@ -353,11 +328,11 @@ func (s *Server) handleReport(ctx context.Context, r failover.Report) (failover.
 // handleAssignment gives the node an assignment that the leader has sent on its own, not as the
 // answer to a report. Such an assignment grants no lease.
 func (s *Server) handleAssignment(_ context.Context, as failover.Assignment) (empty, error) {
-	if as.Node != s.cfg.Self.Name { // leaders of earlier releases send no headerAddressee
-		return empty{}, &api.Error{Code: codeWrongNode, Message: fmt.Sprintf("this is the companion of %s, not of %s: two members have the same address", s.cfg.Self.Name, as.Node)}
+	if as.Node != s.cfg.Self.Name { // leaders of earlier releases send no peer.HeaderAddressee
+		return empty{}, &api.Error{Code: peer.CodeWrongNode, Message: fmt.Sprintf("this is the companion of %s, not of %s: two members have the same address", s.cfg.Self.Name, as.Node)}
 	}
 	as.Lease = 0
-	if s.isAdmitted() {
+	if s.members.IsAdmitted() {
 		s.node.Assign(as, 0)
 	}
 	return empty{}, nil

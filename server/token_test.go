@@ -7,6 +7,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // Without TLS, an order in a call between companions needs the token too, as in the API.
@@ -24,14 +25,14 @@ func TestOrdersBetweenCompanionsNeedTheToken(t *testing.T) {
 				leader = a
 			}
 		}
-		caller := newPeerClient(nil, c.net.DialContext, nil)
-		defer caller.close()
+		caller := peer.NewClient(nil, c.net.DialContext, nil)
+		defer caller.Close()
 		for path, in := range map[string]any{
-			pathOrder:  api.Order{Pause: new(true)},
-			pathReinit: epochCall{1},
-			pathJoin:   failover.Member{Name: "n9", Companion: "n9:7101", Postgres: "n9:5432"},
+			peer.PathOrder:  api.Order{Pause: new(true)},
+			peer.PathReinit: epochCall{1},
+			peer.PathJoin:   failover.Member{Name: "n9", Companion: "n9:7101", Postgres: "n9:5432"},
 		} {
-			err := caller.call(t.Context(), leader.cfg.Self.Companion, path, in, &struct{}{})
+			err := caller.Call(t.Context(), leader.cfg.Self.Companion, path, in, &struct{}{})
 			refusal, ok := errors.AsType[*api.Error](err)
 			if !ok || refusal.Code != api.CodeUnauthorized || refusal.Leader != leader.cfg.Self.Companion {
 				t.Errorf("POST %s without a token = %v, want unauthorized, with the address for another attempt", path, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -33,19 +34,13 @@ type (
 	}
 )
 
-// An upgrader is a [Node] that can change to another major version.
-type upgrader interface {
-	CheckUpgrade(ctx context.Context, major int) (from int, programs string, archive []string, err error)
-}
-
 // handleCheckUpgrade checks this companion's node.
 func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgradeAnswer, err error) {
-	n, ok := s.node.(upgrader)
-	if !ok {
+	var archive []string // the commands stay here, because they may contain passwords
+	a.From, a.Programs, archive, err = s.node.CheckUpgrade(ctx, in.To)
+	if errors.Is(err, errNoData) {
 		return a, refused("", "%s has no data", s.cfg.Self.Name)
 	}
-	var archive []string // the commands stay here, because they may contain passwords
-	a.From, a.Programs, archive, err = n.CheckUpgrade(ctx, in.To)
 	if err != nil {
 		return a, refused("", "%s", strings.TrimPrefix(strings.Join(strings.Fields(err.Error()), " "), "pgctl: "+s.cfg.Self.Name+": "))
 	}
@@ -58,8 +53,7 @@ func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgr
 
 // handleFormerData answers for this companion's node.
 func (s *Server) handleFormerData(context.Context, empty) (bool, error) {
-	n, ok := s.node.(interface{ HasFormerData() bool })
-	return ok && n.HasFormerData(), nil
+	return s.node.HasFormerData(), nil
 }
 
 // upgrade carries out an order of a major upgrade. It returns when the log has the next stage. The engine
@@ -73,7 +67,7 @@ func (s *Server) upgrade(ctx context.Context, o api.Order) error {
 		// A checkpoint now leaves little for the shutdown to write.
 		state := s.log.State()
 		primary, _ := state.Member(state.Primary)
-		if err := s.peers.callMember(ctx, primary, pathPrepare, epochCall{c.Epoch}, &empty{}); err != nil {
+		if err := s.peers.CallMember(ctx, primary, peer.PathPrepare, epochCall{c.Epoch}, &empty{}); err != nil {
 			return refused("", "%s cannot be stopped for the upgrade: %v", primary.Name, err)
 		}
 	}
@@ -164,7 +158,7 @@ func (s *Server) planBeginning(ctx context.Context, state *failover.State, o api
 // checkUpgrade asks all nodes with data at once, and returns their answers by name.
 func (s *Server) checkUpgrade(ctx context.Context, state *failover.State, to int) (map[string]upgradeAnswer, error) {
 	all := askNodes(state.Members, func(m failover.Member) (a upgradeAnswer, err error) {
-		err = s.peers.callMember(ctx, m, pathCheckUpgrade, upgradeCall{To: to}, &a)
+		err = s.peers.CallMember(ctx, m, pathCheckUpgrade, upgradeCall{To: to}, &a)
 		return a, err
 	})
 	var problems []string
@@ -246,9 +240,9 @@ func (s *Server) planRollback(ctx context.Context, state *failover.State, o api.
 // know the question is assumed to have it.
 func (s *Server) findsFormerData(ctx context.Context, state *failover.State) bool {
 	answers := askNodes(state.Members, func(m failover.Member) (bool, error) {
-		return callNode(ctx, s, callBudget, m.Name, pathFormerData, empty{}, s.handleFormerData)
+		return callNode(ctx, s, peer.CallBudget, m.Name, pathFormerData, empty{}, s.handleFormerData)
 	})
-	return slices.ContainsFunc(answers, func(a nodeAnswer[bool]) bool { return a.out || errors.Is(a.err, &api.Error{Code: codeOlder}) })
+	return slices.ContainsFunc(answers, func(a nodeAnswer[bool]) bool { return a.out || errors.Is(a.err, &api.Error{Code: peer.CodeOlder}) })
 }
 
 // upgradeHasEffect reports whether the log shows the effect of an order of an upgrade.

@@ -5,13 +5,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/heliosdb/helios/server/internal/membership"
 )
 
 // votersAre returns a condition: both the log and the Raft cluster have exactly these voters.
 func (c *testCluster) votersAre(at string, want ...string) func() bool {
 	return func() bool {
 		var inLog, inRaft []string
-		for _, m := range otherVoters(c.members[at].State(), "") {
+		for _, m := range membership.OtherVoters(c.members[at].State(), "") {
 			inLog = append(inLog, m.Name)
 		}
 		for _, s := range c.members[at].log.Servers() {

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // whereabouts knows at which addresses closed ports prove that a companion has ended. The address in the
@@ -13,20 +14,14 @@ import (
 // report before the log has its new address. It covers one leadership, and is safe for concurrent use.
 type whereabouts struct {
 	mu       sync.Mutex
-	reported map[string]uint64  // Run of each node's last report
-	reached  map[string]contact // the last permanent connection to each node
-}
-
-// A contact is a connection on which a companion has answered.
-type contact struct {
-	addr string // IP address and port
-	run  uint64 // Run in the companion's reports; 0 for an earlier release
+	reported map[string]uint64       // Run of each node's last report
+	reached  map[string]peer.Contact // the last permanent connection to each node
 }
 
 func (w *whereabouts) reset() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.reported, w.reached = map[string]uint64{}, map[string]contact{}
+	w.reported, w.reached = map[string]uint64{}, map[string]peer.Contact{}
 }
 
 func (w *whereabouts) noteReport(r failover.Report) {
@@ -35,7 +30,7 @@ func (w *whereabouts) noteReport(r failover.Report) {
 	w.reported[r.Node] = r.Run
 }
 
-func (w *whereabouts) noteContact(node string, c contact) {
+func (w *whereabouts) noteContact(node string, c peer.Contact) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reached[node] = c
@@ -47,17 +42,17 @@ func (w *whereabouts) locate(m failover.Member) (failover.Member, bool) {
 	defer w.mu.Unlock()
 	run, heard := w.reported[m.Name]
 	at, reached := w.reached[m.Name]
-	if at.run == 0 {
+	if at.Run == 0 {
 		// An IP address in the log counts if the node has not reported, because it may have crashed together
 		// with the last leader. It also counts for a companion that answers there and does not name its run.
 		_, err := netip.ParseAddrPort(m.Companion)
 		return m, err == nil && (reached || !heard)
 	}
 	name, _, _ := net.SplitHostPort(m.Companion) // the configuration of the member was checked
-	ip, _, _ := net.SplitHostPort(at.addr)
+	ip, _, _ := net.SplitHostPort(at.Addr)
 	if host, port, _ := net.SplitHostPort(m.Postgres); host == name {
 		m.Postgres = net.JoinHostPort(ip, port)
 	}
-	m.Companion = at.addr
-	return m, !heard || run == at.run
+	m.Companion = at.Addr
+	return m, !heard || run == at.Run
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // namedCluster returns three nodes. The primary n1 runs at 10.0.0.1, and does not lead the log.
@@ -83,27 +84,27 @@ func TestWhereClosedPortsCount(t *testing.T) {
 	for name, tt := range map[string]struct {
 		member   failover.Member
 		reported uint64 // 0 for no report
-		reached  contact
+		reached  peer.Contact
 		want     string
 	}{
-		"a name, reached":                   {named, 7, contact{"10.0.0.1:7101", 7}, there},
-		"a name, reached over IPv6":         {named, 7, contact{"[fd00::1]:7101", 7}, "[fd00::1]:7101 [fd00::1]:5432"},
-		"a name, reached before its report": {named, 0, contact{"10.0.0.1:7101", 7}, there},
-		"a name, another run reports":       {named, 8, contact{"10.0.0.1:7101", 7}, nowhere},
-		"a name, not reached":               {named, 7, contact{}, nowhere},
-		"a name, a new leader":              {named, 0, contact{}, nowhere},
-		"a name, an earlier release":        {named, 7, contact{"10.0.0.1:7101", 0}, nowhere},
-		"an IP, another run reports":        {numbered, 8, contact{"10.0.0.1:7101", 7}, nowhere},
-		"an IP, not reached":                {numbered, 7, contact{}, nowhere},
-		"an IP, a new leader":               {numbered, 0, contact{}, there},
-		"an IP, an earlier release":         {numbered, 7, contact{"10.0.0.1:7101", 0}, there},
+		"a name, reached":                   {named, 7, peer.Contact{Addr: "10.0.0.1:7101", Run: 7}, there},
+		"a name, reached over IPv6":         {named, 7, peer.Contact{Addr: "[fd00::1]:7101", Run: 7}, "[fd00::1]:7101 [fd00::1]:5432"},
+		"a name, reached before its report": {named, 0, peer.Contact{Addr: "10.0.0.1:7101", Run: 7}, there},
+		"a name, another run reports":       {named, 8, peer.Contact{Addr: "10.0.0.1:7101", Run: 7}, nowhere},
+		"a name, not reached":               {named, 7, peer.Contact{}, nowhere},
+		"a name, a new leader":              {named, 0, peer.Contact{}, nowhere},
+		"a name, an earlier release":        {named, 7, peer.Contact{Addr: "10.0.0.1:7101", Run: 0}, nowhere},
+		"an IP, another run reports":        {numbered, 8, peer.Contact{Addr: "10.0.0.1:7101", Run: 7}, nowhere},
+		"an IP, not reached":                {numbered, 7, peer.Contact{}, nowhere},
+		"an IP, a new leader":               {numbered, 0, peer.Contact{}, there},
+		"an IP, an earlier release":         {numbered, 7, peer.Contact{Addr: "10.0.0.1:7101", Run: 0}, there},
 	} {
 		var w whereabouts
 		w.reset()
 		if tt.reported != 0 {
 			w.noteReport(failover.Report{Node: "n1", Run: tt.reported})
 		}
-		if tt.reached.addr != "" {
+		if tt.reached.Addr != "" {
 			w.noteContact("n1", tt.reached)
 		}
 		got := nowhere

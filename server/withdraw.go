@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/server/agent"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // ErrRunning means that the companion must be stopped first.
@@ -44,7 +45,7 @@ func Withdraw(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	}
 	return agent.Withdraw(ctx, of, func(ctx context.Context) error {
 		others := w.others()
-		defer others.close()
+		defer others.Close()
 		if running := othersRunning(ctx, cfg.Name, servers, others); len(running) > 0 {
 			return fmt.Errorf("this is the primary, and the companions of %s may replace it; stop them first, or make another node the primary with helios switchover", strings.Join(running, ", "))
 		}
@@ -54,8 +55,8 @@ func Withdraw(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 
 // othersRunning returns the other voters whose companions may be running. Only a refused connection
 // shows that a companion is not running.
-func othersRunning(ctx context.Context, self string, servers []consensus.Server, others *peerClient) []string {
-	ctx, cancel := context.WithTimeoutCause(ctx, dialBudget, fmt.Errorf("no answer within %v", dialBudget))
+func othersRunning(ctx context.Context, self string, servers []consensus.Server, others *peer.Client) []string {
+	ctx, cancel := context.WithTimeoutCause(ctx, peer.DialBudget, fmt.Errorf("no answer within %v", peer.DialBudget))
 	defer cancel()
 	running := make([]string, len(servers))
 	var asking sync.WaitGroup
@@ -64,7 +65,7 @@ func othersRunning(ctx context.Context, self string, servers []consensus.Server,
 			continue
 		}
 		asking.Go(func() {
-			if err := others.call(ctx, s.Address, pathKnown, empty{}, &knownPrimary{}); !errors.Is(err, syscall.ECONNREFUSED) {
+			if err := others.Call(ctx, s.Address, peer.PathKnown, empty{}, &knownPrimary{}); !errors.Is(err, syscall.ECONNREFUSED) {
 				running[n] = s.Name
 			}
 		})

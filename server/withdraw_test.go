@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover/consensus"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // Only a refused connection shows that a companion does not run, and so cannot elect another primary.
@@ -23,8 +24,8 @@ func TestAPrimaryMayLeaveOnlyIfNoOtherCompanionRuns(t *testing.T) {
 		t.Errorf("a connection to %s, which has no vote or is this node", addr)
 		return nil, errors.New("not expected")
 	}
-	others := newPeerClient(nil, dial, nil).withoutKeepAlives()
-	defer others.close()
+	others := peer.NewClient(nil, dial, nil).WithoutKeepAlives()
+	defer others.Close()
 	servers := []consensus.Server{
 		{Name: "n1", Address: "n1:7101", Voter: true},
 		{Name: "n2", Address: "n2:7101", Voter: true},

@@ -37,8 +37,7 @@ func dryRunRoute(method, path string, read func(http.ResponseWriter, *http.Reque
 
 // plan answers with the steps of an order.
 func (h *Handler) plan(w http.ResponseWriter, r *http.Request, o Order) error {
-	planner, ok := h.cfg.Cluster.(Planner)
-	if !ok {
+	if h.planner == nil {
 		return &Error{Code: CodeRefused, Message: "this companion answers no dry runs"}
 	}
 	if err := h.check(o); err != nil {
@@ -47,7 +46,7 @@ func (h *Handler) plan(w http.ResponseWriter, r *http.Request, o Order) error {
 	o.By = clientOf(r)
 	ctx, cancel := context.WithTimeoutCause(r.Context(), h.cfg.OrderTimeout, lateError{h.cfg.OrderTimeout})
 	defer cancel()
-	steps, err := planner.Plan(ctx, o)
+	steps, err := h.planner.Plan(ctx, o)
 	if err != nil {
 		return err
 	}

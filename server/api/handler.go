@@ -61,11 +61,13 @@ func (c Config) withDefaults() Config {
 
 // A Handler serves the API of one companion. It is safe for concurrent use.
 type Handler struct {
-	cfg     Config
-	mux     http.ServeMux
-	guard   guard
-	lines   encoder
-	scraped http.Handler
+	cfg        Config
+	planner    Planner    // cfg.Cluster; nil if it answers no dry runs
+	configured Configured // cfg.Cluster; nil if it stores no configuration
+	mux        http.ServeMux
+	guard      guard
+	lines      encoder
+	scraped    http.Handler
 
 	closing   chan struct{} // closed by Close
 	closeOnce sync.Once
@@ -77,6 +79,8 @@ type Handler struct {
 func New(cfg Config) *Handler {
 	cfg = cfg.withDefaults()
 	h := &Handler{cfg: cfg, closing: make(chan struct{}), guard: newGuard(cfg), listeners: counter{limit: int64(cfg.MaxListeners)}}
+	h.planner, _ = cfg.Cluster.(Planner)
+	h.configured, _ = cfg.Cluster.(Configured)
 	h.scraped = h.metricsHandler()
 	for path, methods := range resources(routes()) {
 		h.mux.Handle(path, resource{handler: h, methods: methods})

@@ -76,11 +76,10 @@ func parameterRoutes() []route {
 
 func configuredRoute[T any](path string, ask func(Configured, context.Context) (*T, error)) route {
 	return route{method: http.MethodGet, path: path, access: accessRead, serve: func(h *Handler, w http.ResponseWriter, r *http.Request) error {
-		cluster, ok := h.cfg.Cluster.(Configured)
-		if !ok {
+		if h.configured == nil {
 			return &Error{Code: CodeRefused, Message: "this companion stores no configuration for PostgreSQL"}
 		}
-		answer, err := ask(cluster, r.Context())
+		answer, err := ask(h.configured, r.Context())
 		if err == nil {
 			writeJSON(w, r, http.StatusOK, answer)
 		}

@@ -1,4 +1,4 @@
-package server
+package port
 
 import (
 	"bufio"
@@ -16,18 +16,18 @@ import (
 
 // openPort starts a mux on a free port of the loopback interface. limit replaces the
 // number of descriptors that the process may have.
-func openPort(t *testing.T, limit ...int) (*mux, string) {
+func openPort(t *testing.T, limit ...int) (*Mux, string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must.OK(t, err)
-	m := newMux(l, nil, slog.New(slog.DiscardHandler))
+	m := New(l, nil, slog.New(slog.DiscardHandler))
 	for _, n := range limit {
 		small := newConnTable(n)
 		m.conns.mostNew, m.conns.mostClients = small.mostNew, small.mostClients
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { m.run(ctx) })
+	running.Go(func() { m.Run(ctx) })
 	t.Cleanup(func() {
 		stop()
 		running.Wait()
@@ -39,16 +39,16 @@ func TestTheFirstByteSelectsTheProtocol(t *testing.T) {
 	m, addr := openPort(t)
 	for name, tt := range map[string]struct {
 		hello string
-		wire  protocol
+		wire  Protocol
 	}{
-		"a standby":   {"\x00\x00\x00\x08\x04\xd2\x16\x2f", protocolRelay},
-		"a Raft peer": {"\x01greeting", protocolRaft},
-		"curl":        {"GET / HTTP/1.1\r\n\r\n", protocolHTTP},
-		"a companion": {"POST /peer/report HTTP/1.1\r\n\r\n", protocolHTTP},
+		"a standby":   {"\x00\x00\x00\x08\x04\xd2\x16\x2f", ProtocolRelay},
+		"a Raft peer": {"\x01greeting", ProtocolRaft},
+		"curl":        {"GET / HTTP/1.1\r\n\r\n", ProtocolHTTP},
+		"a companion": {"POST /peer/report HTTP/1.1\r\n\r\n", ProtocolHTTP},
 	} {
 		t.Run(name, func(t *testing.T) {
 			conn := dialPort(t, addr, tt.hello)
-			got, err := m.listenerFor(tt.wire).Accept()
+			got, err := m.Listener(tt.wire).Accept()
 			must.OK(t, err)
 			defer got.Close()
 			if _, ok := got.(*net.TCPConn); !ok {
@@ -75,10 +75,10 @@ func TestTLSWithoutACertificateIsRefused(t *testing.T) {
 func TestASilentConnectionEndsWithTheMux(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
-	m := newMux(l, nil, slog.New(slog.DiscardHandler))
+	m := New(l, nil, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error)
-	go func() { ended <- m.run(ctx) }()
+	go func() { ended <- m.Run(ctx) }()
 	conn, err := net.Dial("tcp", l.Addr().String())
 	must.OK(t, err)
 	defer conn.Close()

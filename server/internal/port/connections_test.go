@@ -1,15 +1,9 @@
-package server
+package port
 
 import (
-	"bufio"
-	"context"
-	"fmt"
 	"io"
 	"net"
-	"net/http"
-	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
@@ -65,8 +59,8 @@ func TestSilentClientsDoNotKeepCompanionsOut(t *testing.T) {
 			if open := len(m.conns.conns); open > 256/8+2 {
 				t.Errorf("%d connections are open, want at most %d", open, 256/8+2)
 			}
-			if m.conns.count[classCompanion] != 2 {
-				t.Errorf("%d companions are connected, want 2", m.conns.count[classCompanion])
+			if m.conns.count[ClassCompanion] != 2 {
+				t.Errorf("%d companions are connected, want 2", m.conns.count[ClassCompanion])
 			}
 		})
 	}
@@ -78,7 +72,7 @@ func TestOneAddressHasHalfOfTheClients(t *testing.T) {
 		near, _ := net.Pipe()
 		conn := hostConn{near, host}
 		table.add(conn)
-		return conn, table.prove(conn, classClient)
+		return conn, table.raise(conn, ClassClient)
 	}
 	var first net.Conn
 	for n := range 12 {
@@ -114,47 +108,3 @@ type hostAddr string
 
 func (hostAddr) Network() string  { return "tcp" }
 func (a hostAddr) String() string { return string(a) }
-
-// A client announces a body and sends only its beginning.
-func TestASlowBodyEndsItsConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newTestCluster(t, "n1")
-		c.await("n1 is primary", c.ready("n1", "n1"))
-		for _, path := range []string{pathReport, pathSeal, "/v1/pause"} {
-			conn, err := c.net.DialContext(t.Context(), "tcp", "n1:7101")
-			must.OK(t, err)
-			fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n{", path)
-			began := time.Now()
-			must.OK(t, conn.SetReadDeadline(began.Add(time.Minute)))
-			res, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			if err != nil {
-				t.Fatalf("POST %s: %v", path, err)
-			}
-			res.Body.Close()
-			if took := time.Since(began); took > bodyTimeout+time.Second || res.StatusCode == http.StatusOK {
-				t.Errorf("POST %s is answered with %s after %v, want an error within %v", path, res.Status, took, bodyTimeout)
-			}
-			conn.Close()
-		}
-	})
-}
-
-// A witness has no relay for standbys, so it closes their connections.
-func TestAWitnessClosesConnectionsOfStandbys(t *testing.T) {
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	must.OK(t, err)
-	listeners := NewListeners(l, nil, quiet)
-	New(Config{Log: quiet}, listeners, noLog{}, nil)
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error)
-	go func() { ended <- listeners.mux.run(ctx) }()
-	defer func() { stop(); <-ended }()
-	conn := dialPort(t, l.Addr().String(), "\x00\x00\x00\x08")
-	conn.SetReadDeadline(time.Now().Add(30 * time.Second))
-	if _, err := conn.Read(make([]byte, 1)); err == nil || strings.Contains(err.Error(), "timeout") {
-		t.Errorf("Read = %v, want the end of the connection", err)
-	}
-}
-
-// noLog stands for the Raft log in a test that does not use one.
-type noLog struct{ Membership }

@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"errors"
@@ -14,9 +14,9 @@ import (
 )
 
 // peerLike returns the answer of a peer. what is a list of words that describe it.
-func peerLike(name, what string) answer {
+func peerLike(name, what string) Answer {
 	is := func(word string) bool { return strings.Contains(what, word) }
-	a := answer{addr: name + ":7101", hello: hello{
+	a := Answer{Addr: name + ":7101", Hello: Hello{
 		Self: failover.Member{Name: name, Witness: is("witness"), NoCandidate: is("nocandidate")}, Run: uint64(name[1]),
 		HasData: is("primary") || is("replica"), Replica: is("replica"), Peers: !is("join") && !is("alone"), Alone: is("alone"),
 	}}
@@ -24,9 +24,9 @@ func peerLike(name, what string) answer {
 	case is("priority"):
 		a.Self.Priority = 1
 	case is("away"):
-		return answer{addr: a.addr, err: errors.New("connection refused")}
+		return Answer{Addr: a.Addr, Err: errors.New("connection refused")}
 	case is("refuses"):
-		return answer{addr: a.addr, err: &api.Error{Code: api.CodeUnauthorized, Message: "wrong token"}}
+		return Answer{Addr: a.Addr, Err: &api.Error{Code: api.CodeUnauthorized, Message: "wrong token"}}
 	}
 	return a
 }
@@ -58,7 +58,7 @@ func TestTheFounderIsChosenByWhatThePeersHave(t *testing.T) {
 		"only witnesses":                 {[]string{"witness", "witness", "away"}, true, "no peer that answers"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var all []answer
+			var all []Answer
 			for i, what := range tt.peers {
 				all = append(all, peerLike(fmt.Sprintf("n%d", i+1), what))
 			}
@@ -77,12 +77,12 @@ func TestThereIsNeverASecondFounder(t *testing.T) {
 	for seed := range uint64(30) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
-			configs, peers := make([]Config, 3+seed%3), []*founding{}
-			for i := range configs {
-				configs[i].stateDir = t.TempDir()
-				peers = append(peers, newFounding(configs[i]))
+			dirs, peers := make([]string, 3+seed%3), []*founding{}
+			for i := range dirs {
+				dirs[i] = t.TempDir()
+				peers = append(peers, newFounding(dirs[i]))
 			}
-			describe := func(i int) answer {
+			Describe := func(i int) Answer {
 				a := peerLike(fmt.Sprintf("n%d", i+1), "")
 				a.Ballot, a.Backs = peers[i].ballots()
 				return a
@@ -97,17 +97,17 @@ func TestThereIsNeverASecondFounder(t *testing.T) {
 				case random.IntN(15) == 0:
 					side = random.Uint64()
 				case random.IntN(15) == 0:
-					peers[i] = newFounding(configs[i])
+					peers[i] = newFounding(dirs[i])
 				}
-				var answers []answer
+				var answers []Answer
 				for j := range peers {
 					if side>>i&1 != side>>j&1 {
 						answers = append(answers, peerLike(fmt.Sprintf("n%d", j+1), "away"))
 					} else if j != i {
-						answers = append(answers, describe(j))
+						answers = append(answers, Describe(j))
 					}
 				}
-				if peers[i].step(describe(i).hello, answers) != nil {
+				if peers[i].step(Describe(i).Hello, answers) != nil {
 					continue
 				}
 				if founder >= 0 {

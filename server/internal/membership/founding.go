@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"cmp"
@@ -47,10 +47,10 @@ type backing struct {
 // of them may have the data.
 const latePeers = 5 * time.Second
 
-func newFounding(cfg Config) *founding {
+func newFounding(stateDir string) *founding {
 	f := &founding{began: time.Now()}
-	if cfg.stateDir != "" {
-		f.file = filepath.Join(cfg.stateDir, "founder.json")
+	if stateDir != "" {
+		f.file = filepath.Join(stateDir, "founder.json")
 		if text, err := os.ReadFile(f.file); err == nil {
 			json.Unmarshal(text, &f.backing) //nolint:errcheck // the file is replaced atomically
 		}
@@ -72,21 +72,21 @@ func (f *founding) forget() {
 
 // step takes the answers of the other peers, none of which belongs to a cluster. It returns nil if
 // this companion is the founder, and otherwise what it waits for.
-func (f *founding) step(self hello, answers []answer) error {
+func (f *founding) step(self Hello, answers []Answer) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if i := slices.IndexFunc(answers, func(a answer) bool { return a.addr == f.backing.Addr }); i >= 0 {
+	if i := slices.IndexFunc(answers, func(a Answer) bool { return a.Addr == f.backing.Addr }); i >= 0 {
 		switch a := answers[i]; {
-		case a.err != nil:
-			return fmt.Errorf("the companion at %s may have created the cluster, and does not answer; start it, or remove %s if it is lost for good", a.addr, f.file)
+		case a.Err != nil:
+			return fmt.Errorf("the companion at %s may have created the cluster, and does not answer; start it, or remove %s if it is lost for good", a.Addr, f.file)
 		case a.Ballot == f.backing.Ballot:
 			return fmt.Errorf("%s creates the cluster", a.Self.Name)
 		}
 	}
-	founder, err := chooseFounder(answer{hello: self}, answers, f.waitedForLatePeers(answers))
+	founder, err := chooseFounder(Answer{Hello: self}, answers, f.waitedForLatePeers(answers))
 	if err != nil || founder.Run != self.Run {
 		f.ballot = 0
-		return errors.Join(f.back(backing{founder.addr, founder.Ballot}), cmp.Or(err, fmt.Errorf("%s creates the cluster", founder.Self.Name)))
+		return errors.Join(f.back(backing{founder.Addr, founder.Ballot}), cmp.Or(err, fmt.Errorf("%s creates the cluster", founder.Self.Name)))
 	}
 	if err := f.back(backing{}); err != nil {
 		return err
@@ -120,10 +120,10 @@ func (f *founding) back(b backing) error {
 }
 
 // waitedForLatePeers reports whether more than half of the peers have answered for long enough.
-func (f *founding) waitedForLatePeers(answers []answer) bool {
+func (f *founding) waitedForLatePeers(answers []Answer) bool {
 	present := 1
 	for _, a := range answers {
-		if a.err == nil {
+		if a.Err == nil {
 			present++
 		}
 	}
@@ -140,21 +140,21 @@ func (f *founding) waitedForLatePeers(answers []answer) bool {
 // chooseFounder returns the peer that should create the cluster, or why none may. Either all peers
 // must answer, or more than half of them must be without data, and must have waited for the others.
 // A server that exists is never passed over for a new one.
-func chooseFounder(self answer, others []answer, waited bool) (answer, error) {
-	var present, withData, candidates []answer
+func chooseFounder(self Answer, others []Answer, waited bool) (Answer, error) {
+	var present, withData, candidates []Answer
 	var missing []string
-	for _, a := range append([]answer{self}, others...) {
-		refusal, refuses := errors.AsType[*api.Error](a.err)
+	for _, a := range append([]Answer{self}, others...) {
+		refusal, refuses := errors.AsType[*api.Error](a.Err)
 		switch {
 		case refuses:
-			return answer{}, fmt.Errorf("the companion at %s may belong to a cluster, and refuses this one: %w", a.addr, refusal)
-		case a.err != nil:
-			missing = append(missing, a.err.Error())
+			return Answer{}, fmt.Errorf("the companion at %s may belong to a cluster, and refuses this one: %w", a.Addr, refusal)
+		case a.Err != nil:
+			missing = append(missing, a.Err.Error())
 			continue
 		case a.Alone:
-			return answer{}, fmt.Errorf("%s has no peers, and creates a cluster by itself", a.Self.Name)
-		case slices.ContainsFunc(present, func(b answer) bool { return b.Self.Name == a.Self.Name }):
-			return answer{}, fmt.Errorf("two peers have the name %s; give every companion a different name, and list it once", a.Self.Name)
+			return Answer{}, fmt.Errorf("%s has no peers, and creates a cluster by itself", a.Self.Name)
+		case slices.ContainsFunc(present, func(b Answer) bool { return b.Self.Name == a.Self.Name }):
+			return Answer{}, fmt.Errorf("two peers have the name %s; give every companion a different name, and list it once", a.Self.Name)
 		case a.HasData:
 			withData = append(withData, a)
 		case a.Peers && !a.Self.Witness && !a.Self.NonVoter:
@@ -164,35 +164,35 @@ func chooseFounder(self answer, others []answer, waited bool) (answer, error) {
 	}
 	switch empty := len(present) - len(withData); {
 	case len(missing) > 0 && (empty <= (len(others)+1)/2 || !waited):
-		return answer{}, fmt.Errorf("a new cluster needs all peers, or more than half of them without data: %s", strings.Join(missing, "; "))
+		return Answer{}, fmt.Errorf("a new cluster needs all peers, or more than half of them without data: %s", strings.Join(missing, "; "))
 	case len(withData) > 0:
 		return onlyPrimary(withData)
 	case len(candidates) == 0:
-		return answer{}, errors.New("no peer that answers can have the first primary; start a companion with pgdata and peers, and without nonvoter")
+		return Answer{}, errors.New("no peer that answers can have the first primary; start a companion with pgdata and peers, and without nonvoter")
 	}
 	return slices.MinFunc(candidates, compareFounders), nil
 }
 
 // onlyPrimary returns the peer whose existing server becomes the first primary.
-func onlyPrimary(withData []answer) (answer, error) {
-	primaries := slices.DeleteFunc(slices.Clone(withData), func(a answer) bool { return a.Replica })
+func onlyPrimary(withData []Answer) (Answer, error) {
+	primaries := slices.DeleteFunc(slices.Clone(withData), func(a Answer) bool { return a.Replica })
 	if len(withData) == 1 && withData[0].Backup { // beside other data, the backup of a replica is a replica
 		primaries = withData
 	}
 	switch {
 	case len(primaries) == 0:
-		return answer{}, fmt.Errorf("only replicas have data (%s); start the companion of their primary, or promote the replica with the most WAL", namesOf(withData))
+		return Answer{}, fmt.Errorf("only replicas have data (%s); start the companion of their primary, or promote the replica with the most WAL", namesOf(withData))
 	case len(primaries) > 1:
-		return answer{}, fmt.Errorf("several peers have the data of a primary (%s); move all data directories away except the one to keep", namesOf(primaries))
+		return Answer{}, fmt.Errorf("several peers have the data of a primary (%s); move all data directories away except the one to keep", namesOf(primaries))
 	case !primaries[0].Peers:
-		return answer{}, fmt.Errorf("%s has the data, but join keeps it from creating a cluster; give it peers instead", primaries[0].Self.Name)
+		return Answer{}, fmt.Errorf("%s has the data, but join keeps it from creating a cluster; give it peers instead", primaries[0].Self.Name)
 	}
 	return primaries[0], nil
 }
 
 // compareFounders orders peers without data: candidates first, then by priority, then by name.
-func compareFounders(a, b answer) int {
-	rank := func(a answer) int {
+func compareFounders(a, b Answer) int {
+	rank := func(a Answer) int {
 		if a.Self.NoCandidate {
 			return -1
 		}
@@ -201,7 +201,7 @@ func compareFounders(a, b answer) int {
 	return cmp.Or(cmp.Compare(rank(b), rank(a)), strings.Compare(a.Self.Name, b.Self.Name))
 }
 
-func namesOf(answers []answer) string {
+func namesOf(answers []Answer) string {
 	var names []string
 	for _, a := range answers {
 		names = append(names, a.Self.Name)

@@ -1,4 +1,4 @@
-package server
+package port
 
 import (
 	"context"
@@ -14,13 +14,14 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// A protocol is the protocol of a connection to a companion's port.
-type protocol int
+// A Protocol is the protocol of a connection to a companion's port.
+type Protocol int
 
+// The protocols.
 const (
-	protocolHTTP  protocol = iota // the API, and calls of other companions
-	protocolRaft                  // Raft
-	protocolRelay                 // PostgreSQL's streaming replication
+	ProtocolHTTP  Protocol = iota // the API, and calls of other companions
+	ProtocolRaft                  // Raft
+	ProtocolRelay                 // PostgreSQL's streaming replication
 	protocolCount                 // the number of protocols
 )
 
@@ -29,29 +30,29 @@ const (
 // HTTP with a letter.
 const (
 	firstPostgres = 0x00
-	firstRaft     = 0x01
-	firstToken    = 0x02 // the token, and then Raft; see [dialRaft]
+	FirstRaft     = 0x01
+	FirstToken    = 0x02 // the token, and then Raft
 	firstTLS      = 0x16
 )
 
-// helloTimeout is the time in which a new connection must send its first byte and finish
+// HelloTimeout is the time in which a new connection must send its first byte and finish
 // its TLS handshake.
-const helloTimeout = 10 * time.Second
+const HelloTimeout = 10 * time.Second
 
-// A mux shares one port between several protocols. Each protocol has its own listener. The first
+// A Mux shares one port between several protocols. Each protocol has its own listener. The first
 // byte of a connection can still be read from the connection that the listener returns.
-type mux struct {
+type Mux struct {
 	listener net.Listener
 	tls      *tls.Config // nil: no connection uses TLS
 	log      *slog.Logger
 
-	// permitRaft returns an error if a client with this certificate may not use Raft. It is called
+	// PermitRaft returns an error if a client with this certificate may not use Raft. It is called
 	// only for connections with TLS. If it is nil, every client may use Raft.
-	permitRaft func(cert *x509.Certificate) error
-	// admitRaft reads the token on a connection for Raft without TLS, and returns an error if the
-	// client may not continue. first is the first byte, which has not been consumed. If admitRaft is
+	PermitRaft func(cert *x509.Certificate) error
+	// AdmitRaft reads the token on a connection for Raft without TLS, and returns an error if the
+	// client may not continue. first is the first byte, which has not been consumed. If AdmitRaft is
 	// nil, no token is expected.
-	admitRaft func(ctx context.Context, first byte, conn net.Conn) error
+	AdmitRaft func(ctx context.Context, first byte, conn net.Conn) error
 	conns     *connTable
 
 	listeners    [protocolCount]*protocolListener
@@ -60,20 +61,21 @@ type mux struct {
 	pendingConns map[net.Conn]struct{} // guarded by mu: connections whose protocol is not known yet
 }
 
-func newMux(l net.Listener, config *tls.Config, log *slog.Logger) *mux {
-	m := &mux{listener: l, tls: config, log: log, conns: newConnTable(maxDescriptors()), pendingConns: make(map[net.Conn]struct{})}
+// New returns a Mux for l, and starts nothing. Set its functions before [Mux.Run].
+func New(l net.Listener, config *tls.Config, log *slog.Logger) *Mux {
+	m := &Mux{listener: l, tls: config, log: log, conns: newConnTable(maxDescriptors()), pendingConns: make(map[net.Conn]struct{})}
 	for i := range m.listeners {
 		m.listeners[i] = &protocolListener{table: m.conns, addr: l.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
 	return m
 }
 
-// listenerFor returns the listener of one protocol.
-func (m *mux) listenerFor(w protocol) net.Listener { return m.listeners[w] }
+// Listener returns the listener of one protocol.
+func (m *Mux) Listener(w Protocol) net.Listener { return m.listeners[w] }
 
-// run accepts connections until ctx ends, and then closes those that no listener has
+// Run accepts connections until ctx ends, and then closes those that no listener has
 // returned.
-func (m *mux) run(ctx context.Context) error {
+func (m *Mux) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { m.listener.Close() }) //nolint:errcheck // ends Accept
 	defer stop()
 	defer m.close()
@@ -95,7 +97,7 @@ func (m *mux) run(ctx context.Context) error {
 }
 
 // dispatch finds out the protocol of a connection and passes it to the listener.
-func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
+func (m *Mux) dispatch(ctx context.Context, conn net.Conn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.pendingConns[conn] = struct{}{}
@@ -115,8 +117,8 @@ func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
 }
 
 // recognize returns the protocol of conn, and the connection to use for it.
-func (m *mux) recognize(ctx context.Context, conn net.Conn) (protocol, net.Conn, error) {
-	if err := conn.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
+func (m *Mux) recognize(ctx context.Context, conn net.Conn) (Protocol, net.Conn, error) {
+	if err := conn.SetDeadline(time.Now().Add(HelloTimeout)); err != nil {
 		return 0, nil, err
 	}
 	socket := conn
@@ -138,11 +140,12 @@ func (m *mux) recognize(ctx context.Context, conn net.Conn) (protocol, net.Conn,
 			return 0, nil, err
 		}
 	}
-	if m.tls == nil && m.admitRaft != nil && (first == firstRaft || first == firstToken) {
-		if err := m.admitRaft(ctx, first, conn); err != nil {
+	wantsRaft := first == FirstRaft || first == FirstToken
+	if wantsRaft && m.tls == nil && m.AdmitRaft != nil {
+		if err := m.AdmitRaft(ctx, first, conn); err != nil {
 			return 0, nil, err
 		}
-		first = firstRaft
+		first = FirstRaft
 	}
 	if p, ok := conn.(*peekedConn); ok {
 		p.socket = socket
@@ -151,7 +154,7 @@ func (m *mux) recognize(ctx context.Context, conn net.Conn) (protocol, net.Conn,
 	switch {
 	case first == firstTLS:
 		return 0, nil, errors.New("the client uses TLS, but this companion has no certificate")
-	case m.tls != nil && !secure && w != protocolRelay: // a standby requests TLS within PostgreSQL's protocol
+	case m.tls != nil && !secure && w != ProtocolRelay: // a standby requests TLS within PostgreSQL's protocol
 		return 0, nil, errors.New("the client does not use TLS")
 	}
 	return w, conn, conn.SetDeadline(time.Time{})
@@ -160,25 +163,25 @@ func (m *mux) recognize(ctx context.Context, conn net.Conn) (protocol, net.Conn,
 // checkRaft returns an error if a client begins to use Raft without permission. It must run before
 // the Raft node reads the client's greeting, because a new companion joins the cluster of the first
 // greeting that it reads.
-func (m *mux) checkRaft(first byte, conn *tls.Conn) error {
-	if first != firstRaft || m.permitRaft == nil {
+func (m *Mux) checkRaft(first byte, conn *tls.Conn) error {
+	if first != FirstRaft || m.PermitRaft == nil {
 		return nil
 	}
 	state := conn.ConnectionState()
-	return m.permitRaft(certificateOf(&state))
+	return m.PermitRaft(CertificateOf(&state))
 }
 
-func protocolOf(first byte) protocol {
+func protocolOf(first byte) Protocol {
 	switch first {
 	case firstPostgres:
-		return protocolRelay
-	case firstRaft:
-		return protocolRaft
+		return ProtocolRelay
+	case FirstRaft:
+		return ProtocolRaft
 	}
-	return protocolHTTP
+	return ProtocolHTTP
 }
 
-func (m *mux) close() {
+func (m *Mux) close() {
 	m.mu.Lock()
 	for conn := range m.pendingConns {
 		conn.Close() //nolint:errcheck // ends its recognize
@@ -228,7 +231,7 @@ func (w *protocolListener) Close() error {
 
 // Proved records that the client of an accepted connection has logged in, or is a member of
 // the cluster.
-func (w *protocolListener) Proved(conn net.Conn) { w.table.prove(socketOf(conn), classCompanion) }
+func (w *protocolListener) Proved(conn net.Conn) { w.table.raise(socketOf(conn), ClassCompanion) }
 
 // Addr implements [net.Listener].
 func (w *protocolListener) Addr() net.Addr { return w.addr }

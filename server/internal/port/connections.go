@@ -1,11 +1,8 @@
-package server
+package port
 
 import (
-	"context"
 	"errors"
-	"io"
 	"net"
-	"net/http"
 	"sync"
 	"syscall"
 	"time"
@@ -14,14 +11,15 @@ import (
 // manyConnections is used as the number of descriptors if the real number is unknown or higher.
 const manyConnections = 1 << 16
 
-// A connClass is what the client of a connection has proved, by a request or a login. The class of
+// A Class is what the client of a connection has proved, by a request or a login. The class of
 // a connection only rises.
-type connClass uint8
+type Class uint8
 
+// The classes.
 const (
-	classNew       connClass = iota // has proved nothing
-	classClient                     // has sent a complete request
-	classCompanion                  // a member of the cluster, or a subscriber that has logged in
+	classNew       Class = iota // has proved nothing
+	ClassClient                 // has sent a complete request
+	ClassCompanion              // a member of the cluster, or a subscriber that has logged in
 )
 
 // A connTable limits the open connections of a port, so that clients without credentials
@@ -31,13 +29,13 @@ const (
 // connections are in classNew, the table closes one of them. It chooses the address with the most
 // connections in classNew, and closes the oldest of these. Connections of companions are not limited.
 type connTable struct {
-	// Largest numbers of connections in classNew and in classClient. One address may have half of
+	// Largest numbers of connections in classNew and in ClassClient. One address may have half of
 	// mostClients.
 	mostNew, mostClients int
 
 	mu    sync.Mutex
 	conns map[net.Conn]*openConn  // guarded by mu; by socket
-	count [classCompanion + 1]int // guarded by mu; number of connections in each class
+	count [ClassCompanion + 1]int // guarded by mu; number of connections in each class
 	sweep int                     // guarded by mu; when conns has more entries than this, add() removes the closed ones
 }
 
@@ -46,7 +44,7 @@ type openConn struct {
 	socket net.Conn
 	host   string
 	since  time.Time
-	class  connClass
+	class  Class
 	idle   bool // true while the client has no request in progress
 }
 
@@ -71,7 +69,7 @@ func (t *connTable) add(socket net.Conn) {
 	t.count[classNew]++
 	if len(t.conns) > t.sweep {
 		for class := range t.count {
-			t.openLocked(connClass(class)) //nolint:gosec // less than 3
+			t.openLocked(Class(class)) //nolint:gosec // less than 3
 		}
 		t.sweep = 2*len(t.conns) + 64
 	}
@@ -84,7 +82,7 @@ func (t *connTable) add(socket net.Conn) {
 
 // openLocked returns the open connections of a class. It also removes the closed ones from the
 // table, because not every protocol reports that it has closed a socket.
-func (t *connTable) openLocked(class connClass) []*openConn {
+func (t *connTable) openLocked(class Class) []*openConn {
 	var open []*openConn
 	for _, c := range t.conns {
 		switch {
@@ -154,16 +152,16 @@ func (t *connTable) setIdle(socket net.Conn, idle bool) {
 	}
 }
 
-// prove raises a connection to the given class. If there are too many clients, it closes the
+// raise raises a connection to the given class. If there are too many clients, it closes the
 // connection of an idle client, or returns false if no client is idle.
-func (t *connTable) prove(socket net.Conn, class connClass) bool {
+func (t *connTable) raise(socket net.Conn, class Class) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := t.conns[socket]
 	if c == nil || c.class >= class {
 		return true
 	}
-	if class == classClient && !t.makeRoomLocked(c.host) {
+	if class == ClassClient && !t.makeRoomLocked(c.host) {
 		return false
 	}
 	t.count[c.class]--
@@ -175,10 +173,10 @@ func (t *connTable) prove(socket net.Conn, class connClass) bool {
 // makeRoomLocked reports whether host may have another client. It may close the connection of an
 // idle client for that.
 func (t *connTable) makeRoomLocked(host string) bool {
-	if t.count[classClient] < t.mostClients/2 {
+	if t.count[ClassClient] < t.mostClients/2 {
 		return true
 	}
-	clients := t.openLocked(classClient)
+	clients := t.openLocked(ClassClient)
 	var same, idle, idleSame []*openConn
 	for _, c := range clients {
 		if c.idle {
@@ -204,69 +202,10 @@ func (t *connTable) makeRoomLocked(host string) bool {
 	return true
 }
 
-// A proof is in the context of each request. It lets the handler raise the class of the request's
-// connection.
-type proof struct {
-	table  *connTable
-	socket net.Conn
-}
-
-type proofKey struct{}
-
-// proved raises the connection of a request to the given class. It returns false if there are too
-// many connections of that class.
-func proved(ctx context.Context, class connClass) bool {
-	p, ok := ctx.Value(proofKey{}).(proof)
-	return !ok || p.table.prove(p.socket, class)
-}
-
 // socketOf returns the socket below a connection that the mux has returned.
 func socketOf(conn net.Conn) net.Conn {
 	if c, ok := conn.(*peekedConn); ok {
 		return c.socket
 	}
 	return conn
-}
-
-// follow records what net/http reports about a connection.
-func (t *connTable) follow(conn net.Conn, state http.ConnState) {
-	switch state {
-	case http.StateIdle:
-		t.setIdle(socketOf(conn), true)
-	case http.StateActive:
-		t.setIdle(socketOf(conn), false)
-	case http.StateClosed:
-		t.remove(socketOf(conn))
-	case http.StateNew, http.StateHijacked:
-	}
-}
-
-// bodyTimeout is the time in which a client must send the body of its request.
-const bodyTimeout = 10 * time.Second
-
-// A timedBody is the body of a request that the client must send before a deadline. When the body
-// has been read, the deadline is removed, because the handler may take longer.
-type timedBody struct {
-	io.ReadCloser
-	control *http.ResponseController
-}
-
-// limitBody sets the deadline for the body of a request.
-func limitBody(w http.ResponseWriter, r *http.Request) {
-	if r.ContentLength == 0 {
-		return
-	}
-	control := http.NewResponseController(w)
-	if control.SetReadDeadline(time.Now().Add(bodyTimeout)) == nil {
-		r.Body = &timedBody{r.Body, control}
-	}
-}
-
-// Read implements [io.Reader].
-func (b *timedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if errors.Is(err, io.EOF) {
-		b.control.SetReadDeadline(time.Time{}) //nolint:errcheck // the connection is closed
-	}
-	return n, err
 }

@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"context"
@@ -7,29 +7,33 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // locate tells Raft where a companion of this cluster is, if the log has another address for it. It
 // does not do so while a companion with that name answers at the old address: the new one may be a
 // copy of its machine, and the two must not both vote.
-func (s *Server) locate(ctx context.Context, h hello) {
-	r, ok := s.log.(raftNode)
-	if !ok || h.Cluster == 0 || h.Cluster != r.ClusterID() || h.Self.Name == s.cfg.Self.Name {
+func (k *Keeper) locate(ctx context.Context, h Hello) {
+	if k.raft == nil {
 		return
 	}
-	for _, known := range r.Servers() {
+	sameCluster := h.Cluster != 0 && h.Cluster == k.raft.ClusterID()
+	if !sameCluster || h.Self.Name == k.cfg.Self.Name {
+		return
+	}
+	for _, known := range k.raft.Servers() {
 		if known.Name != h.Self.Name {
 			continue
 		}
 		if known.Address != h.Self.Companion {
-			asking, cancel := context.WithTimeout(ctx, dialBudget)
-			there := s.ask(asking, known.Address, hello{})
+			asking, cancel := context.WithTimeout(ctx, peer.DialBudget)
+			there := k.Ask(asking, known.Address, Hello{})
 			cancel()
-			if there.isOlder() || (there.Self.Name == known.Name && there.Run != h.Run) {
+			if there.IsOlder() || (there.Self.Name == known.Name && there.Run != h.Run) {
 				return
 			}
 		}
-		r.Locate(known.Name, h.Self.Companion)
+		k.raft.Locate(known.Name, h.Self.Companion)
 	}
 }
 
@@ -42,17 +46,16 @@ func shareAddress(a, b failover.Member) bool {
 // happens when machines get each other's addresses. Neither Raft nor the state allows an address
 // twice, so the old entry gets another spelling of it until its member reports a new one. An address
 // stays taken if the other member answers and still uses it.
-func (s *Server) freeAddresses(ctx context.Context, m failover.Member) error {
-	state := s.log.State()
-	r, ok := s.log.(raftNode)
-	if _, known := state.Member(m.Name); !known || !ok {
+func (k *Keeper) freeAddresses(ctx context.Context, m failover.Member) error {
+	state := k.log.State()
+	if _, known := state.Member(m.Name); !known || k.raft == nil {
 		return nil
 	}
 	for _, other := range state.Members {
 		if other.Name == m.Name || !shareAddress(other, m) {
 			continue
 		}
-		if there := s.ask(ctx, other.Companion, hello{}); there.isOlder() || (there.Self.Name == other.Name && shareAddress(there.Self, m)) {
+		if there := k.Ask(ctx, other.Companion, Hello{}); there.IsOlder() || (there.Self.Name == other.Name && shareAddress(there.Self, m)) {
 			continue
 		}
 		if other.Postgres != "" && other.Postgres == m.Postgres {
@@ -60,11 +63,11 @@ func (s *Server) freeAddresses(ctx context.Context, m failover.Member) error {
 		}
 		if other.Companion == m.Companion {
 			other.Companion = respell(other.Companion, state.Members)
-			if err := r.SetAddress(ctx, other.Name, other.Companion); err != nil {
+			if err := k.raft.SetAddress(ctx, other.Name, other.Companion); err != nil {
 				return err
 			}
 		}
-		if err := s.log.Propose(ctx, failover.Command{At: time.Now(), Join: &other}); err != nil {
+		if err := k.log.Propose(ctx, failover.Command{At: time.Now(), Join: &other}); err != nil {
 			return err
 		}
 	}
@@ -78,15 +81,4 @@ func respell(addr string, members []failover.Member) string {
 		addr = net.JoinHostPort(host, "0"+port)
 	}
 	return addr
-}
-
-// moveServer makes a running PostgreSQL use the address that the log tells drivers, if the node
-// supports that.
-func (s *Server) moveServer(ctx context.Context) error {
-	if n, ok := s.node.(interface {
-		Move(ctx context.Context)
-	}); ok {
-		n.Move(ctx)
-	}
-	return nil
 }

@@ -1,6 +1,6 @@
 //go:build !unix
 
-package server
+package port
 
 // maxDescriptors returns 0: the limit is not known.
 func maxDescriptors() int { return 0 }
