@@ -107,7 +107,7 @@ func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig
 
 // afterConnect prepares a new connection.
 func (h *primaryHooks) afterConnect(ctx context.Context, conn *pgx.Conn) error {
-	conn.PgConn().CustomData()[nodeKey] = engine.WitnessOf(conn).Node().Name()
+	conn.PgConn().CustomData()[nodeKey] = engine.ObserverOf(conn).Node().Name()
 	if h.shared.AfterConnect != nil {
 		if err := h.shared.AfterConnect(ctx, conn); err != nil {
 			return err
@@ -122,15 +122,15 @@ func (h *primaryHooks) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 // prepareConn reports whether conn still goes to the primary. If there is no primary, it waits for
 // one.
 func (h *primaryHooks) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, error) {
-	witness := engine.WitnessOf(conn)
+	observer := engine.ObserverOf(conn)
 	switch primary, err := h.cluster.AwaitPrimary(ctx); {
 	case err != nil:
 		return true, err
-	case primary != witness.Node():
+	case primary != observer.Node():
 		return false, nil
 	}
-	witness.Forget()
-	witness.Include(ctx)
+	observer.Forget()
+	observer.Include(ctx)
 	if h.shared.PrepareConn != nil {
 		if usable, err := h.shared.PrepareConn(ctx, conn); !usable || err != nil {
 			return usable, err

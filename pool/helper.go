@@ -186,7 +186,10 @@ func readSight(row [][]byte, segmentSize uint64) Sight {
 	s := Sight{Recovering: row[0][0] != 0, At: binaryLSN(row[1])}
 	if !s.Recovering {
 		s.At, s.Timeline = s.At.EndOfRecord(segmentSize), fileTimeline(row[3])
-	} else if s.Replayed = s.At; s.At != 0 && binaryLSN(row[2]) > s.At {
+		return s
+	}
+	s.Replayed = s.At
+	if s.At != 0 && binaryLSN(row[2]) > s.At {
 		s.At++
 	}
 	return s

@@ -96,9 +96,9 @@ func (s *Statement) findTraits() uint32 {
 	set(MayLeaveNoLock, locks && single && s.hasName(lockFunctions[2:]...))
 	set(Opaque, s.isOpaque())
 	set(OutlastsDiscard, s.UsesState && (s.Verb == "LOAD" || (s.Count > 1 && s.mentions("load")) || s.mentions(lasting...)))
-	set(NeedsLaterStatements, s.Count <= 1 && (s.UsesState || s.TxControl) &&
-		(s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET") ||
-			(s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary ")))))
+	leavesState := s.Count <= 1 && (s.UsesState || s.TxControl)
+	selectsState := leavesState && s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary "))
+	set(NeedsLaterStatements, selectsState || (leavesState && s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET")))
 	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || (s.SetsLocal && s.setsBuiltInParameter()))
 	set(MayNotify, all&Opaque != 0 || (s.Class >= Write && s.hasName("notify", "pg_notify")))
 	set(NeedsSession, s.needsSession())

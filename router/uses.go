@@ -124,8 +124,8 @@ func (r *useReader) beginsType() bool {
 	case r.is(r.prev, "RETURNING"):
 		return len(r.frames) > 1
 	default:
-		return *r.frame()&inColumns != 0 && r.prev.isName() && r.cur.word < listWord &&
-			(r.before.kind == open || r.before.kind == comma || r.is(r.before, "COLUMNS"))
+		afterColumnName := *r.frame()&inColumns != 0 && r.prev.isName() && r.cur.word < listWord
+		return afterColumnName && (r.before.kind == open || r.before.kind == comma || r.is(r.before, "COLUMNS"))
 	}
 }
 

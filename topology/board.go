@@ -278,10 +278,10 @@ func (b *Board) tell(c change) {
 // equivalent reports whether two views have no significant difference: they differ only in
 // positions, times and the text of a failure.
 func equivalent(a, b *View) bool {
-	return a.SystemID == b.SystemID && a.Timeline == b.Timeline &&
-		a.Settings == b.Settings && a.Primary == b.Primary && a.LastPrimary == b.LastPrimary &&
-		a.Split == b.Split && a.Settled == b.Settled && a.Told == b.Told &&
-		slices.Equal(a.History, b.History) && slices.Equal(a.Abandoned, b.Abandoned) && equalNodes(a.Nodes, b.Nodes, sameNode)
+	sameCluster := a.SystemID == b.SystemID && a.Settings == b.Settings && a.Settled == b.Settled
+	samePrimary := a.Primary == b.Primary && a.LastPrimary == b.LastPrimary && a.Split == b.Split && a.Told == b.Told
+	sameTimelines := a.Timeline == b.Timeline && slices.Equal(a.History, b.History) && slices.Equal(a.Abandoned, b.Abandoned)
+	return sameCluster && samePrimary && sameTimelines && equalNodes(a.Nodes, b.Nodes, sameNode)
 }
 
 // equalNodes is like slices.EqualFunc, but does not copy the nodes, which are large.
@@ -300,8 +300,9 @@ func equalNodes(a, b []Node, same func(a, b *Node) bool) bool {
 // sameNode is like equivalent, for one node. The reason of a node that stays down does not count,
 // because its text may differ from probe to probe.
 func sameNode(a, b *Node) bool {
-	return a.Name == b.Name && a.Zone == b.Zone && a.Weight == b.Weight &&
-		a.Role == b.Role && a.State == b.State && (a.Reason == b.Reason || a.State == StateDown) &&
-		a.SystemID == b.SystemID && a.Timeline == b.Timeline && a.ReadOnly == b.ReadOnly &&
-		a.Version == b.Version && a.StartedAt.Equal(b.StartedAt)
+	sameAddress := a.Name == b.Name && a.Zone == b.Zone && a.Weight == b.Weight
+	sameServer := a.SystemID == b.SystemID && a.Version == b.Version && a.StartedAt.Equal(b.StartedAt)
+	sameRole := a.Role == b.Role && a.Timeline == b.Timeline && a.ReadOnly == b.ReadOnly
+	sameState := a.State == b.State && (a.Reason == b.Reason || a.State == StateDown)
+	return sameAddress && sameServer && sameRole && sameState
 }

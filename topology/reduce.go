@@ -127,8 +127,9 @@ func proveDivergence(prev *View, nodes []Node, o *Observation) {
 	stillReplica := was.SeenAt.Add(-was.RTT)
 	for j := range nodes {
 		r := &nodes[j]
-		if j != i && r.Role == RoleReplica && r.Timeline < is.Timeline && r.SystemID == is.SystemID &&
-			r.ReplayLSN > o.SwitchLSN && !r.replayedAt.After(stillReplica) {
+		olderReplica := j != i && r.Role == RoleReplica && r.Timeline < is.Timeline && r.SystemID == is.SystemID
+		passedSwitchEarlier := r.ReplayLSN > o.SwitchLSN && !r.replayedAt.After(stillReplica)
+		if olderReplica && passedSwitchEarlier {
 			r.TimelineLSN = max(r.TimelineLSN, r.ReplayLSN)
 		}
 	}

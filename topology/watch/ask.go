@@ -113,11 +113,11 @@ type asker struct {
 	historyOf  wal.Timeline // the timeline whose history file was read or found missing
 
 	hidden   bool                   // the last probe has shown a replica, but not the timeline of its WAL receiver
-	found    map[int64]wal.Position // that of the newest mark that the replica has shown, by its start time; a pooler may have several
+	found    map[int64]wal.Position // that of the newest beacon that the replica has shown, by its start time; a pooler may have several
 	pooled   bool                   // a pooler may give each query another session
-	seeking  time.Time              // behind a pooler: until when the mark is looked for
-	made     *mark                  // the mark that exists in this session; nil for none
-	refusing wal.Timeline           // the timeline for which the primary could not be marked
+	seeking  time.Time              // behind a pooler: until when the beacon is looked for
+	made     *beacon                // the beacon that exists in this session; nil for none
+	refusing wal.Timeline           // the timeline for which the primary could not get a beacon
 }
 
 // ask sends the probe and reads its answer, until ctx ends.

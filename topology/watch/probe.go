@@ -69,8 +69,8 @@ type Prober struct {
 
 	Log *slog.Logger // nil: nothing is logged
 
-	marks marks
-	proof atomic.Uint32 // the worst front.Proof of all nodes, because their positions must be comparable
+	beacons beacons
+	proof   atomic.Uint32 // the worst front.Proof of all nodes, because their positions must be comparable
 
 	mu    sync.Mutex
 	kicks map[string]chan struct{} // guarded by mu; one channel for each watched node
@@ -175,7 +175,7 @@ func (w *watcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		begun := time.Now()
 		w.probe(ctx)
-		w.tendMark(ctx)
+		w.tendBeacon(ctx)
 		w.wait(ctx, begun)
 	}
 }
@@ -285,7 +285,7 @@ func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectF
 		w.proof.Store(worse)
 		w.Kick("")
 	}
-	w.asker.applyMark(&o)
+	w.asker.applyBeacon(&o)
 	closed := ctx.Err() != nil // the end of the context has closed the socket
 	o.Node = w.node
 	if w.Answered != nil {
@@ -301,7 +301,7 @@ func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectF
 
 func (w *watcher) hangUp() {
 	if w.asker != nil {
-		w.marks.withdraw(w.asker.made)
+		w.beacons.withdraw(w.asker.made)
 		w.asker.close()
 		w.asker = nil
 	}

@@ -102,13 +102,14 @@ func (t *tx) commit(ctx context.Context) error {
 	conn, n := dc.held, dc.heldNode
 	call := n.NewCall(conn)
 	call.End = pool.HelperCommit
-	if t.wrote && dc.cluster.config.ResolveAll && (t.unidentified || (t.identity.XID == 0 && (t.notifies || t.identity.At.LSN == 0))) {
+	if t.wrote && dc.cluster.config.ResolveAll && t.lacksIdentity() {
 		call.Identify, call.Assign, call.CommitApart = true, t.notifies, true
 	}
 	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager
 	call.Relaxed = t.hidesSet // a deferred trigger runs after the question for the durability
 	var deferredOn wal.Timeline
-	if routes := dc.cluster.nodes.Routes(); call.Committed && !t.invalidates && !call.Relaxed && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
+	mayDefer := call.Committed && !t.invalidates && !call.Relaxed
+	if routes := dc.cluster.nodes.Routes(); mayDefer && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
 		call.Committed, deferredOn = false, routes.View.Timeline
 	}
 	call.Shown = dc.cluster.nodes.PrimarySnapshot().Requested()
@@ -143,6 +144,15 @@ func (t *tx) commit(ctx context.Context) error {
 		return nil
 	}
 	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})
+}
+
+// lacksIdentity reports whether the known identity of the transaction could not decide a lost commit.
+func (t *tx) lacksIdentity() bool {
+	if t.unidentified {
+		return true
+	}
+	neverAsked := t.identity.At.LSN == 0
+	return t.identity.XID == 0 && (t.notifies || neverAsked)
 }
 
 // lostCommit returns the result of a COMMIT that ended with err, without its complete answer.

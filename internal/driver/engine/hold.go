@@ -27,7 +27,7 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 		defer dc.resumeLoan() // for errors before the statement is sent
 		if dc.held.TxStatus() != 'I' {
 			options := r.q.options
-			dc.loan.witness.join(&options) // pgx may send the COMMIT
+			dc.loan.observer.join(&options) // pgx may send the COMMIT
 		}
 	}
 	if c := dc.cluster; dc.held.TxStatus() == 'I' && r.q.reportsLoss() {
@@ -168,8 +168,11 @@ func (dc *Conn) unpin(call *pool.Call) {
 
 // letGo gives the kept connection back if no state is left on it.
 func (dc *Conn) letGo() {
-	if !dc.pinned || dc.hasState || dc.hasLocks || (dc.tx == nil && dc.held.TxStatus() != 'I') {
+	if !dc.pinned || dc.hasState || dc.hasLocks {
 		return
+	}
+	if dc.tx == nil && dc.held.TxStatus() != 'I' {
+		return // the application has executed BEGIN
 	}
 	dc.pinned, dc.sessionStatement = false, ""
 	if dc.tx != nil {
@@ -257,7 +260,8 @@ func closesConn() bool {
 func (r *run) restartTxOnPrimary(ctx context.Context, err error) (bool, error) {
 	t := r.dc.tx
 	refused, ok := err.(*pgconn.PgError) //nolint:errorlint // send returns it unwrapped
-	if !ok || t == nil || !t.onReplica || t.reads != 1 || r.q.stmt.EndsWithTx || !r.refusedByReplica(refused) {
+	firstRead := t != nil && t.onReplica && t.reads == 1 && !r.q.stmt.EndsWithTx
+	if !ok || !firstRead || !r.refusedByReplica(refused) {
 		return false, nil
 	}
 	r.release()

@@ -21,7 +21,7 @@ import (
 // CopyFrom. They end with the call or its transaction, and need no reset.
 type loan struct {
 	active, open bool
-	witness      *Witness          // of the last loan; nil if there was none since the Conn was released
+	observer     *CommitObserver   // of the last loan; nil if there was none since the Conn was released
 	names        map[string]string // texts of the statements that the application has prepared through pgx, by name
 	lost         *pgx.Conn         // the connection with which the session was lost; nil if there is none
 }
@@ -53,7 +53,7 @@ func (dc *Conn) PgxConn(ctx context.Context) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// Hijack is like LendOrLog, but takes the connection out of the pool. The witness stays with it. dc must be
+// Hijack is like LendOrLog, but takes the connection out of the pool. The observer stays with it. dc must be
 // released afterwards.
 func (dc *Conn) Hijack(ctx context.Context) *pgx.Conn {
 	conn := dc.LendOrLog(ctx)
@@ -108,11 +108,11 @@ func (dc *Conn) endCall() {
 func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 	l := &dc.loan
 	if !l.active {
-		l.witness = &Witness{cluster: dc.cluster}
+		l.observer = &CommitObserver{cluster: dc.cluster}
 	}
 	var err error
 	switch {
-	case !l.active && !dc.lost && dc.tx != nil && dc.tx.failed && (dc.held == nil || dc.held.TxStatus() == 'I'):
+	case !l.active && !dc.lost && dc.failedUnknownToServer():
 		err = dc.obtainFailed(ctx)
 	case dc.held == nil, dc.tx != nil && !dc.tx.begun: // BEGIN is sent with the first statement, and pgx would not send it
 		err = dc.obtain(ctx)
@@ -125,27 +125,33 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		return nil, err
 	}
 	if dc.taken != nil {
-		l.witness.Include(dc.taken)
+		l.observer.Include(dc.taken)
 	}
-	l.witness.Include(ctx)
+	l.observer.Include(ctx)
 	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
 		t.wrote, t.unidentified, t.setsLocal, t.hidesSet = true, true, true, true
 		t.touched, t.footprint = true, router.Footprint{}
-		l.witness.join(t.options)
+		l.observer.join(t.options)
 	}
 	if !l.active {
 		if l.names == nil {
 			l.names = map[string]string{}
 		}
-		l.active, l.witness.node, l.witness.standby = true, dc.heldNode, dc.heldOnStandby()
+		l.active, l.observer.node, l.observer.standby = true, dc.heldNode, dc.heldOnStandby()
 		data := dc.held.Peek().PgConn().CustomData()
-		data[witnessKey], data[namesKey] = l.witness, l.names
-		dc.held.Lend(l.witness)
+		data[observerKey], data[namesKey] = l.observer, l.names
+		dc.held.Lend(l.observer)
 	}
 	if dc.busy {
 		return dc.held.Peek(), nil
 	}
 	return dc.held.Pgx()
+}
+
+// failedUnknownToServer reports whether the transaction has failed, but is not open on a server.
+func (dc *Conn) failedUnknownToServer() bool {
+	openOnServer := dc.held != nil && dc.held.TxStatus() != 'I'
+	return dc.tx != nil && dc.tx.failed && !openOnServer
 }
 
 // canLeaveReplica reports whether the transaction is on a replica and has read nothing, so that it can begin
@@ -242,16 +248,16 @@ func (dc *Conn) resumeLoan() {
 func (dc *Conn) endLoan() {
 	l, conn := &dc.loan, dc.held
 	if conn.Idle() && !dc.busy {
-		conn.Pgx() //nolint:errcheck // only tells the witness whether the driver has ended the transaction
+		conn.Pgx() //nolint:errcheck // only tells the observer whether the driver has ended the transaction
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dc.cluster.config.ProbeTimeout)
 	defer cancel()
 	conn.EndLoan(ctx)
 	if conn.Broken() || !conn.Idle() {
-		l.witness.Failed(net.ErrClosed)
+		l.observer.Failed(net.ErrClosed)
 	}
 	data := conn.Peek().PgConn().CustomData()
-	delete(data, witnessKey)
+	delete(data, observerKey)
 	delete(data, namesKey)
 	l.active, l.open = false, false
 }
@@ -270,7 +276,7 @@ var errLoanRevoked = errors.New("helios: this connection to a replica has ended 
 // AfterPgx returns err, the result of a function that has used the open transaction. If the transaction was
 // lost with a lent connection, err may be an error of pgx. AfterPgx then adds ErrNotCommitted.
 func (dc *Conn) AfterPgx(err error) error {
-	w := dc.loan.witness
+	w := dc.loan.observer
 	switch {
 	case err == nil, w == nil, dc.tx == nil, w.mayHaveEndedTx(), fault.SafeToRetry(err):
 		return err

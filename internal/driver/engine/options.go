@@ -26,6 +26,9 @@ type Level struct {
 	Bound time.Duration // for LevelBounded, the maximum age of commits that a read may miss; 0 otherwise
 }
 
+// keepsSession reports whether reads at this level see all that their session has written and read.
+func (l Level) keepsSession() bool { return l.Kind == LevelSession || l.Kind == LevelStrong }
+
 // Options are the routing options that a context or an argument sets for a statement. Later options
 // replace earlier ones.
 type Options struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-// A pgxTracer tells the witness of a connection what pgx executes, and notes the names of prepared statements. It
+// A pgxTracer tells the observer of a connection what pgx executes, and notes the names of prepared statements. It
 // stops what cannot work behind a pooler. It passes all calls on to the application's tracer. Package multitracer of pgx would link pgxpool into every program.
 type pgxTracer struct {
 	next pgx.QueryTracer // may be nil
@@ -24,16 +24,16 @@ func traced(next pgx.QueryTracer) pgx.QueryTracer {
 	return pgxTracer{next}
 }
 
-// beginCall tells the witness of conn, if there is one, that pgx executes texts.
+// beginCall tells the observer of conn, if there is one, that pgx executes texts.
 func beginCall(ctx context.Context, conn *pgx.Conn, texts ...string) {
-	if w := WitnessOf(conn); w != nil {
+	if w := ObserverOf(conn); w != nil {
 		w.begin(ctx, texts...)
 	}
 }
 
 // checkPooler returns a context that has ended if a pooler is in the way of one of the texts.
 func checkPooler(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
-	p := front.Guarding(conn)
+	p := front.PoolerOf(conn)
 	if !p.Shares {
 		return ctx
 	}
@@ -47,7 +47,7 @@ func checkPooler(ctx context.Context, conn *pgx.Conn, texts ...string) context.C
 
 // endCall is the counterpart of beginCall.
 func endCall(conn *pgx.Conn) {
-	if w := WitnessOf(conn); w != nil {
+	if w := ObserverOf(conn); w != nil {
 		w.end()
 	}
 }
@@ -125,7 +125,7 @@ func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data p
 	if next, ok := t.next.(pgx.PrepareTracer); ok {
 		ctx = next.TracePrepareStart(ctx, conn, data)
 	}
-	if p := front.Guarding(conn); p.Unnamed && data.Name != "" {
+	if p := front.PoolerOf(conn); p.Unnamed && data.Name != "" {
 		return p.Stop(ctx, "Prepare with a name")
 	}
 	return ctx

@@ -63,7 +63,8 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	}
 	q.treatAsWrite = q.stmt.Learned()
 	// The catalog does not look up the names in a text with DDL. Without replicas, it looks up none.
-	q.hidesSet = q.stmt.Footprint.Sets || (q.stmt.Invalidates && q.stmt.Count > 1) || (q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0)
+	notLookedUp := (q.stmt.Invalidates && q.stmt.Count > 1) || (q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0)
+	q.hidesSet = q.stmt.Footprint.Sets || notLookedUp
 	if dc.tx != nil {
 		if err := dc.tx.add(ctx, q); err != nil {
 			return err
@@ -190,8 +191,8 @@ func (q *query) rewrite(ctx context.Context, sql string, rewriter pgx.QueryRewri
 
 // readsInSession reports whether q is a read of data that must be consistent with its session.
 func (q *query) readsInSession() bool {
-	return (q.level.Kind == LevelSession || q.level.Kind == LevelStrong) &&
-		q.options.Node == "" && q.repeatable() && q.stmt.Count > 0 && !q.stmt.Is(router.PrecedesSnapshot)
+	readsData := q.repeatable() && q.stmt.Count > 0 && !q.stmt.Is(router.PrecedesSnapshot)
+	return readsData && q.level.keepsSession() && q.options.Node == ""
 }
 
 // hint returns the routing hint. A hint of the context or an Option takes precedence over a
@@ -235,6 +236,13 @@ func (q *query) setsLocal() bool { return q.stmt.SetsLocal || q.hidesSet }
 // true for their reads.
 func (q *query) mayBeginWrite(onHold bool) bool { return q.writes() || (onHold && q.writingTx) }
 
+// needsNoWritableNode reports whether a primary that accepts no writes may execute q. A strong read must not
+// use it, because another node may have been promoted. onHold is as for mayBeginWrite.
+func (q *query) needsNoWritableNode(onHold bool) bool {
+	onlyReads := !q.mayBeginWrite(onHold) && !q.stmt.ByCatalog
+	return (onlyReads || q.isShow()) && q.level.Kind != LevelStrong
+}
+
 // repeatable reports whether the statement may be sent again although it may have been executed.
 // Only reads may. A text that a standby has refused before does not count as a read.
 func (q *query) repeatable() bool { return q.stmt.Class < router.Write && !q.treatAsWrite }
@@ -248,8 +256,12 @@ func (q *query) isShow() bool { return q.stmt.Verb == "SHOW" && q.stmt.Count == 
 // run on the primary: an advisory lock on a replica, for example, has no effect on the primary. With
 // a hint for replicas, every statement can.
 func (q *query) beginsOnReplica() bool {
-	return q.readOnlyTx && (q.hint() == router.HintReplica ||
-		((q.stmt.Class == router.Read || q.stmt.EndsWithTx) && !q.treatAsWrite && !q.stmt.HasUnknown()))
+	if !q.readOnlyTx {
+		return false
+	}
+	readsOrSets := q.stmt.Class == router.Read || q.stmt.EndsWithTx
+	doubtful := q.treatAsWrite || q.stmt.HasUnknown()
+	return q.hint() == router.HintReplica || (readsOrSets && !doubtful)
 }
 
 // wrongOnReplica reports whether a statement in a read-only transaction on a replica is about the
@@ -257,8 +269,9 @@ func (q *query) beginsOnReplica() bool {
 // returns false if the caller has asked for a replica, because the replica's own result is then
 // wanted.
 func (q *query) wrongOnReplica(c *Cluster) bool {
-	return q.onReplica && (q.stmt.PerServer || q.stmt.Verb == "LOCK" || q.stmt.HasUnknown()) &&
-		q.options.Node == "" && q.hint() != router.HintReplica && !c.config.ReplicasOnly
+	aboutPrimary := q.stmt.PerServer || q.stmt.Verb == "LOCK" || q.stmt.HasUnknown()
+	replicaWanted := q.options.Node != "" || q.hint() == router.HintReplica || c.config.ReplicasOnly
+	return q.onReplica && aboutPrimary && !replicaWanted
 }
 
 // hasSession reports whether q belongs to a session of the application, and not to that of the whole
@@ -275,7 +288,7 @@ func (q *query) hasSession() bool { return q.options.Session != nil || q.options
 // In the session of the whole *sql.DB only reads report a loss, see ledger.Required. All callers
 // share this session, so a write could fail although its caller has lost nothing.
 func (q *query) reportsLoss() bool {
-	return q.hasSession() && q.stmt.Count > 0 && (!q.onlyReads() || q.level.Kind == LevelSession || q.level.Kind == LevelStrong)
+	return q.hasSession() && q.stmt.Count > 0 && (!q.onlyReads() || q.level.keepsSession())
 }
 
 // resultFormats returns the result formats that the caller has chosen, or that pgx chooses for raw
@@ -309,8 +322,10 @@ func (q *query) usesDefaultFormats() bool { return q.formatsByOID == nil && !q.o
 // prepared either. The others return binary results, which do not depend on DateStyle and
 // extra_float_digits.
 func (q *query) oneShot() bool {
-	return q.mode == pgx.QueryExecModeExec || q.mode == pgx.QueryExecModeSimpleProtocol ||
-		(len(q.args) == 0 && q.stmt.Class >= router.Utility && !q.stmt.Is(router.HasPlan))
+	if q.mode == pgx.QueryExecModeExec || q.mode == pgx.QueryExecModeSimpleProtocol {
+		return true
+	}
+	return len(q.args) == 0 && q.stmt.Class >= router.Utility && !q.stmt.Is(router.HasPlan)
 }
 
 // unnamed reports whether the server may forget the prepared statement after its execution.

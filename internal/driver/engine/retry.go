@@ -240,7 +240,8 @@ func (r *run) levelRefused(err error) bool {
 // refusedByFormerPrimary asks for it.
 func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgError, t *tries) bool {
 	n, tx := r.place.node, r.dc.tx
-	if refused.Code != fault.CodeReadOnly || r.place.replica || r.q.options.Node != "" || (tx != nil && tx.declaredReadOnly) || t.repeated >= maxRefusals {
+	readOnlyTx := tx != nil && tx.declaredReadOnly
+	if refused.Code != fault.CodeReadOnly || !r.meantForPrimary() || readOnlyTx || t.repeated >= maxRefusals {
 		return false
 	}
 	ownSetting := r.mayBeReadOnly()

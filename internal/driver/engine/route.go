@@ -230,7 +230,7 @@ func (c *chooser) decidePrimary(r *nodes.Routes, q *query, why string, p *place)
 	switch {
 	case r.View.Split:
 		return fault.Unsent("", fmt.Errorf("%w: stop one, make it a standby, or remove it with Cluster.RemoveReplica: %s", fault.ErrSplitBrain, r.Describe()))
-	case r.Primary == nil && r.ReadablePrimary != nil && ((!q.mayBeginWrite(r.View.Told.Hold) && !q.stmt.ByCatalog) || q.isShow()) && q.level.Kind != LevelStrong:
+	case r.Primary == nil && r.ReadablePrimary != nil && q.needsNoWritableNode(r.View.Told.Hold):
 		*p = place{node: r.ReadablePrimary, reason: why + "; it accepts no writes"}
 		return nil
 	case r.Primary == nil && r.View.Told.Hold:

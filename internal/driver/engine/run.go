@@ -91,7 +91,8 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			dc.cluster.ledger.MayHaveWritten(n, r.q.session)
 			return pool.EventEnd, fault.Unknown(n.Name(), outcome.ErrOtherHistory)
 		}
-		if r.place.replica && r.q.stmt.Count > 1 && r.q.batch == nil && r.place.minLSN != 0 && r.place.node.Path().Shares() {
+		severalInText := r.q.stmt.Count > 1 && r.q.batch == nil
+		if severalInText && r.place.replica && r.place.minLSN != 0 && r.place.node.Path().Shares() {
 			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
 			continue
 		}

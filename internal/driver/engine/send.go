@@ -162,12 +162,11 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	call.Assign = call.CommitApart && q.stmt.Is(router.MayNotify)
 	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
 	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.
-	call.Locks = q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock) && r.dc.tx == nil && conn.TxStatus() == 'I'
+	outsideTx := r.dc.tx == nil && !r.inBlock
+	call.Locks = outsideTx && q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock)
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
 	call.Shown = r.place.checkVisible || (f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested())
-	call.Relaxed = q.hidesSet || // a deferred trigger runs after the question for the durability
-		(f.separateSync && q.stmt.SetsLocal) || ((f.primaryLSN || q.stmt.ByCatalog) && r.place.unflushed) ||
-		(q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared()) // the session must see commits that the functions have seen before their flush
+	call.Relaxed = r.mayCoverUnflushed(f)
 	call.Confirm = q.writes() && r.mustConfirmCommit()
 	switch {
 	case q.batch != nil:
@@ -177,7 +176,7 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	default:
 		call.Main = r.prepared
 	}
-	if conn.Pooled() && !r.place.replica && q.options.Node == "" && !r.inBlock && !r.dc.cluster.config.ReplicasOnly {
+	if conn.Pooled() && r.meantForPrimary() && !r.inBlock && !r.dc.cluster.config.ReplicasOnly {
 		r.requirePrimary(call)
 	}
 	if err := conn.Send(ctx); err != nil {
@@ -185,6 +184,24 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	}
 	return r.firstEvent(ctx)
 }
+
+// mayCoverUnflushed reports whether the position that the call asks for must cover commits that are not flushed.
+func (r *run) mayCoverUnflushed(f *frame) bool {
+	q := &r.q
+	switch {
+	case q.hidesSet: // a deferred trigger runs after the question for the durability
+		return true
+	case f.separateSync && q.stmt.SetsLocal: // the setting has ended when the question runs
+		return true
+	case r.place.unflushed && (f.primaryLSN || q.stmt.ByCatalog): // the position is also for earlier writes
+		return true
+	default: // a session must see commits that the functions have seen before their flush
+		return q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared()
+	}
+}
+
+// meantForPrimary reports whether the driver has chosen the node because it is the primary.
+func (r *run) meantForPrimary() bool { return !r.place.replica && r.q.options.Node == "" }
 
 // requirePrimary makes the call fail on a standby, to which a pooler may pass it.
 func (r *run) requirePrimary(call *pool.Call) {
@@ -374,8 +391,14 @@ func (r *run) provedFresh(call *pool.Call) bool {
 // If the replica may be behind, the answer must come at once: the statement itself may wait for a
 // lock that replay holds. Behind a pooler, there is no early answer.
 func (r *run) checkApart() bool {
-	return r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt ||
-		(!r.conn.Pooled() && (r.q.stmt.Count != 1 || r.q.oneShot() || !r.place.node.KeepsUp()))
+	if r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt {
+		return true
+	}
+	if r.conn.Pooled() {
+		return false
+	}
+	parsedNow := r.q.stmt.Count != 1 || r.q.oneShot()
+	return parsedNow || !r.place.node.KeepsUp()
 }
 
 // commitsNothing reports whether the statement certainly commits no write, so that it can be cancelled

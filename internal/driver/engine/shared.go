@@ -30,11 +30,14 @@ func (s *sharing) worthTrying(r *run) bool {
 // mayShare reports whether r certainly only reads, and needs nothing that a group does not send.
 func mayShare(r *run) bool {
 	q, p := &r.q, &r.place
-	pure := q.stmt.Class == router.Read && q.stmt.Count == 1 && !q.stmt.ByCatalog && !q.stmt.HasUnknown() &&
-		!q.treatAsWrite && q.stmt.Is(router.HasPlan) && !q.stmt.Is(router.TouchesState)
-	plain := q.forRows && r.dc.tx == nil && q.options.Node == "" &&
-		q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
-	return pure && plain && (p.replica || (p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q)))
+	oneQuery := q.stmt.Class == router.Read && q.stmt.Count == 1 && q.stmt.Is(router.HasPlan)
+	mayHaveEffects := q.stmt.ByCatalog || q.stmt.HasUnknown() || q.treatAsWrite || q.stmt.Is(router.TouchesState)
+	usualCall := q.forRows && r.dc.tx == nil && q.options.Node == ""
+	usualProtocol := q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
+	if !oneQuery || mayHaveEffects || !usualCall || !usualProtocol {
+		return false
+	}
+	return p.replica || (p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q))
 }
 
 // try executes r in a group. Unless the outcome is Answered, the ordinary attempts must follow.

@@ -22,8 +22,9 @@ func (c *Cluster) offloads(q *query) bool {
 // snapshot when its first row arrives. A view may call a function in read_functions. If that is VOLATILE, it
 // takes a snapshot for each of its queries (https://www.postgresql.org/docs/current/xfunc-volatility.html).
 func (c *Cluster) checkable(q *query) bool {
-	return q.stmt.Count == 1 && q.batch == nil && !q.readOnlyTx &&
-		!q.stmt.ByCatalog && !q.stmt.HasUnknown() && len(c.config.ReadFunctions) == 0
+	single := q.stmt.Count == 1 && q.batch == nil && !q.readOnlyTx
+	mayCallFunctions := q.stmt.ByCatalog || q.stmt.HasUnknown() || len(c.config.ReadFunctions) > 0
+	return single && !mayCallFunctions
 }
 
 // primaryMayHelp reports whether the primary should execute a strong read that has failed on a replica. The

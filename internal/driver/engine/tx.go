@@ -253,8 +253,13 @@ func (t *tx) openingFrame(r *run) frame {
 // question takes the snapshot of the transaction. The driver therefore does not ask after reads, or
 // after the statements that applications send before the snapshot, such as LOCK and SET.
 func (t *tx) asksIdentity(q *query) bool {
-	return !t.mayUseReplica && q.writes() && (q.stmt.Count == 1 || q.batch != nil) && !q.stmt.TxControl && !q.stmt.Is(router.CopiesWithClient) && !t.dc.cluster.config.ResolveOff &&
-		(t.identity.XID != 0 || !q.stmt.Is(router.PrecedesSnapshot))
+	if t.mayUseReplica || !q.writes() || t.dc.cluster.config.ResolveOff {
+		return false
+	}
+	extendedProtocol := q.stmt.Count == 1 || q.batch != nil
+	questionMayFollow := extendedProtocol && !q.stmt.TxControl && !q.stmt.Is(router.CopiesWithClient)
+	hasSnapshot := t.identity.XID != 0 || !q.stmt.Is(router.PrecedesSnapshot)
+	return questionMayFollow && hasSnapshot
 }
 
 // beforeSend records what the statement may do, before it is sent.

@@ -22,7 +22,7 @@ var errHidden = errors.New("the primary does not show yet what the session has r
 // mustCheckVisible reports whether the primary must prove, before it executes q, that it shows
 // what the session has read on replicas.
 func (c *Cluster) mustCheckVisible(q *query) bool {
-	weakRead := !q.writes() && !q.writingTx && q.level.Kind != LevelSession && q.level.Kind != LevelStrong
+	weakRead := q.onlyReads() && !q.level.keepsSession()
 	if q.session == c.ledger.Shared() || weakRead || q.options.Node != "" || q.stmt.Count == 0 {
 		return false
 	}

@@ -74,9 +74,9 @@ func (p Pooler) Refuse(what string) error {
 	return fmt.Errorf("refused behind %s (%s): %w: %s", p, what, ErrNeedsSession, remedy)
 }
 
-// Guard changes config for a connection that the application may use through pgx. pgx then executes no statement of
-// another client, and Guarding works for the connection.
-func (p Pooler) Guard(config *pgx.ConnConfig) {
+// KeepStateless changes config for a connection that the application may use through pgx. pgx then executes no statement of
+// another client, and PoolerOf works for the connection.
+func (p Pooler) KeepStateless(config *pgx.ConnConfig) {
 	if !p.Shares {
 		return
 	}
@@ -94,11 +94,11 @@ func (p Pooler) Guard(config *pgx.ConnConfig) {
 	}
 }
 
-// poolerKey is the key of the Pooler in the custom data of a connection with a Guard.
+// poolerKey is the key of the Pooler in the custom data of a connection for which KeepStateless was called.
 const poolerKey = "helios_pooler"
 
-// Guarding returns the pooler whose Guard conn has. It is the zero Pooler if there is none.
-func Guarding(conn *pgx.Conn) Pooler {
+// PoolerOf returns the pooler for which conn is kept stateless. It is the zero Pooler if there is none.
+func PoolerOf(conn *pgx.Conn) Pooler {
 	p, _ := conn.PgConn().CustomData()[poolerKey].(Pooler)
 	return p
 }

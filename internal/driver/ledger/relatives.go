@@ -54,7 +54,8 @@ func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
 	for _, o := range started.clusters {
 		r := o.nodes.Routes()
 		known := r.View.Settled || r.View.SystemID != 0 // before its first view, a cluster has no system identifier
-		if o != l && l.mayShareDatabase(o) && o.cfg.PrimaryReads && known && r.View.SystemID == view.SystemID && r.Node(n.Name()) != nil {
+		sameServers := known && r.View.SystemID == view.SystemID && r.Node(n.Name()) != nil
+		if o != l && sameServers && l.mayShareDatabase(o) && o.cfg.PrimaryReads {
 			f(o)
 		}
 	}

@@ -184,11 +184,11 @@ func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
 	defer n.GiveBack(conn, nil) // after the last use of call, which belongs to the connection
 	asked := l.Ask()
 	count := s.Cover()
-	guard := n.Watch(conn)
+	watchdog := n.Watch(conn)
 	call := n.NewCall(conn)
 	call.Committed, call.Relaxed = true, s.MayBeUnflushed()
 	err = nodes.Exchange(ctx, conn)
-	guard.End()
+	watchdog.End()
 	if err != nil || call.CommitLSN == 0 {
 		return ErrUnknownPosition
 	}

@@ -79,7 +79,8 @@ func (v *verdict) keeps(view *topology.View, old wal.Timeline) bool {
 		return false
 	}
 	t := v.unconfirmed.Token()
-	return !v.unconfirmed.HasUnlocated() && (t.Timeline < old || (t.Timeline == old && view.History.Holds(wal.Position{Timeline: old, LSN: t.LSN}, view.Timeline) == wal.Kept))
+	beforeSwitch := t.Timeline == old && view.History.Holds(wal.Position{Timeline: old, LSN: t.LSN}, view.Timeline) == wal.Kept
+	return !v.unconfirmed.HasUnlocated() && (t.Timeline < old || beforeSwitch)
 }
 
 // excuses reports whether s has lost nothing. A replica can show a commit that was never confirmed, so a read

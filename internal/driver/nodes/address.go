@@ -90,7 +90,7 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 	}
 	n.cancels.Install(&config.Config)
 	s.cfg.trace(config)
-	guard(config, path)
+	keepStateless(config, path)
 	conn, err := pool.Dial(ctx, pool.DialOptions{
 		Config:            config,
 		Path:              path,
@@ -113,10 +113,10 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 	return conn, nil
 }
 
-// guard keeps pgx from leaving state behind a pooler. path may be nil.
-func guard(config *pgx.ConnConfig, path *front.Path) {
+// keepStateless keeps pgx from leaving state behind a pooler. path may be nil.
+func keepStateless(config *pgx.ConnConfig, path *front.Path) {
 	if path != nil {
-		path.Pooler.Guard(config)
+		path.Pooler.KeepStateless(config)
 	}
 }
 

@@ -29,8 +29,9 @@ const maxReported = 64
 // another system identifier than the probes. A node is added only when it is clear that it is not a
 // known node under another name.
 func (c *companions) followMembers(view *topology.View, b *topology.Bulletin, nodeOf []int, at time.Time) {
-	if !c.cfg.Members || !view.Settled || len(b.Nodes) == 0 ||
-		b.SystemID == 0 || b.SystemID != view.SystemID || b.Epoch < view.Told.Epoch {
+	sameCluster := b.SystemID != 0 && b.SystemID == view.SystemID
+	current := len(b.Nodes) > 0 && b.Epoch >= view.Told.Epoch
+	if !c.cfg.Members || !view.Settled || !sameCluster || !current {
 		return
 	}
 	c.members.follow(view, b, nodeOf, at)

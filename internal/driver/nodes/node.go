@@ -162,5 +162,7 @@ func (n *Node) Lag(v *topology.Node) time.Duration {
 // they need.
 func (n *Node) mayAnswer() bool {
 	lag, known := n.load.Lag()
-	return !n.load.Blocked() && !n.fitness.pooled.Load() && !n.fitness.refusing(n.set.clock.now()) && (!known || n.set.cfg.MaxLag == 0 || lag <= n.set.cfg.MaxLag)
+	lagsTooMuch := known && n.set.cfg.MaxLag != 0 && lag > n.set.cfg.MaxLag
+	avoided := n.load.Blocked() || n.fitness.refusing(n.set.clock.now())
+	return !lagsTooMuch && !avoided && !n.fitness.pooled.Load()
 }

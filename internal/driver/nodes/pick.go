@@ -46,8 +46,10 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 func (want *Need) exclude(nodes []*Node, need *router.Need) {
 	now := int64(0)
 	for i, n := range nodes {
-		if (want.Prove && n.fitness.rests(want.MinLSN, &now)) || slices.Contains(want.Tried, n) || (want.Tenure != 0 && want.Tenure != n.Tenure()) ||
-			(want.FallsBack && n.fitness.refusing(need.Now)) {
+		resting := want.Prove && n.fitness.rests(want.MinLSN, &now)
+		otherTenure := want.Tenure != 0 && want.Tenure != n.Tenure()
+		refusing := want.FallsBack && n.fitness.refusing(need.Now)
+		if resting || otherTenure || refusing || slices.Contains(want.Tried, n) {
 			need.Tried.Add(i)
 		}
 	}

@@ -115,7 +115,8 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	if event != pool.EventEnd {
 		err = errors.Join(err, conn.Drain(ctx))
 	}
-	if err != nil || !call.HasPosition || !call.Recovering || call.Position == 0 || !n.Vouches(conn, call) || conn.Pooled() {
+	replays := err == nil && call.HasPosition && call.Recovering && call.Position != 0
+	if !replays || !n.Vouches(conn, call) || conn.Pooled() {
 		return false
 	}
 	if reached {

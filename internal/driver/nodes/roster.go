@@ -54,7 +54,9 @@ type twin struct {
 // twinIn returns the first of nodes that is up and the same server as v, under another name; nil if there is none.
 func twinIn(nodes []topology.Node, v *topology.Node) *topology.Node {
 	for i := range nodes {
-		if o := &nodes[i]; o.Name != v.Name && o.State == topology.StateUp && o.Role == v.Role && !o.StartedAt.IsZero() && o.StartedAt.Equal(v.StartedAt) && o.SystemID == v.SystemID {
+		o := &nodes[i]
+		sameServer := o.Role == v.Role && o.SystemID == v.SystemID && !o.StartedAt.IsZero() && o.StartedAt.Equal(v.StartedAt)
+		if sameServer && o.Name != v.Name && o.State == topology.StateUp {
 			return o
 		}
 	}

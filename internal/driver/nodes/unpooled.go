@@ -35,7 +35,7 @@ func (n *Node) Direct(ctx context.Context, config *pgx.ConnConfig, nodePassword 
 			return err
 		}
 	}
-	guard(config, n.steer(config))
+	keepStateless(config, n.steer(config))
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		socket, err := dial(ctx, network, addr)
@@ -58,7 +58,7 @@ func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Con
 	config.OnNotice, config.OnNotification, config.Tracer = nil, nil, nil
 	config.RuntimeParams["application_name"] = applicationName
 	n.set.cfg.trace(config)
-	guard(config, path)
+	keepStateless(config, path)
 	return pool.Dial(ctx, pool.DialOptions{Config: config, Path: path, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
 }
 

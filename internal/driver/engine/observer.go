@@ -17,12 +17,12 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-// A Witness follows the answers on a connection that pgx owns. It tells the ledger of a possible commit before
+// A CommitObserver follows the answers on a connection that pgx owns. It tells the ledger of a possible commit before
 // pgx gets the message from which the application could learn of it. So an idle connection costs nothing.
 //
 // Every result counts as a write, unless pgxTracer has seen that the statement only reads. Package pgconn calls
-// no tracer. A Witness is safe for concurrent use.
-type Witness struct {
+// no tracer. A CommitObserver is safe for concurrent use.
+type CommitObserver struct {
 	cluster *Cluster
 	node    *nodes.Node
 	standby bool // whether the node is in recovery, so that nothing is written
@@ -61,44 +61,44 @@ func withSession(all []sessionName, o *Options) []sessionName {
 	return append(all, sessionName{o.Session, o.ID})
 }
 
-// WitnessOf returns the witness of conn; nil if it has none.
-func WitnessOf(conn *pgx.Conn) *Witness {
-	w, _ := conn.PgConn().CustomData()[witnessKey].(*Witness)
+// ObserverOf returns the observer of conn; nil if it has none.
+func ObserverOf(conn *pgx.Conn) *CommitObserver {
+	w, _ := conn.PgConn().CustomData()[observerKey].(*CommitObserver)
 	return w
 }
 
 // Keys in the custom data of a connection.
 const (
-	witnessKey = "helios_witness"
-	namesKey   = "helios_names" // a map in which pgxTracer notes the texts of prepared statements, by name
+	observerKey = "helios_observer"
+	namesKey    = "helios_names" // a map in which pgxTracer notes the texts of prepared statements, by name
 )
 
 // Node returns the node of the connection.
-func (w *Witness) Node() *nodes.Node { return w.node }
+func (w *CommitObserver) Node() *nodes.Node { return w.node }
 
 // Include makes the session of ctx see all later writes of the connection.
-func (w *Witness) Include(ctx context.Context) {
+func (w *CommitObserver) Include(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.owners = withSession(w.owners, OptionsOf(ctx))
 }
 
 // Forget undoes all calls of Include, because the connection goes to another caller.
-func (w *Witness) Forget() {
+func (w *CommitObserver) Forget() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.owners, w.writers = nil, nil
 }
 
 // join makes the session of o see the commit of the current transaction.
-func (w *Witness) join(o *Options) {
+func (w *CommitObserver) join(o *Options) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.writers = withSession(w.writers, o)
 }
 
 // begin notes that pgx executes the given texts. Without a text, the call is a write.
-func (w *Witness) begin(ctx context.Context, texts ...string) {
+func (w *CommitObserver) begin(ctx context.Context, texts ...string) {
 	running, controls := effectRead, false
 	for _, sql := range texts {
 		stmt := w.cluster.catalog.Classify(sql, true)
@@ -121,21 +121,21 @@ func (w *Witness) begin(ctx context.Context, texts ...string) {
 }
 
 // end is the counterpart of begin.
-func (w *Witness) end() {
+func (w *CommitObserver) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.running = effectUnknown
 }
 
 // mayHaveEndedTx reports whether the application may have committed a transaction through pgx.
-func (w *Witness) mayHaveEndedTx() bool {
+func (w *CommitObserver) mayHaveEndedTx() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.controls
 }
 
 // Message implements pool.Observer. It needs only the first tagSize bytes of body.
-func (w *Witness) Message(kind byte, body []byte, fresh bool) {
+func (w *CommitObserver) Message(kind byte, body []byte, fresh bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if fresh {
@@ -150,7 +150,7 @@ func (w *Witness) Message(kind byte, body []byte, fresh bool) {
 
 // followLocked updates the state with a message, and returns its effect. The kinds are those in
 // https://www.postgresql.org/docs/current/protocol-message-formats.html.
-func (w *Witness) followLocked(kind byte, body []byte) effect {
+func (w *CommitObserver) followLocked(kind byte, body []byte) effect {
 	switch kind {
 	case 'A': // NotificationResponse
 		return effectNotified
@@ -186,7 +186,7 @@ var endTags = []string{"COMMIT", "ROLLBACK", "PREPARE T"}
 const tagSize = 9
 
 // tellLocked reports an effect to the ledger.
-func (w *Witness) tellLocked(e effect) {
+func (w *CommitObserver) tellLocked(e effect) {
 	book := w.cluster.ledger
 	w.eachSessionLocked(func(s *session.State) {
 		switch {
@@ -199,7 +199,7 @@ func (w *Witness) tellLocked(e effect) {
 }
 
 // eachSessionLocked calls f for the shared session, and for all others that the connection serves.
-func (w *Witness) eachSessionLocked(f func(*session.State)) {
+func (w *CommitObserver) eachSessionLocked(f func(*session.State)) {
 	f(w.cluster.ledger.Shared())
 	for _, all := range [...][]sessionName{w.owners, w.writers} {
 		for _, name := range all {
@@ -210,7 +210,7 @@ func (w *Witness) eachSessionLocked(f func(*session.State)) {
 
 // Failed implements pool.Observer. A write may have been committed without an answer. A timeout outside a
 // statement does not count, because it is the usual end of WaitForNotification.
-func (w *Witness) Failed(err error) {
+func (w *CommitObserver) Failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.standby {
@@ -221,19 +221,19 @@ func (w *Witness) Failed(err error) {
 	}
 }
 
-// A witnessedReader passes the data of a server on, and shows its messages to a witness.
-type witnessedReader struct {
-	from    io.Reader
-	witness *Witness // nil while the connection is being made
-	head    []byte   // the beginning of the current message
-	skip    int      // number of bytes of the current message that follow a complete head
+// An observedReader passes the data of a server on, and shows its messages to an observer.
+type observedReader struct {
+	from     io.Reader
+	observer *CommitObserver // nil while the connection is being made
+	head     []byte          // the beginning of the current message
+	skip     int             // number of bytes of the current message that follow a complete head
 }
 
 // headerSize is the size of the type and the length of a message.
 const headerSize = 5
 
 // Read implements io.Reader.
-func (r *witnessedReader) Read(p []byte) (int, error) {
+func (r *observedReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	for data, fresh := p[:n], true; len(data) > 0; {
 		if r.skip > 0 {
@@ -247,14 +247,14 @@ func (r *witnessedReader) Read(p []byte) (int, error) {
 		}
 		size := int(binary.BigEndian.Uint32(r.head[1:])) - 4 // the length includes itself
 		if body := r.head[headerSize:]; len(body) >= min(size, tagSize) {
-			if r.witness != nil {
-				r.witness.Message(r.head[0], body, fresh)
+			if r.observer != nil {
+				r.observer.Message(r.head[0], body, fresh)
 			}
 			r.head, r.skip, fresh = r.head[:0], size-len(body), false
 		}
 	}
-	if err != nil && r.witness != nil {
-		r.witness.Failed(err)
+	if err != nil && r.observer != nil {
+		r.observer.Failed(err)
 	}
 	return n, err
 }

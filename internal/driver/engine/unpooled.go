@@ -12,18 +12,18 @@ import (
 	"github.com/heliosdb/helios/internal/driver/nodes"
 )
 
-// Observe changes config, which is for one connection to n that pgx makes and owns. The connection gets a
-// witness, see WitnessOf.
+// Observe changes config, which is for one connection to n that pgx makes and owns. The connection gets an
+// observer, see ObserverOf.
 func (c *Cluster) Observe(n *nodes.Node, config *pgx.ConnConfig) {
-	w := &Witness{cluster: c, node: n}
+	w := &CommitObserver{cluster: c, node: n}
 	var connected atomic.Bool // the application may make further connections with a copy of config
-	var reader *witnessedReader
+	var reader *observedReader
 	build, after := config.BuildFrontend, config.AfterConnect
 	config.BuildFrontend = func(r io.Reader, to io.Writer) *pgproto3.Frontend {
 		if connected.Load() {
 			return build(r, to)
 		}
-		reader = &witnessedReader{from: r} // pgx calls this for each attempt; the last attempt is the successful one
+		reader = &observedReader{from: r} // pgx calls this for each attempt; the last attempt is the successful one
 		return build(reader, to)
 	}
 	config.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
@@ -33,7 +33,7 @@ func (c *Cluster) Observe(n *nodes.Node, config *pgx.ConnConfig) {
 			}
 		}
 		if !connected.Swap(true) {
-			reader.witness, conn.CustomData()[witnessKey] = w, w
+			reader.observer, conn.CustomData()[observerKey] = w, w
 		}
 		return nil
 	}
