@@ -93,7 +93,8 @@ func (s *State) join(m Member) error {
 		return fmt.Errorf("%s cannot become a witness: it is the primary or in the sync set", m.Name)
 	}
 	for _, other := range s.Members {
-		if other.Name != m.Name && (other.Companion == m.Companion || (m.Postgres != "" && other.Postgres == m.Postgres)) {
+		sharesAddress := other.Companion == m.Companion || (m.Postgres != "" && other.Postgres == m.Postgres)
+		if other.Name != m.Name && sharesAddress {
 			return fmt.Errorf("%s uses an address of %s", m.Name, other.Name)
 		}
 	}
@@ -182,7 +183,10 @@ func (s *State) fence(at time.Time, f Fence) error {
 	case f.Planned && f.To == "" && s.Switchover.To == "":
 		return errors.New("a planned fence needs a target")
 	}
-	if m, ok := s.Member(f.To); f.To != "" && (!ok || m.Witness || (!f.Planned && !f.Forced)) {
+	target, known := s.Member(f.To)
+	hasPostgres := known && !target.Witness
+	ordered := f.Planned || f.Forced
+	if f.To != "" && (!hasPostgres || !ordered) {
 		return fmt.Errorf("cannot fail over to %q", f.To)
 	}
 	if last := s.last(); s.Phase != PhaseReady && last != nil && last.Aborted == "" {
@@ -210,7 +214,8 @@ func (s *State) elect(e Elect) error {
 		return err
 	}
 	again := e.Node == s.Primary && s.hasAllCommits()
-	s.last().Lossless = !s.last().Forced && (again || s.SyncSet.Need() > 0 || s.anyComplete(e.Sealed))
+	keepsCommits := again || s.SyncSet.Need() > 0 || s.anyComplete(e.Sealed)
+	s.last().Lossless = !s.last().Forced && keepsCommits
 	s.Phase, s.Primary, s.Until = PhaseElected, e.Node, e.Until
 	if !again {
 		s.LongestLease = s.Settings.Lease // the leases of all earlier primaries have surely ended
@@ -290,7 +295,9 @@ func (s *State) changeSyncSet(set SyncSet) error {
 	if s.Phase != PhaseReady {
 		return fmt.Errorf("the sync set changes only while there is a primary, but epoch %d is %s", s.Epoch, s.Phase)
 	}
-	if set.K < 0 || set.K > len(set.Members) || (set.K == 0 && len(set.Members) > 0) {
+	outOfRange := set.K < 0 || set.K > len(set.Members)
+	waitsForNoMember := set.K == 0 && len(set.Members) > 0
+	if outOfRange || waitsForNoMember {
 		return fmt.Errorf("%d of %d standbys cannot confirm a commit", set.K, len(set.Members))
 	}
 	if s.Settings.Mode == Semisync && set.K < s.Settings.MinReplicas {
@@ -379,14 +386,16 @@ func (s *State) failures() map[string]int {
 //   - Elections failed twice.
 //   - One election failed, and the last ready primary is not a candidate.
 func (s *State) abandonedPrimary() string {
-	ruler := s.Ruler()
-	m, ok := s.Member(ruler)
+	lastReady := s.Ruler()
+	m, ok := s.Member(lastReady)
 	failed, all := s.failures(), 0
 	for _, n := range failed {
 		all += n
 	}
-	if s.SyncSet.Need() == 0 && ok && (failed[ruler] > 0 || all > 1 || (all == 1 && !m.Candidate())) {
-		return ruler
+	failedItself, failedTwice := failed[lastReady] > 0, all > 1
+	cannotReturn := all == 1 && !m.Candidate()
+	if s.SyncSet.Need() == 0 && ok && (failedItself || failedTwice || cannotReturn) {
+		return lastReady
 	}
 	return ""
 }

@@ -22,7 +22,8 @@ func (e *Engine) via(node string) Member {
 func (e *Engine) mayCascade(m Member) bool {
 	s := e.state
 	primary, _ := s.Member(s.Primary)
-	return s.Phase == PhaseReady && m.Zone != "" && m.Zone != primary.Zone && e.peer(m.Name).Cascades && e.peer(s.Primary).Cascades
+	inRemoteZone := m.Zone != "" && m.Zone != primary.Zone
+	return s.Phase == PhaseReady && inRemoteZone && e.peer(m.Name).Cascades && e.peer(s.Primary).Cascades
 }
 
 // chooseHubs keeps each hub that works, and chooses one for each remote zone without a hub.

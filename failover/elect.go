@@ -132,7 +132,8 @@ func (e *Engine) sealAnswers() []Sealed {
 	}
 	all := e.allAnswers()
 	others := slices.DeleteFunc(slices.Clone(all), func(a Sealed) bool { return a.Node == apart })
-	if (!s.wasReady() || s.SyncSet.Need() > 0) && !e.enoughAnswers(others) && e.enoughAnswers(all) {
+	mayCount := !s.wasReady() || s.SyncSet.Need() > 0
+	if mayCount && !e.enoughAnswers(others) && e.enoughAnswers(all) {
 		return all
 	}
 	return others
@@ -156,7 +157,8 @@ func (e *Engine) allAnswers() []Sealed {
 			sound = append(sound, a)
 		}
 	}
-	if s.last().Forced && (s.Switchover != nil || (s.furthest(sound).Node == "" && e.due(e.election.fencedAt.Add(s.Settings.Lease)))) {
+	waitedInVain := func() bool { return s.furthest(sound).Node == "" && e.due(e.election.fencedAt.Add(s.Settings.Lease)) }
+	if s.last().Forced && (s.Switchover != nil || waitedInVain()) {
 		return all
 	}
 	return e.atStartOfTimeline(sound)
@@ -204,7 +206,7 @@ func (e *Engine) electStandby() {
 	if last.Node != "" {
 		answers = append(answers, last)
 	}
-	elect := Elect{Node: best.Node, Sealed: s.withRulerExcused(s.withAbsent(answers)), Reason: fmt.Sprintf("%s is at %s", best.Node, best.Position)}
+	elect := Elect{Node: best.Node, Sealed: s.withLastReadyExcused(s.withAbsent(answers)), Reason: fmt.Sprintf("%s is at %s", best.Node, best.Position)}
 	if far := s.furthest(answers); s.compareSealed(best, far) < 0 && !s.last().Forced {
 		elect.Until = far.Position
 		elect.Reason += fmt.Sprintf(", and first fetches WAL up to %s", far.Position)
@@ -225,7 +227,7 @@ func (e *Engine) enoughAnswers(answers []Sealed) bool {
 		return len(answers) > 0 && (to == nil || slices.ContainsFunc(answers, func(a Sealed) bool { return a.Node == to.To }))
 	}
 	if s.SyncSet.Need() > 0 {
-		return s.enoughSealed(s.withRulerExcused(s.withAbsent(s.comparable(e.vouching(answers)))))
+		return s.enoughSealed(s.withLastReadyExcused(s.withAbsent(s.comparable(e.vouching(answers)))))
 	}
 	return len(answers) > 0 && 2*len(answers) >= len(e.postgresMembers())-1
 }
@@ -324,11 +326,15 @@ func (e *Engine) lastCanContinue() bool {
 	s := e.state
 	p := e.peer(s.Primary)
 	a, promised := e.election.sealed[s.Primary]
-	runs := p.Postgres == ServerUp && p.Primary && p.Epoch == s.Epoch && p.Timeline >= s.Timeline
-	other := s.last().Forced && s.Switchover != nil && s.Switchover.To != s.Primary
+	current := p.Epoch == s.Epoch && p.Timeline >= s.Timeline
+	runs := p.Postgres == ServerUp && p.Primary && current
+	sealed := promised && a.Err == ""
+	otherOrdered := s.last().Forced && s.Switchover != nil && s.Switchover.To != s.Primary
 	a.Node = s.Primary
 	sound := e.doubt(a) == "" || slices.Contains(e.allAnswers(), a)
-	return ((promised && a.Err == "") || runs) && s.hasAllCommits() && sound && !other && p.Postgres != ServerHung && e.heardRecently(s.Primary)
+	available := (sealed || runs) && p.Postgres != ServerHung
+	complete := s.hasAllCommits() && sound
+	return available && complete && !otherOrdered && e.heardRecently(s.Primary)
 }
 
 // retryDelayOver reports whether a node that has failed to take over may be elected again. The
@@ -391,7 +397,10 @@ func (e *Engine) candidates(answers []Sealed) (basis, ranked []Sealed) {
 // node has all of this WAL, and can send it from its companion or from its running standby.
 func (e *Engine) canFetch(far Sealed, sealed []Sealed) bool {
 	return slices.ContainsFunc(sealed, func(a Sealed) bool {
-		return e.state.compareSealed(a, far) == 0 && (a.Relayed || (a.ReplayLSN != 0 && !e.peer(a.Node).Primary))
+		if e.state.compareSealed(a, far) != 0 {
+			return false
+		}
+		return a.Relayed || (a.ReplayLSN != 0 && !e.peer(a.Node).Primary)
 	})
 }
 
@@ -443,7 +452,8 @@ func (e *Engine) eligible(a Sealed, all []Sealed) bool {
 	if s.last().Forced {
 		return s.Switchover == nil || s.Switchover.To == a.Node
 	}
-	if !m.Candidate() || a.Err != "" || (a.Node == s.Primary && e.peer(a.Node).Postgres == ServerHung) {
+	isHungPrimary := a.Node == s.Primary && e.peer(a.Node).Postgres == ServerHung
+	if !m.Candidate() || a.Err != "" || isHungPrimary {
 		return false
 	}
 	far := s.furthest(all)
@@ -474,7 +484,8 @@ func (e *Engine) recentEnough(p wal.Position) bool {
 	}
 	old := e.peer(s.Primary)
 	lag := p.LSN.Behind(old.LSN)
-	if s.SyncSet.K == 0 && s.Settings.MaxLag > 0 && old.Timeline == p.Timeline && lag > s.Settings.MaxLag {
+	lagIsLimited := s.SyncSet.K == 0 && s.Settings.MaxLag > 0
+	if lagIsLimited && old.Timeline == p.Timeline && lag > s.Settings.MaxLag {
 		e.warn("stale", fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d", p, lag, s.Primary, s.Settings.MaxLag))
 		return false
 	}

@@ -27,12 +27,14 @@ type evidence struct {
 // ready primary of this timeline can show something, and that primary itself while it serves.
 func (e *Engine) noteEvidence(r Report) {
 	s, shown := e.state, &e.peer(r.Node).shown
+	onTimeline := r.SystemID == s.SystemID && r.Timeline == s.Timeline
+	serves := r.Node == s.Primary && r.WantsLease && r.Term == e.term
 	switch {
-	case r.SystemID != s.SystemID || r.Timeline != s.Timeline || !s.readyOnTimeline(r.Reign) || s.beganElsewhere(r.Timeline, r.Began):
+	case !onTimeline || !s.readyOnTimeline(r.Reign) || s.beganElsewhere(r.Timeline, r.Began):
 		return
 	case !r.Primary:
 		shown.replayed = max(shown.replayed, r.ReplayLSN)
-	case r.Node != s.Primary || !r.WantsLease || r.Term != e.term || r.Lacks != "":
+	case !serves || r.Lacks != "":
 		return
 	}
 	if r.Mark.Sum != 0 && r.Mark.Position.Timeline == s.Timeline && r.Mark.Position.LSN > shown.mark.Position.LSN {
@@ -55,7 +57,8 @@ func (e *Engine) marksFor(node string) []Mark {
 		if mark.Sum == 0 || slices.ContainsFunc(marks, func(o Mark) bool { return o.Position == mark.Position && o.Sum == mark.Sum }) {
 			continue
 		}
-		if node == s.Ruler() || (s.Phase == PhaseElected && node == s.Primary && s.electedWith(mark)) {
+		isElected := s.Phase == PhaseElected && node == s.Primary
+		if node == s.Ruler() || (isElected && s.electedWith(mark)) {
 			marks = append(marks, mark)
 		}
 	}
@@ -102,7 +105,7 @@ func (e *Engine) doubt(a Sealed) string {
 		if has.Timeline > s.Timeline && a.Began != 0 { // it was promoted once more, or restored to a point in time
 			has = wal.Position{Timeline: s.Timeline, LSN: a.Began}
 		}
-		if need := e.requiredOfRuler(a); has.Compare(need) < 0 {
+		if need := e.requiredOfLastReady(a); has.Compare(need) < 0 {
 			return fmt.Sprintf("it has WAL up to %s, but has written up to %s: its data was put back to an earlier state", has, need)
 		}
 	case s.Foreign(a.Reign, a.Position.Timeline, a.Began):
@@ -113,11 +116,11 @@ func (e *Engine) doubt(a Sealed) string {
 	return ""
 }
 
-// requiredOfRuler returns how far the WAL of the last ready primary must reach. The answer of a
+// requiredOfLastReady returns how far the WAL of the last ready primary must reach. The answer of a
 // running server may be older than the reports of its standbys, so only its marks can show that it
 // lacks their WAL. Standbys count with their replayed positions: flushed WAL may end in an
 // incomplete record, which crash recovery drops.
-func (e *Engine) requiredOfRuler(a Sealed) wal.Position {
+func (e *Engine) requiredOfLastReady(a Sealed) wal.Position {
 	s := e.state
 	need := wal.Position{Timeline: s.Timeline, LSN: s.SwitchLSN}
 	if a.ReplayLSN == 0 {
@@ -192,10 +195,11 @@ func (e *Engine) major() int {
 func (e *Engine) obstacle() string {
 	s := e.state
 	p := e.peer(s.Ruler())
+	otherSystem := p.SystemID != 0 && p.SystemID != s.SystemID
 	switch major := e.major(); {
 	case s.last().Forced:
 		return ""
-	case p.SystemID != 0 && p.SystemID != s.SystemID && major != 0 && p.Major > major:
+	case otherSystem && major != 0 && p.Major > major:
 		return fmt.Sprintf("%s has no failover: %s", s.Ruler(), Upgraded(major, p.Major))
 	case e.conflict != "" && !e.due(e.conflictAt.Add(conflictPause)):
 		return e.conflict + ": the nodes have different WAL on one timeline; compare their data, and choose one with helios failover --force NODE"

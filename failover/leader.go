@@ -152,7 +152,8 @@ func (e *Engine) handle(in Input) {
 			e.prepared[in.Node] = in
 		}
 	case Promoted:
-		if in.Epoch == e.state.Epoch && e.state.Phase == PhaseElected && e.election.promoted == nil && (in.Err == "" || !e.replaysDelayedWAL()) {
+		awaited := in.Epoch == e.state.Epoch && e.state.Phase == PhaseElected && e.election.promoted == nil
+		if awaited && (in.Err == "" || !e.replaysDelayedWAL()) {
 			e.election.promoted = &in
 			if in.Lacks && e.state.Primary != e.state.Ruler() {
 				e.conflict, e.conflictAt = e.state.Primary+": "+in.Err, e.now
@@ -510,7 +511,8 @@ func (e *Engine) grantLease(r Report) time.Duration {
 // name an assignment of this term, because a node without one could still accept a lease of an
 // earlier leader. The report must also come from the run of the companion that got the lease.
 func (e *Engine) returnsLease(r Report) bool {
-	return r.GivesBack && r.Term == e.term && (e.lease.run == 0 || e.lease.run == r.Run)
+	fromHolder := e.lease.run == 0 || e.lease.run == r.Run
+	return r.GivesBack && r.Term == e.term && fromHolder
 }
 
 // clearLease notes that the node holds no lease any more.
@@ -523,7 +525,9 @@ func (e *Engine) clearLease(node string) {
 // checkSecondPrimary warns if r comes from a second primary.
 func (e *Engine) checkSecondPrimary(r Report) {
 	s, p := e.state, e.peer(r.Node)
-	is := s.Phase == PhaseReady && r.Primary && r.Postgres == ServerUp && r.Epoch == s.Epoch && r.Node != s.Primary
+	runsAsPrimary := r.Primary && r.Postgres == ServerUp && r.Epoch == s.Epoch
+	anotherIsReady := s.Phase == PhaseReady && r.Node != s.Primary
+	is := runsAsPrimary && anotherIsReady
 	switch {
 	case !is:
 		p.secondPrimary = ""
@@ -547,12 +551,15 @@ func (e *Engine) clearSecondPrimaries() {
 // primary.
 func (e *Engine) moveLeadership() {
 	s := e.state
-	if s.Phase != PhaseReady || s.Primary != e.self || s.Paused || s.Switchover != nil || e.pending != nil {
+	besidePrimary := s.Phase == PhaseReady && s.Primary == e.self
+	busy := s.Switchover != nil || e.pending != nil
+	if !besidePrimary || s.Paused || busy {
 		return
 	}
 	var best Member
 	for _, m := range s.Members {
-		if m.Name != e.self && !m.NonVoter && e.heardRecently(m.Name) && (best.Name == "" || leadsBetter(m, best)) {
+		mayLead := m.Name != e.self && !m.NonVoter && e.heardRecently(m.Name)
+		if mayLead && (best.Name == "" || leadsBetter(m, best)) {
 			best = m
 		}
 	}

@@ -30,10 +30,18 @@ type LocalData struct {
 	Differs bool
 }
 
+// mayHaveServed reports whether a primary of this cluster may have written the data itself, or the
+// history is too short to tell.
+func (d LocalData) mayHaveServed() bool {
+	return (!d.Foreign && !d.Standby) || d.Forgotten
+}
+
 // Ahead reports whether the data may have acknowledged commits that the primary of timeline target
 // lacks, although no failover has given them up. A standby has only WAL that a primary has sent it.
 func (d LocalData) Ahead(target wal.Timeline) bool {
-	return d.Differs && !d.Foreign && !d.Forgotten && (d.Standby || d.Position.Timeline == target)
+	ofKnownPrimary := !d.Foreign && !d.Forgotten
+	mayBeAcknowledged := d.Standby || d.Position.Timeline == target
+	return d.Differs && ofKnownPrimary && mayBeAcknowledged
 }
 
 // A RejoinStep is how a data directory becomes that of a standby.
@@ -79,7 +87,7 @@ func Rejoin(local LocalData, history wal.History, target wal.Timeline, systemID 
 		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("it has WAL up to %s that the primary lacks", at)}
 	case local.Differs:
 		return RejoinPlan{RejoinClone, fmt.Sprintf("it has written other WAL than the cluster on timeline %s", at.Timeline)} // pg_rewind would miss the fork
-	case at.Timeline > target && ((!local.Foreign && !local.Standby) || local.Forgotten):
+	case at.Timeline > target && local.mayHaveServed():
 		return RejoinPlan{RejoinQuarantine, fmt.Sprintf("the data is on timeline %s, but the cluster is only on %s", at.Timeline, target)}
 	case at.Timeline > target:
 		return rewindPlan(local, fmt.Sprintf("timeline %s was never part of the cluster's history", at.Timeline))
@@ -93,7 +101,9 @@ func Rejoin(local LocalData, history wal.History, target wal.Timeline, systemID 
 	}
 	verdict := history.Holds(at, target)
 	_, complete := history.Begin(target)
-	if _, listed := history.Begin(at.Timeline); verdict == wal.Undecided && complete && (listed || at.Timeline == 1) {
+	_, listed := history.Begin(at.Timeline)
+	isAncestor := listed || at.Timeline == 1
+	if verdict == wal.Undecided && complete && isAncestor {
 		verdict = wal.Kept // the numbers in between were skipped
 	}
 	switch verdict {

@@ -80,7 +80,8 @@ func (w *world) suffice(names []string) bool {
 	if s.Settings.Mode == Semisync || s.SyncSet.K > 0 {
 		need += max(s.Settings.MinReplicas, 1)
 	}
-	return 2*len(names) > len(w.nodes) && servers >= need && ((current && (synced >= s.SyncSet.Need() || complete)) || w.allButLastPrimary(names))
+	haveCommits := current && (synced >= s.SyncSet.Need() || complete)
+	return 2*len(names) > len(w.nodes) && servers >= need && (haveCommits || w.allButLastPrimary(names))
 }
 
 // allButLastPrimary reports whether the nodes are all servers except the last ready primary, in

@@ -416,7 +416,8 @@ func (n *simNode) fetch(p Promote) bool {
 			continue
 		}
 		sends := o.relayed || (o.serves() && o.standby)
-		if o != n && o.alive() && sends && n.w.linked(n, o) && n.w.linked(o, n) && o.at.holds(n.at) {
+		isSource := o != n && o.alive() && sends
+		if isSource && n.w.linked(n, o) && n.w.linked(o, n) && o.at.holds(n.at) {
 			n.at, n.walEpoch, n.relayed = o.at, o.walEpoch, true
 			return true
 		}
@@ -496,7 +497,8 @@ func (n *simNode) advance() {
 	if n.slow > 0 && n.w.chaos && n.w.rng.IntN(n.slow) > 0 {
 		return
 	}
-	if n.alive() && n.serves() && n.standby && n.assignment.Epoch == n.promised && n.assignment.Primary.Name != "" && !n.isAssignedPrimary() {
+	runsAsStandby := n.alive() && n.serves() && n.standby
+	if runsAsStandby && n.assignment.Epoch == n.promised && n.assignment.Primary.Name != "" && !n.isAssignedPrimary() {
 		n.pull()
 	}
 }
@@ -519,7 +521,8 @@ func (n *simNode) pull() {
 	}
 	at, epoch := p.at, p.promised
 	n.w.send(p, n, func() {
-		if n.promised != epoch || n.assignment.Epoch != epoch || !n.serves() || !n.standby || n.promoting || !at.holds(n.at) {
+		inOtherEpoch := n.promised != epoch || n.assignment.Epoch != epoch
+		if inOtherEpoch || !n.serves() || !n.standby || n.promoting || !at.holds(n.at) {
 			return
 		}
 		n.at, n.streamed, n.walEpoch, n.relayed = at, n.w.now, epoch, true

@@ -95,14 +95,16 @@ func (e *Engine) targetsReported() bool {
 	}
 	to := e.state.Switchover.To
 	return !slices.ContainsFunc(e.postgresMembers(), func(m Member) bool {
-		return m.Name != e.state.Primary && (to == "" || to == m.Name) && e.heardRecently(m.Name) && e.peer(m.Name).heardAt.Before(e.switchoverSeen)
+		mayTakeOver := m.Name != e.state.Primary && (to == "" || to == m.Name)
+		return mayTakeOver && e.heardRecently(m.Name) && e.peer(m.Name).heardAt.Before(e.switchoverSeen)
 	})
 }
 
 // reconnecting reports whether the node's standby may stream again soon.
 func (e *Engine) reconnecting(node string) bool {
 	p := e.peer(node)
-	return e.heardRecently(node) && p.Postgres == ServerUp && !p.Streaming && !e.due(e.switchoverSeen.Add(reconnectBudget))
+	disconnected := p.Postgres == ServerUp && !p.Streaming
+	return e.heardRecently(node) && disconnected && !e.due(e.switchoverSeen.Add(reconnectBudget))
 }
 
 // successor returns the node that takes over, or why none can. Both results are "" while too few

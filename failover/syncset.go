@@ -48,7 +48,9 @@ func (e *Engine) setGate(g SyncSet) {
 func (e *Engine) gateSettled(want SyncSet) bool {
 	s := e.state
 	p := e.peer(s.Primary)
-	if p.heardAt.IsZero() || p.Epoch != s.Epoch || p.Term != e.term || p.Number < e.gateNumber || !p.Gate.Set.Equal(e.gate) {
+	reportIsCurrent := !p.heardAt.IsZero() && p.Epoch == s.Epoch && p.Term == e.term
+	hasGate := p.Number >= e.gateNumber && p.Gate.Set.Equal(e.gate)
+	if !reportIsCurrent || !hasGate {
 		return false
 	}
 	if !want.covers(e.gate, s.Primary) {
@@ -102,6 +104,7 @@ func (e *Engine) streamedRecently(name string) bool {
 // caughtUp reports whether the standby streams and lacks little WAL.
 func (e *Engine) caughtUp(name string) bool {
 	p, primary := e.peer(name), e.peer(e.state.Primary)
-	return e.heardRecently(name) && p.Streaming && p.Epoch == e.state.Epoch && primary.Epoch == e.state.Epoch &&
-		primary.Confirmed[name] > 0 && primary.Confirmed[name].Behind(primary.LSN) <= smallBacklog
+	inThisEpoch := p.Epoch == e.state.Epoch && primary.Epoch == e.state.Epoch
+	lacksLittle := primary.Confirmed[name] > 0 && primary.Confirmed[name].Behind(primary.LSN) <= smallBacklog
+	return e.heardRecently(name) && p.Streaming && inThisEpoch && lacksLittle
 }

@@ -193,12 +193,18 @@ func (s *State) rollBack(at time.Time, step UpgradeStep) error {
 	return nil
 }
 
+// dropsServerOf reports whether c removes a member, or makes it a witness.
+func (c Command) dropsServerOf(node string) bool {
+	becomesWitness := c.Join != nil && c.Join.Name == node && c.Join.Witness
+	return c.Leave == node || becomesWitness
+}
+
 // checkUpgrade returns an error if an open upgrade rules out c.
 func (s *State) checkUpgrade(c Command) error {
 	switch u := s.Upgrade; {
 	case u.Offline() && (c.Fence != nil || c.Elect != nil):
 		return fmt.Errorf("the upgrade to PostgreSQL %d is under way; helios upgrade rollback ends it", u.To)
-	case u.Open() && (c.Leave == u.Node || (c.Join != nil && c.Join.Name == u.Node && c.Join.Witness)):
+	case u.Open() && c.dropsServerOf(u.Node):
 		return fmt.Errorf("%s is needed for a rollback of the upgrade; finish the upgrade or roll it back first", u.Node)
 	}
 	return nil

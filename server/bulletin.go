@@ -108,7 +108,9 @@ func (e *bulletinWriter) update(s *failover.State, warnings []string, in failove
 func (e *bulletinWriter) receive(s *failover.State, r failover.Report, now time.Time) receivedReport {
 	next := receivedReport{Report: r, at: now}
 	_, placed := e.primary.LagOf(r.ReplayLSN, now)
-	if last, ok := e.reports[r.Node]; ok && r.Postgres == failover.ServerUp && last.Postgres == failover.ServerUp && (!placed || r.Timeline != s.Timeline) {
+	last, ok := e.reports[r.Node]
+	stayedUp := ok && r.Postgres == failover.ServerUp && last.Postgres == failover.ServerUp
+	if stayedUp && (!placed || r.Timeline != s.Timeline) {
 		next.unplacedFor = last.unplacedFor + now.Sub(last.at)
 	}
 	return next
@@ -204,8 +206,9 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		n.Behind = uint64(newest - r.ReplayLSN)
 	}
 	age, placed := e.primary.LagOf(r.ReplayLSN, now)
+	delaysWAL := r.ApplyDelay != "" && n.Behind > 0 && r.ReplayAge > 0
 	switch measured, ok := e.reports[s.Primary].Lags[m.Name]; {
-	case r.ApplyDelay != "" && n.Behind > 0 && r.ReplayAge > 0 && (!placed || age > r.ReplayAge+n.Age):
+	case delaysWAL && (!placed || age > r.ReplayAge+n.Age):
 		n.Lag = r.ReplayAge + n.Age // the history has few samples that are as old as the delay
 	case placed && r.Timeline == s.Timeline && ok:
 		n.Lag = lag.Sharpen(age, measured)

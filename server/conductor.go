@@ -44,7 +44,7 @@ type conductor struct {
 	inputs  chan failover.Input
 	deposed chan struct{}  // signals that this companion has stopped leading; has room for one signal
 	actions sync.WaitGroup // the actions in progress
-	where   whereabouts
+	where   probeAddresses
 
 	mu      sync.Mutex
 	leading bool                                   // guarded by mu

@@ -20,7 +20,8 @@ const handOverBudget = 20 * time.Second
 // handsOver reports whether a node that halts gives the role of the primary away. Like a failover, that
 // does not happen while the operator has switched automatic changes off.
 func handsOver(state *failover.State, node string) bool {
-	return state.Primary == node && !state.Paused && state.Settings.AutoFailover && len(state.Members) > 1
+	automatic := !state.Paused && state.Settings.AutoFailover
+	return state.Primary == node && automatic && len(state.Members) > 1
 }
 
 // handOver moves the role of the primary to another node, if this node has it. The leader checks the

@@ -78,7 +78,8 @@ func ownDifferences(stored failover.PostgresConfig, nodes []nodeAnswer[nodeconfi
 	for _, n := range nodes {
 		for name, s := range n.out.Settings {
 			_, ofCluster := stored.Parameters[name]
-			if s.Source != "" && s.Source != companionFile && !ofCluster && !pgconfig.IsPerNode(name) && name != "cluster_name" {
+			setByOperator := s.Source != "" && s.Source != companionFile
+			if setByOperator && !ofCluster && !pgconfig.IsPerNode(name) && name != "cluster_name" {
 				set[name] = true
 			}
 		}

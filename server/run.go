@@ -306,7 +306,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		CloneCommand:  w.cfg.CloneCommand, CloneCommandOnly: w.cfg.CloneCommandOnly,
 
 		SyncStandbys: waits,
-		Around:       func(ctx context.Context) agent.Around { return askAround(ctx, state(), w.cfg.Name, others) },
+		Around:       func(ctx context.Context) agent.Around { return askKnownPrimary(ctx, state(), w.cfg.Name, others) },
 		HBA:          credentials.AccessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,
 		Name: w.cfg.Name, DataDir: w.cfg.PGData, StateDir: w.cfg.State, State: state, Binaries: binaries,
 		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,

@@ -56,7 +56,9 @@ func TestRecordWithBlocks(t *testing.T) {
 	if b := blocks[1]; b.File != blocks[0].File || b.Fork != wal.VisibilityFork || !b.WillInit || b.Number != 8 || b.HasImage {
 		t.Errorf("the second block is %+v", b)
 	}
-	if b := blocks[2]; b.ID != 5 || !b.HasImage || !b.Apply || b.Compression != wal.PGLZ || len(b.Image) != 8000 || b.HoleOffset != 100 || b.HoleLength != 192 {
+	third := blocks[2]
+	hasImage := third.HasImage && third.Apply && third.Compression == wal.PGLZ && len(third.Image) == 8000
+	if b := third; b.ID != 5 || !hasImage || b.HoleOffset != 100 || b.HoleLength != 192 {
 		t.Errorf("the third block has compression %d, apply %v, hole %d+%d", b.Compression, b.Apply, b.HoleOffset, b.HoleLength)
 	}
 	if string(r.Main) != "zz" || r.Origin != 4 || r.TopXID != 777 || r.ImageBytes() != 8000 {
@@ -179,7 +181,8 @@ func TestTransactionEnd(t *testing.T) {
 			continue
 		}
 		got, ok := r.TransactionEnd()
-		if !ok || got.Committed != tt.want.Committed || got.Prepared != tt.want.Prepared || got.XID != tt.want.XID || got.Database != tt.want.Database || !got.Time.Equal(when) {
+		otherOutcome := got.Committed != tt.want.Committed || got.Prepared != tt.want.Prepared
+		if !ok || otherOutcome || got.XID != tt.want.XID || got.Database != tt.want.Database || !got.Time.Equal(when) {
 			t.Errorf("%s: TransactionEnd() = %+v, %v; want %+v at %v", name, got, ok, tt.want, when)
 		}
 		if subs := slices.Collect(got.Subtransactions()); !slices.Equal(subs, tt.subs) {

@@ -74,11 +74,13 @@ func TestParsePageHeader(t *testing.T) {
 		l.Timeline, l.SegmentSize = 3, 4<<20
 		l.Append(noop(wal.PageSize))
 		h, err := wal.ParsePageHeader(l.Bytes())
-		if err != nil || h.Version != version || h.Timeline != 3 || h.LSN != begin || !h.Long || h.SegmentSize != 4<<20 || h.SystemID != l.SystemID || h.Size() != 40 {
+		wrongLongHeader := !h.Long || h.SegmentSize != 4<<20 || h.SystemID != l.SystemID || h.Size() != 40
+		if err != nil || h.Version != version || h.Timeline != 3 || h.LSN != begin || wrongLongHeader {
 			t.Errorf("first page of PostgreSQL %d: %+v, %v", version, h, err)
 		}
 		h, err = wal.ParsePageHeader(l.Bytes()[wal.PageSize:])
-		if err != nil || h.Version != version || h.LSN != begin+wal.PageSize || h.Long || h.Remaining == 0 || h.Size() != 24 {
+		wrongShortHeader := h.Long || h.Remaining == 0 || h.Size() != 24
+		if err != nil || h.Version != version || h.LSN != begin+wal.PageSize || wrongShortHeader {
 			t.Errorf("second page of PostgreSQL %d: %+v, %v", version, h, err)
 		}
 	}

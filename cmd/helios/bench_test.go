@@ -36,7 +36,8 @@ func drivers(t *testing.T, r bench.Report, workload string, clients int) []strin
 			continue
 		}
 		names = append(names, l.Driver)
-		if l.Ops < 5 || l.Turns < 5 || l.Baseline != names[0] || (l.Driver == l.Baseline && l.PerSec != nil && l.PerSec.Ratio != 1) {
+		differsFromItself := l.Driver == l.Baseline && l.PerSec != nil && l.PerSec.Ratio != 1
+		if l.Ops < 5 || l.Turns < 5 || l.Baseline != names[0] || differsFromItself {
 			t.Errorf("%+v, want at least 5 turns, and a ratio to %s", l, names[0])
 		}
 	}

@@ -82,7 +82,9 @@ func differentClusters(a, b *api.Overview) bool {
 		return slices.ContainsFunc(o.Members, func(m failover.Member) bool { return m.Name == leader.Name })
 	}
 	led := a.Leader.Name != "" && b.Leader.Name != "" && a.Leader != b.Leader
-	return a.Epoch > 0 && b.Epoch > 0 && (a.SystemID != b.SystemID || (led && (!knows(a, b.Leader) || !knows(b, a.Leader))))
+	founded := a.Epoch > 0 && b.Epoch > 0
+	unknownLeader := led && (!knows(a, b.Leader) || !knows(b, a.Leader))
+	return founded && (a.SystemID != b.SystemID || unknownLeader)
 }
 
 // shareMember reports whether two overviews have a member at the same address.

@@ -107,7 +107,9 @@ func awaitReports(ctx context.Context, cluster *helios.Cluster) helios.Status {
 	for {
 		status := cluster.Status()
 		of, list := status.Companion, status.Members
-		if ((of == nil || of.Heard || of.Reason != "") && (list == nil || !list.HeardAt.IsZero() || list.Reason != "")) || ctx.Err() != nil {
+		companionSettled := of == nil || of.Heard || of.Reason != ""
+		membersSettled := list == nil || !list.HeardAt.IsZero() || list.Reason != ""
+		if (companionSettled && membersSettled) || ctx.Err() != nil {
 			return status
 		}
 		select {

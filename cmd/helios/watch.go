@@ -169,7 +169,9 @@ func changes(last, b *topology.Bulletin) []string {
 	for i := range b.Nodes {
 		n := &b.Nodes[i]
 		old, known := reported(last, n.Name)
-		if !known || old.Role != n.Role || old.State != n.State || old.Reason != n.Reason || old.Streaming != n.Streaming || old.Timeline != n.Timeline || old.Addr != n.Addr {
+		stateChanged := known && (old.Role != n.Role || old.State != n.State || old.Reason != n.Reason)
+		streamChanged := known && (old.Streaming != n.Streaming || old.Timeline != n.Timeline)
+		if !known || stateChanged || streamChanged || old.Addr != n.Addr {
 			lines = append(lines, nodeLine(n))
 		}
 	}

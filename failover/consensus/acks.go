@@ -141,7 +141,8 @@ func (t *transport) waitToRetry(id raft.ServerID, addr raft.ServerAddress, term 
 	case <-next.C:
 	}
 	r := t.raft.Load()
-	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
+	leadsInTerm := r != nil && r.State() == raft.Leader && r.CurrentTerm() == term
+	return leadsInTerm &&
 		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id && s.Address == addr })
 }
 

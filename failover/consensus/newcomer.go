@@ -16,10 +16,10 @@ import (
 // the same rule. Newcomers cannot simply abstain: a cluster of two voters would never elect a leader
 // again.
 
-// newcomerMark is the value of the field Peers in the answers of a newcomer to requests for votes.
+// newcomerTag is the value of the field Peers in the answers of a newcomer to requests for votes.
 // Raft itself uses that field only before version 2 of its protocol (requestVote in its raft.go).
 // Answers to pre-votes have no such field, and do not need one, because they elect no leader.
-const newcomerMark = "newcomer"
+const newcomerTag = "newcomer"
 
 // newcomerKey is the key in bolt whose value is 1 while the node is a newcomer.
 var newcomerKey = []byte("helios newcomer")
@@ -115,10 +115,11 @@ func (t *transport) relay(rpc raft.RPC) {
 func (t *transport) noteAnswer(request any, answer raft.RPCResponse) {
 	switch resp := answer.Response.(type) {
 	case *raft.RequestVoteResponse:
-		resp.Peers = []byte(newcomerMark)
+		resp.Peers = []byte(newcomerTag)
 	case *raft.AppendEntriesResponse:
 		req, ok := request.(*raft.AppendEntriesRequest)
-		if ok && resp.Success && req.LeaderCommitIndex > 0 && req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
+		accepted := ok && resp.Success
+		if accepted && req.LeaderCommitIndex > 0 && req.PrevLogEntry+uint64(len(req.Entries)) >= req.LeaderCommitIndex {
 			t.self.settle()
 		}
 	}
@@ -126,7 +127,7 @@ func (t *transport) noteAnswer(request any, answer raft.RPCResponse) {
 
 // countsVote reports whether the vote that a node has granted may be counted.
 func (t *transport) countsVote(voter raft.ServerID, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) bool {
-	if string(resp.Peers) != newcomerMark && !t.self.isNewcomer() {
+	if string(resp.Peers) != newcomerTag && !t.self.isNewcomer() {
 		return true
 	}
 	r := t.raft.Load()

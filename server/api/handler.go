@@ -65,7 +65,7 @@ type Handler struct {
 	planner    Planner    // cfg.Cluster; nil if it answers no dry runs
 	configured Configured // cfg.Cluster; nil if it stores no configuration
 	mux        http.ServeMux
-	guard      guard
+	authorizer authorizer
 	lines      encoder
 	scraped    http.Handler
 
@@ -78,7 +78,7 @@ type Handler struct {
 // New returns the API handler of a cluster.
 func New(cfg Config) *Handler {
 	cfg = cfg.withDefaults()
-	h := &Handler{cfg: cfg, closing: make(chan struct{}), guard: newGuard(cfg), listeners: counter{limit: int64(cfg.MaxListeners)}}
+	h := &Handler{cfg: cfg, closing: make(chan struct{}), authorizer: newAuthorizer(cfg), listeners: counter{limit: int64(cfg.MaxListeners)}}
 	h.planner, _ = cfg.Cluster.(Planner)
 	h.configured, _ = cfg.Cluster.(Configured)
 	h.scraped = h.metricsHandler()
@@ -97,7 +97,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.mux.Serv
 // Permits returns why the client of r may not query, and why it may not give orders; nil if it may. Both are
 // of the type *[Error].
 func (h *Handler) Permits(r *http.Request) (queries, orders error) {
-	return h.guard.check(r, accessRead), h.guard.check(r, accessOrder)
+	return h.authorizer.check(r, accessRead), h.authorizer.check(r, accessOrder)
 }
 
 // Close ends the watch streams and refuses new ones. Other requests are still served. It
@@ -180,7 +180,7 @@ func (o resource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		o.handler.writeError(w, r, &Error{Code: CodeBadMethod, Message: fmt.Sprintf("%s does not support %s", r.URL.Path, r.Method), Hint: "it supports " + o.allow()})
 		return
 	}
-	err := o.handler.guard.check(r, route.access)
+	err := o.handler.authorizer.check(r, route.access)
 	if err == nil {
 		err = route.serve(o.handler, w, r)
 	}

@@ -94,7 +94,7 @@ func baseOf(addr string, secure bool) (*url.URL, error) {
 		text = map[bool]string{false: "http://", true: "https://"}[secure] + text
 	}
 	u, err := url.Parse(text)
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Port() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" {
+	if err != nil || !isHostAndPort(u) {
 		return nil, fmt.Errorf("%q is not the address of a companion: the form is host:port", addr)
 	}
 	return &url.URL{Scheme: u.Scheme, Host: u.Host}, nil
@@ -102,3 +102,10 @@ func baseOf(addr string, secure bool) (*url.URL, error) {
 
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
+
+// isHostAndPort reports whether u is an HTTP URL with a port, and without a user or a path.
+func isHostAndPort(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasMore := u.User != nil || strings.Trim(u.Path, "/") != ""
+	return isHTTP && u.Port() != "" && !hasMore
+}

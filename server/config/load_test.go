@@ -216,7 +216,9 @@ func TestTokenFileHasOneWordAndIsNotPublic(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "token")
 			must.OK(t, os.WriteFile(file, []byte(tt.content), tt.mode))
 			token, err := ReadToken(file)
-			if (tt.want == "" && (err != nil || token != "secret")) || (tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want))) {
+			lacksToken := err != nil || token != "secret"
+			lacksError := err == nil || !strings.Contains(err.Error(), tt.want)
+			if (tt.want == "" && lacksToken) || (tt.want != "" && lacksError) {
 				t.Errorf("ReadToken = %q, %v, want secret or %q", token, err, tt.want)
 			}
 		})

@@ -22,7 +22,8 @@ var pathKeys = []string{"pgdata", "state", "tls", "token_file", "read_token_file
 // A path that exists as it is written keeps its meaning, with a warning, because a cluster may be there.
 func (k key) set(text string) (warning string, err error) {
 	meant, err := k.meaning(text)
-	if (err != nil || meant != text) && slices.Contains(pathKeys, k.name) && (exists(text) || (k.name == "pgdata" && exists(filepath.Clean(text)+".helios"))) {
+	isUnusualPath := (err != nil || meant != text) && slices.Contains(pathKeys, k.name)
+	if isUnusualPath && (exists(text) || (k.name == "pgdata" && exists(filepath.Clean(text)+".helios"))) {
 		path := text
 		makeAbsolute(&path)
 		return fmt.Sprintf("%s exists, so the quotes, spaces, ~ or $ in the value count as part of the path", path), k.value.Set(text)

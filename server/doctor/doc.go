@@ -8,6 +8,16 @@
 // answers form a picture, and the findings are computed from the picture alone. Tests can
 // therefore use pictures made by hand.
 //
+// # Adding a check
+//
+//  1. If the picture lacks the fact, add a field in picture.go, and fill it in look.go.
+//  2. Write a func(*picture) []Finding in the findings file of its subject, such as findings_postgres.go
+//     or findings_machine.go, and add it to the list in picture.findings (findings.go).
+//  3. Add a row to TestEveryProblemIsFoundWithItsRemedy (findings_test.go), and the finding's code to
+//     "Findings of helios doctor" in docs/runbook.md.
+//
+// The web page shows the findings of [Review] (overview.go), which has only one companion's overview.
+//
 // # Invariants
 //
 //   - Look changes nothing and waits for no slow answer. A server that does not answer in

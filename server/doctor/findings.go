@@ -264,7 +264,8 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 			Fix:  "on " + m.Name + ": correct the line, and run SELECT pg_reload_conf()",
 		}}
 	}
-	if n.State == "up" && n.Reason != "" && n.Reason != replayPaused && (n.Role == "primary" || n.Streaming) { // replication() reports the other replicas
+	hasComplaint := n.Reason != "" && n.Reason != replayPaused
+	if n.State == "up" && hasComplaint && (n.Role == "primary" || n.Streaming) { // replication() reports the other replicas
 		return []Finding{{
 			Code: "impaired", Severity: Problem, Node: m.Name,
 			What: "its PostgreSQL answers, but " + n.Reason,

@@ -106,7 +106,8 @@ func isSteady(o *api.Overview) bool {
 		if n.Ahead || isForeignPrimary(o.Bulletin, *n) { // waiting does not help: an operator must intervene
 			continue
 		}
-		if n.State == stateUnknown || n.State == "starting" || (n.Role == "replica" && n.State == "up" && !n.Streaming) {
+		connecting := n.Role == "replica" && n.State == "up" && !n.Streaming
+		if n.State == stateUnknown || n.State == "starting" || connecting {
 			return false
 		}
 	}

@@ -251,7 +251,9 @@ func (r *frameReader) begin(in io.Reader, size int) (arriving, error) {
 	f.end = wal.LSN(binary.BigEndian.Uint64(r.head[21:]))
 	f.length, f.sum = int(binary.BigEndian.Uint32(r.head[37:])), binary.BigEndian.Uint32(r.head[frameSum:])
 	f.packed, f.flags = size-frameHeader, flags
-	valid := (flags == 0 && f.packed == f.length) || flags == frameLZ4 || (flags == frameZstd && r.zstd != nil)
+	plain := flags == 0 && f.packed == f.length
+	decodable := flags == frameLZ4 || (flags == frameZstd && r.zstd != nil)
+	valid := plain || decodable
 	if f.length == 0 || f.length > maxFrame || f.packed > f.length || !valid {
 		return f, fmt.Errorf("%w at %s: %d bytes of WAL in %d, flags %d", errFrame, f.start, f.length, f.packed, flags)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 func TestAgeIsThatOfTheNextByte(t *testing.T) {
-	var m marks
+	var m arrivals
 	start := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
 	if got := m.age(0, at(5)); got != 0 {
@@ -42,8 +42,8 @@ func TestAgeIsThatOfTheNextByte(t *testing.T) {
 
 func TestTruncatedWALHasNoAge(t *testing.T) {
 	start := time.Unix(1000, 0)
-	for name, many := range map[string]int{"few": 10, "wrapped": markCount + 100} {
-		var m marks
+	for name, many := range map[string]int{"few": 10, "wrapped": maxArrivals + 100} {
+		var m arrivals
 		for i := range many {
 			m.arrived(wal.LSN(i+1)*100, start.Add(time.Duration(i)*10*time.Millisecond))
 		}
@@ -66,22 +66,22 @@ func TestTruncatedWALHasNoAge(t *testing.T) {
 	}
 }
 
-func TestNumberOfMarksIsLimited(t *testing.T) {
-	var m marks
+func TestNumberOfArrivalsIsLimited(t *testing.T) {
+	var m arrivals
 	start := time.Unix(1000, 0)
-	const many = 3 * markCount
+	const many = 3 * maxArrivals
 	for i := range many {
 		m.arrived(wal.LSN(i+1), start.Add(time.Duration(i)*time.Millisecond))
 	}
 	now := start.Add(many * time.Millisecond)
-	if got, want := m.age(0, now), markCount*time.Millisecond; got != want {
-		t.Errorf("the age of the oldest WAL is %v, want that of the oldest mark, %v", got, want)
+	if got, want := m.age(0, now), maxArrivals*time.Millisecond; got != want {
+		t.Errorf("the age of the oldest WAL is %v, want that of the oldest arrival, %v", got, want)
 	}
 	if got, want := m.age(many-10, now), 10*time.Millisecond; got != want {
 		t.Errorf("the age of the tenth from the end is %v, want %v", got, want)
 	}
-	if len(m.ring) != markCount {
-		t.Errorf("there are %d marks, want %d", len(m.ring), markCount)
+	if len(m.ring) != maxArrivals {
+		t.Errorf("there are %d arrivals, want %d", len(m.ring), maxArrivals)
 	}
 }
 

@@ -203,7 +203,8 @@ func (in *receiver) confirmed() Confirmation {
 func (in *receiver) sendStatus(old *reported, asked, quiet bool) error {
 	r, client := in.r, in.c.client
 	c, f := in.confirmed(), r.replicator.Feedback()
-	if quiet && old.anything && !in.c.isRelay() && c == old.confirmed && f == old.feedback {
+	unchanged := old.anything && c == old.confirmed && f == old.feedback
+	if quiet && unchanged && !in.c.isRelay() {
 		return nil
 	}
 	old.anything, old.confirmed = true, c

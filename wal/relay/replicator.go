@@ -21,10 +21,10 @@ type Batch struct {
 // A Replicator keeps track of what the subscribers of a [Buffer] have confirmed. It is safe
 // for concurrent use, but only one goroutine at a time may call Replicate and Advance.
 type Replicator struct {
-	buffer *Buffer
-	policy Policy
-	gated  bool // a gate may confirm more than the policy allows, so every change triggers a status update
-	marks  marks
+	buffer   *Buffer
+	policy   Policy
+	gated    bool // a gate may confirm more than the policy allows, so every change triggers a status update
+	arrivals arrivals
 
 	mu        sync.Mutex
 	timeline  wal.Timeline
@@ -71,7 +71,7 @@ func (r *Replicator) Replicate(batch Batch) error {
 
 // arrived records that WAL up to the given position has arrived.
 func (r *Replicator) arrived(at wal.LSN, now time.Time) {
-	r.marks.arrived(at, now)
+	r.arrivals.arrived(at, now)
 	if r.gated || r.policy.Mode == ConfirmReceipt {
 		r.kickSource()
 	}
@@ -83,7 +83,7 @@ func (r *Replicator) Advance(t wal.Timeline, at wal.LSN) error {
 	if err := r.buffer.Truncate(at); err != nil {
 		return err
 	}
-	r.marks.truncate(at)
+	r.arrivals.truncate(at)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.timeline != t {
@@ -273,7 +273,9 @@ func (r *Replicator) Position() wal.Position {
 func (r *Replicator) countingLocked(p Policy) []Confirmation {
 	latest := make(map[string]*Subscriber, len(r.subs))
 	for _, s := range r.subs {
-		if s.timeline == 0 || s.timeline != r.timeline || !p.counts(s.name) || (s.relay && len(p.Names) == 0) {
+		onTimeline := s.timeline != 0 && s.timeline == r.timeline
+		unnamedRelay := s.relay && len(p.Names) == 0
+		if !onTimeline || !p.counts(s.name) || unnamedRelay {
 			continue
 		}
 		if old := latest[sameName(s.name)]; old == nil || old.serial < s.serial {
@@ -397,7 +399,7 @@ func (r *Replicator) lagOf(c Confirmation, now time.Time) Lag {
 	head := r.buffer.Head()
 	return Lag{
 		Behind: c.Apply.Behind(head),
-		Write:  r.marks.age(c.Write, now), Flush: r.marks.age(c.Flush, now), Apply: r.marks.age(c.Apply, now),
+		Write:  r.arrivals.age(c.Write, now), Flush: r.arrivals.age(c.Flush, now), Apply: r.arrivals.age(c.Apply, now),
 	}
 }
 

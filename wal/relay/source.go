@@ -204,7 +204,7 @@ func (r *Relay) beginHere(ctx context.Context, b *branch) (wal.LSN, wal.Timeline
 	if err := r.replicator.Advance(t, at); err != nil {
 		return 0, 0, err
 	}
-	r.replicator.marks.forget()
+	r.replicator.arrivals.forget()
 	if r.spool != nil {
 		r.replicator.spool(r.spool.Flushed())
 	}

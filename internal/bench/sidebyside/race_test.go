@@ -69,9 +69,10 @@ func TestFiguresAreRightOnADisturbedMachine(t *testing.T) {
 				objects float64
 			}{{"base", 10, 20}, {"half", 5, 12}, {"triple", 30, 20}} {
 				r := results[i]
-				if r.Name != want.name || !about(r.CPU(), want.units*500) || !about(r.Wall(), want.units*1000) ||
-					!about(float64(r.P50()), want.units*1000) || !about(float64(r.P99()), want.units*1000) ||
-					!about(r.Throughput(), 1e6/want.units) || r.Objects() != want.objects || r.Bytes() != 16*want.objects {
+				times := about(r.CPU(), want.units*500) && about(r.Wall(), want.units*1000) && about(r.Throughput(), 1e6/want.units)
+				latencies := about(float64(r.P50()), want.units*1000) && about(float64(r.P99()), want.units*1000)
+				allocations := r.Objects() == want.objects && r.Bytes() == 16*want.objects
+				if r.Name != want.name || !times || !latencies || !allocations {
 					t.Errorf("%s: CPU %.0f, wall %.0f, p50 %v, p99 %v, %.0f/s, %.0f objects, %.0f bytes; want %.0f units of 1µs, half of it CPU, and %.0f objects",
 						r.Name, r.CPU(), r.Wall(), r.P50(), r.P99(), r.Throughput(), r.Objects(), r.Bytes(), want.units, want.objects)
 				}

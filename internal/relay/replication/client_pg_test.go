@@ -141,7 +141,8 @@ func TestIdentify(t *testing.T) {
 		pgtest.OK(t, err)
 		size, err := pgtest.Value[int64](ctx, n, "SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size'")
 		pgtest.OK(t, err)
-		if id.System != system || id.Version != version || id.SegmentSize != size || id.Timeline != 1 || id.InRecovery != (i > 0) || id.Flush == 0 {
+		otherServer := id.System != system || id.Version != version || id.SegmentSize != size
+		if otherServer || id.Timeline != 1 || id.InRecovery != (i > 0) || id.Flush == 0 {
 			t.Errorf("Identify() of %s = %+v; want system %s, version %d, segments of %d bytes, timeline 1, in recovery %v", n.Name, id, system, version, size, i > 0)
 		}
 		if got := c.Parameter("integer_datetimes"); got != "on" {

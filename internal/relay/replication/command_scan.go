@@ -150,7 +150,8 @@ func isHexDigit(c byte) bool {
 }
 
 func beginsWord(c byte) bool {
-	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || c == '_' || c >= 0x80
+	letter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+	return letter || c == '_' || c >= 0x80
 }
 
 func isInWord(c byte) bool { return beginsWord(c) || isDigit(c) || c == '$' }

@@ -128,7 +128,8 @@ func TestReadCopyReportsHowTheStreamEnded(t *testing.T) {
 		say(t, f, &pgproto3.CopyData{Data: []byte("xyz")}, &pgproto3.CopyData{Data: bytes.Repeat([]byte("x"), 7000)}, &pgproto3.CopyData{Data: []byte("xyz")})
 		say(t, f, tt.say...)
 		err := <-got
-		if (tt.want != nil && !errors.Is(err, tt.want)) || (tt.want == nil && (err == nil || errors.Is(err, io.EOF) || errors.Is(err, replication.ErrCopyDone))) {
+		endedWell := err == nil || errors.Is(err, io.EOF) || errors.Is(err, replication.ErrCopyDone)
+		if (tt.want != nil && !errors.Is(err, tt.want)) || (tt.want == nil && endedWell) {
 			t.Errorf("%s: ReadCopy() = %v, want %v", name, err, tt.want)
 		}
 	}

@@ -77,8 +77,15 @@ func (k *Keeper) outdated() (failover.PostgresConfig, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.plan
-	return wanted, current && wanted.Revision > 0 && (p == nil || p.wanted.Revision != wanted.Revision ||
-		p.major != k.cfg.Server.Binaries().Major() || (p.incomplete && time.Since(p.at) > retryInterval))
+	switch {
+	case !current || wanted.Revision == 0:
+		return wanted, false
+	case p == nil:
+		return wanted, true
+	}
+	changed := p.wanted.Revision != wanted.Revision || p.major != k.cfg.Server.Binaries().Major()
+	retry := p.incomplete && time.Since(p.at) > retryInterval
+	return wanted, changed || retry
 }
 
 // updatePlan makes a new plan if one is needed, and reports whether it did.
@@ -168,7 +175,8 @@ func (k *Keeper) write(ctx context.Context, starting bool) {
 	if parameters || rules {
 		k.cfg.Log.InfoContext(ctx, "wrote the configuration of the cluster for PostgreSQL", "revision", p.wanted.Revision, "parameters", parameters, "hba", rules)
 	}
-	if unloaded = !starting && (unloaded || parameters || rules); unloaded {
+	unloaded = !starting && (unloaded || parameters || rules)
+	if unloaded {
 		loadErr := k.cfg.Server.Reload(ctx)
 		// After an error in the node's own files, the operator reloads.
 		unloaded, err = loadErr != nil && !errors.Is(loadErr, pgctl.ErrConfigFile), cmp.Or(err, loadErr)

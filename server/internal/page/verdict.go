@@ -121,7 +121,8 @@ func survives(o *api.Overview, silent map[string]error) judgment {
 	var voters, votes, candidates, standbys, servers, answers int
 	for _, m := range o.Members {
 		n := node(o.Bulletin, m.Name)
-		follows := n.Role == "replica" && n.State == "up" && n.Streaming && n.ApplyDelay == "" && !n.Ahead
+		streams := n.Role == "replica" && n.State == "up" && n.Streaming
+		follows := streams && n.ApplyDelay == "" && !n.Ahead
 		voters += count(!m.NonVoter)
 		votes += count(!m.NonVoter && silent[m.Name] == nil)
 		candidates += count(follows && m.Candidate())

@@ -10,13 +10,13 @@ import (
 // The lines around the cluster's rules in a node's pg_hba.conf. The texts must not change, because the
 // files of earlier releases have them.
 const (
-	beginMark = "# BEGIN rules of the cluster. Change them with helios hba."
-	endMark   = "# END rules of the cluster."
+	beginLine = "# BEGIN rules of the cluster. Change them with helios hba."
+	endLine   = "# END rules of the cluster."
 )
 
 // WithoutMarks returns the text of a pg_hba.conf in which the cluster's rules are the node's own.
 func WithoutMarks(text string) string {
-	return strings.NewReplacer(beginMark+"\n", "", endMark+"\n", "").Replace(text)
+	return strings.NewReplacer(beginLine+"\n", "", endLine+"\n", "").Replace(text)
 }
 
 // A Login is a way in which companions connect to a server by TCP: to the database postgres, and for
@@ -39,12 +39,12 @@ func ParseHBAFile(text string, roles ...string) (HBAFile, error) {
 	find := func(lines []string, mark string) int {
 		return slices.IndexFunc(lines, func(line string) bool { return strings.TrimSpace(line) == mark })
 	}
-	begin, end := find(lines, beginMark), find(lines, endMark)
+	begin, end := find(lines, beginLine), find(lines, endLine)
 	switch {
 	case begin < 0 && end < 0:
 		at := placeOfRules(lines, roles)
 		return HBAFile{above: lines[:at], below: lines[at:]}, nil
-	case begin < 0 || end < begin || find(lines[begin+1:], beginMark) >= 0 || find(lines[end+1:], endMark) >= 0:
+	case begin < 0 || end < begin || find(lines[begin+1:], beginLine) >= 0 || find(lines[end+1:], endLine) >= 0:
 		return HBAFile{}, errors.New("pg_hba.conf needs exactly one BEGIN line and one END line around the rules of the cluster")
 	}
 	return HBAFile{above: lines[:begin], Rules: lines[begin+1 : end], below: lines[end+1:]}, nil
@@ -70,7 +70,7 @@ func placeOfRules(lines, roles []string) int {
 func (f HBAFile) String() string {
 	var block []string
 	if len(f.Rules) > 0 {
-		block = slices.Concat([]string{beginMark}, f.Rules, []string{endMark})
+		block = slices.Concat([]string{beginLine}, f.Rules, []string{endLine})
 	}
 	return strings.Join(slices.Concat(f.above, block, f.below), "\n") + "\n"
 }
@@ -103,9 +103,14 @@ func (f HBAFile) decidesAbove(l Login, database string) bool {
 		if !ok {
 			return false // the next line may be a part of this one
 		}
-		if r.isHost() && (r[0][0] == "host" || (r[0][0] == "hostssl" && l.TLS)) && r[3][0] == "all" &&
-			(slices.Contains(r[1], database) || (database != "replication" && slices.Contains(r[1], "all"))) &&
-			(slices.Contains(r[2], l.Role) || slices.Contains(r[2], "all")) {
+		if !r.isHost() {
+			continue
+		}
+		forConnection := r[0][0] == "host" || (r[0][0] == "hostssl" && l.TLS)
+		forDatabase := slices.Contains(r[1], database) || (database != "replication" && slices.Contains(r[1], "all"))
+		forRole := slices.Contains(r[2], l.Role) || slices.Contains(r[2], "all")
+		forEveryAddress := r[3][0] == "all"
+		if forConnection && forDatabase && forRole && forEveryAddress {
 			return true
 		}
 	}

@@ -90,10 +90,10 @@ const (
 func TestRulesGoAfterThoseOfTheCompanions(t *testing.T) {
 	f, _ := ParseHBAFile(fileWithTLS, "helios")
 	f.Rules = []string{"host a b all reject"}
-	if want := "postgres helios all cert\n" + beginMark + "\nhost a b all reject\n" + endMark + "\nhostssl all all"; !strings.Contains(f.String(), want) {
+	if want := "postgres helios all cert\n" + beginLine + "\nhost a b all reject\n" + endLine + "\nhostssl all all"; !strings.Contains(f.String(), want) {
 		t.Errorf("the file is\n%s", f)
 	}
-	if _, err := ParseHBAFile(strings.Replace(f.String(), endMark, "", 1)); err == nil {
+	if _, err := ParseHBAFile(strings.Replace(f.String(), endLine, "", 1)); err == nil {
 		t.Error("a file without the last line of the rules is accepted")
 	}
 	f, err := ParseHBAFile(f.String(), "helios")

@@ -70,7 +70,9 @@ func headerOf(line string, ruled bool) (t table, ok bool) {
 			names[columns[i]] = ""
 		}
 		isCommand := strings.Contains(strings.ToLower(line), "select ") || strings.HasPrefix(line, "\t")
-		if !isCommand && (names.has(messageFields) || names.has(queryFields)) && (ruled || !isIndented(line)) && len(columns) > len(t.columns) {
+		namesText := names.has(messageFields) || names.has(queryFields)
+		mayBeHeader := ruled || !isIndented(line)
+		if !isCommand && namesText && mayBeHeader && len(columns) > len(t.columns) {
 			t, ok = table{columns: columns, delimiter: delimiter, aligned: ruled}, true
 		}
 	}

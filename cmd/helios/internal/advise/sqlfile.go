@@ -167,7 +167,9 @@ func (s *script) quoted(line string) int {
 }
 
 func isWordByte(c byte) bool {
-	return (c|0x20 >= 'a' && c|0x20 <= 'z') || (c >= '0' && c <= '9') || c == '_' || c == '$' || c >= 0x80
+	letter := c|0x20 >= 'a' && c|0x20 <= 'z'
+	digit := c >= '0' && c <= '9'
+	return letter || digit || c == '_' || c == '$' || c >= 0x80
 }
 
 // token returns the length of the word, sign or opening quote at the start of line.

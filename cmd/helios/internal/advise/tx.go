@@ -38,8 +38,10 @@ func (tx *openTx) set(words string) {
 func (tx *openTx) add(stmt *router.Statement, f routeFinding) bool {
 	tx.statements++
 	reads := routeOf(stmt).Route == "replica"
+	readsOnAnyServer := stmt.Class == router.PrimaryRead && !stmt.PerServer
+	staysOnReplica := reads || stmt.EndsWithTx || len(stmt.Functions) > 0 || readsOnAnyServer
 	switch {
-	case tx.onReplica && (reads || stmt.EndsWithTx || len(stmt.Functions) > 0 || (stmt.Class == router.PrimaryRead && !stmt.PerServer)):
+	case tx.onReplica && staysOnReplica:
 		return true
 	case reads || stmt.EndsWithTx:
 		if tx.readOnly && !tx.serializable && !tx.others {

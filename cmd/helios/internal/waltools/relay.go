@@ -120,7 +120,7 @@ func (w *walRelay) run(ctx context.Context, s cli.Streams, args []string) error 
 	if err != nil {
 		return cli.Failed(fmt.Errorf("wal relay: %w", err), "choose another address with --listen")
 	}
-	if err := w.guard(listener); err != nil {
+	if err := w.checkExposure(listener); err != nil {
 		listener.Close() //nolint:errcheck // there were no connections yet
 		return err
 	}
@@ -184,9 +184,9 @@ func plainWAL(err error) error {
 	return cli.Unprefixed(err)
 }
 
-// guard returns an error if l accepts connections from other machines and clients need no
+// checkExposure returns an error if l accepts connections from other machines and clients need no
 // authentication.
-func (w *walRelay) guard(l net.Listener) error {
+func (w *walRelay) checkExposure(l net.Listener) error {
 	tcp, ok := l.Addr().(*net.TCPAddr)
 	if !ok || tcp.IP.IsLoopback() || len(w.cfg.Users) > 0 || (w.cfg.TLS != nil && w.cfg.TLS.ClientCAs != nil) {
 		return nil

@@ -42,7 +42,8 @@ func Check(ctx context.Context, cfg config.Config, log *slog.Logger) (Preview, e
 	if err != nil {
 		return Preview{}, err
 	}
-	first := len(cfg.Join) == 0 && (len(cfg.Peers) == 0 || !membership.IsReplica(cfg.PGData) || membership.MayBecomeCluster(cfg.PGData))
+	mayBePrimary := !membership.IsReplica(cfg.PGData) || membership.MayBecomeCluster(cfg.PGData)
+	first := len(cfg.Join) == 0 && (len(cfg.Peers) == 0 || mayBePrimary)
 	found, err := agent.LookAhead(ctx, of, first)
 	p := Preview{Exists: found.Exists, Running: found.Running}
 	for _, c := range found.Changes {

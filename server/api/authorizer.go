@@ -10,50 +10,50 @@ import (
 	"strings"
 )
 
-// A guard checks the permissions of clients.
-type guard struct {
+// An authorizer checks the permissions of clients.
+type authorizer struct {
 	tokens      [][sha256.Size]byte // digests of the tokens that are valid for orders
 	readTokens  [][sha256.Size]byte // digests of the tokens that are valid for queries only
 	clientCerts bool
 	sameOrigin  *http.CrossOriginProtection
 }
 
-func newGuard(cfg Config) guard {
-	g := guard{clientCerts: cfg.ClientCerts, sameOrigin: http.NewCrossOriginProtection()}
+func newAuthorizer(cfg Config) authorizer {
+	z := authorizer{clientCerts: cfg.ClientCerts, sameOrigin: http.NewCrossOriginProtection()}
 	if cfg.Token != "" {
-		g.tokens = append(g.tokens, digest(cfg.Token))
+		z.tokens = append(z.tokens, digest(cfg.Token))
 	}
 	if cfg.ReadToken != "" {
-		g.readTokens = append(g.readTokens, digest(cfg.ReadToken))
+		z.readTokens = append(z.readTokens, digest(cfg.ReadToken))
 	}
-	return g
+	return z
 }
 
 // check returns an error if the client of r lacks the required permission.
-func (g guard) check(r *http.Request, a access) error {
+func (z authorizer) check(r *http.Request, a access) error {
 	switch a {
 	case accessPublic:
 		return nil
 	case accessRead:
-		if len(g.readTokens) == 0 || g.hasToken(r, g.readTokens) || g.hasToken(r, g.tokens) || g.hasCertificate(r) {
+		if len(z.readTokens) == 0 || z.hasToken(r, z.readTokens) || z.hasToken(r, z.tokens) || z.hasCertificate(r) {
 			return nil
 		}
 		return unauthorized(r, "queries need a token")
 	case accessOrder:
-		return g.checkOrder(r)
+		return z.checkOrder(r)
 	}
 	panic("api: a route has no access class")
 }
 
 // checkOrder returns an error if the client of r may not give orders.
-func (g guard) checkOrder(r *http.Request) error {
-	if err := g.sameOrigin.Check(r); err != nil {
+func (z authorizer) checkOrder(r *http.Request) error {
+	if err := z.sameOrigin.Check(r); err != nil {
 		return &Error{Code: CodeForbidden, Message: "orders of other web pages are refused"}
 	}
 	switch {
-	case g.hasToken(r, g.tokens), g.hasCertificate(r):
+	case z.hasToken(r, z.tokens), z.hasCertificate(r):
 		return nil
-	case len(g.tokens) == 0 && !g.clientCerts:
+	case len(z.tokens) == 0 && !z.clientCerts:
 		return checkLocal(r)
 	default:
 		return unauthorized(r, "orders need a token or a client certificate")
@@ -91,7 +91,7 @@ func loopbackHost(host string) bool {
 }
 
 // hasToken reports whether r has one of the tokens.
-func (g guard) hasToken(r *http.Request, tokens [][sha256.Size]byte) bool {
+func (z authorizer) hasToken(r *http.Request, tokens [][sha256.Size]byte) bool {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
 		return false
@@ -106,8 +106,8 @@ func (g guard) hasToken(r *http.Request, tokens [][sha256.Size]byte) bool {
 
 // hasCertificate reports whether r came with a client certificate that the server has
 // verified.
-func (g guard) hasCertificate(r *http.Request) bool {
-	return g.clientCerts && r.TLS != nil && len(r.TLS.VerifiedChains) > 0
+func (z authorizer) hasCertificate(r *http.Request) bool {
+	return z.clientCerts && r.TLS != nil && len(r.TLS.VerifiedChains) > 0
 }
 
 func unauthorized(r *http.Request, message string) error {

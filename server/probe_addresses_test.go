@@ -99,7 +99,7 @@ func TestWhereClosedPortsCount(t *testing.T) {
 		"an IP, a new leader":               {numbered, 0, peer.Contact{}, there},
 		"an IP, an earlier release":         {numbered, 7, peer.Contact{Addr: "10.0.0.1:7101", Run: 0}, there},
 	} {
-		var w whereabouts
+		var w probeAddresses
 		w.reset()
 		if tt.reported != 0 {
 			w.noteReport(failover.Report{Node: "n1", Run: tt.reported})

@@ -9,35 +9,35 @@ import (
 	"github.com/heliosdb/helios/server/internal/peer"
 )
 
-// whereabouts knows at which addresses closed ports prove that a companion has ended. The address in the
+// probeAddresses knows at which addresses closed ports prove that a companion has ended. The address in the
 // log is not enough: its host name may still resolve to the machine of an earlier run, and a new run may
 // report before the log has its new address. It covers one leadership, and is safe for concurrent use.
-type whereabouts struct {
+type probeAddresses struct {
 	mu       sync.Mutex
 	reported map[string]uint64       // Run of each node's last report
 	reached  map[string]peer.Contact // the last permanent connection to each node
 }
 
-func (w *whereabouts) reset() {
+func (w *probeAddresses) reset() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reported, w.reached = map[string]uint64{}, map[string]peer.Contact{}
 }
 
-func (w *whereabouts) noteReport(r failover.Report) {
+func (w *probeAddresses) noteReport(r failover.Report) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reported[r.Node] = r.Run
 }
 
-func (w *whereabouts) noteContact(node string, c peer.Contact) {
+func (w *probeAddresses) noteContact(node string, c peer.Contact) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reached[node] = c
 }
 
 // locate returns m with the addresses of the run that may hold a lease, or false if they are not known.
-func (w *whereabouts) locate(m failover.Member) (failover.Member, bool) {
+func (w *probeAddresses) locate(m failover.Member) (failover.Member, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	run, heard := w.reported[m.Name]

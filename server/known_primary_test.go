@@ -30,20 +30,20 @@ func TestAskAroundReturnsTheNewestKnownPrimary(t *testing.T) {
 		ask := func(s *failover.State) agent.Around {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return askAround(ctx, s, "n1", callers)
+			return askKnownPrimary(ctx, s, "n1", callers)
 		}
 		want := agent.Around{Voters: 5, Silent: 1, Epoch: 1, Primary: "n1"}
 		if got := ask(&state); got != want {
-			t.Errorf("askAround = %+v, want %+v", got, want)
+			t.Errorf("askKnownPrimary = %+v, want %+v", got, want)
 		}
 		time.Sleep(5 * time.Second)
 		c.members["n1"].node.crash()
 		c.awaitSuccessor()
 		if got := ask(&state); got.Epoch != 2 || got.Primary != c.members["n2"].State().Primary {
-			t.Errorf("after a failover to %s askAround = %+v", c.members["n2"].State().Primary, got)
+			t.Errorf("after a failover to %s askKnownPrimary = %+v", c.members["n2"].State().Primary, got)
 		}
 		if got := ask(&failover.State{}); got != (agent.Around{}) {
-			t.Errorf("without members askAround = %+v", got)
+			t.Errorf("without members askKnownPrimary = %+v", got)
 		}
 	})
 }
@@ -61,17 +61,17 @@ func TestAskAroundWithOutdatedAddresses(t *testing.T) {
 			dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 				return c.net.DialContext(ctx, network, addr)
 			}
-			return askAround(t.Context(), c.members["n1"].State(), "n1", peer.NewClient(nil, dial, nil).WithoutKeepAlives())
+			return askKnownPrimary(t.Context(), c.members["n1"].State(), "n1", peer.NewClient(nil, dial, nil).WithoutKeepAlives())
 		}
 		for addr, silent := range map[string]int{"n1:7101": 2, "n2:7101": 1, "stranger:7101": 2, "closed:7101": 0} {
 			if got := askAt(addr); got.Silent != silent {
-				t.Errorf("with both voters looked for at %s, askAround = %+v, want %d silent", addr, got, silent)
+				t.Errorf("with both voters looked for at %s, askKnownPrimary = %+v, want %d silent", addr, got, silent)
 			}
 		}
 		c.members["n1"].node.crash()
 		c.await("Raft has told n1 of its successor", func() bool { k := knownPrimaryOf(c.members["n1"].State()); return k.Epoch == 2 && k.Primary != "" })
 		if got := askAt("closed:7101"); got.Epoch != 2 || got.Primary != c.members["n1"].State().Primary {
-			t.Errorf("with closed ports, askAround = %+v, want the primary of epoch 2", got)
+			t.Errorf("with closed ports, askKnownPrimary = %+v, want the primary of epoch 2", got)
 		}
 	})
 }

@@ -12,23 +12,24 @@ import (
 // the start of its timeline. So the answers of all other nodes are enough, if one of them has the
 // WAL up to that start.
 
-// allButRuler reports whether the answers are those of all nodes except the last ready primary, and
+// allButLastReady reports whether the answers are those of all nodes except the last ready primary, and
 // whether that primary's commits had to wait for one of them.
-func (s *State) allButRuler(answers []Sealed) bool {
-	if s.SyncSet.Need() == 0 || s.Settings.Mode != Semisync || s.Settings.MinReplicas < 1 || s.last().Forced {
+func (s *State) allButLastReady(answers []Sealed) bool {
+	commitsWaited := s.SyncSet.Need() != 0 && s.Settings.Mode == Semisync && s.Settings.MinReplicas >= 1
+	if !commitsWaited || s.last().Forced {
 		return false
 	}
-	ruler := s.Ruler()
+	lastReady := s.Ruler()
 	return !slices.ContainsFunc(s.Members, func(m Member) bool {
 		answered := slices.ContainsFunc(answers, func(a Sealed) bool { return a.Node == m.Name && a.Position.LSN != 0 })
-		return !m.Witness && answered == (m.Name == ruler)
+		return !m.Witness && answered == (m.Name == lastReady)
 	})
 }
 
-// withRulerExcused adds an entry for the last ready primary if the other answers make its answer
+// withLastReadyExcused adds an entry for the last ready primary if the other answers make its answer
 // unnecessary. The log of every release accepts an election with this entry.
-func (s *State) withRulerExcused(answers []Sealed) []Sealed {
-	if s.enoughSealed(answers) || !s.allButRuler(answers) || s.furthest(answers).Position.Timeline < s.Timeline {
+func (s *State) withLastReadyExcused(answers []Sealed) []Sealed {
+	if s.enoughSealed(answers) || !s.allButLastReady(answers) || s.furthest(answers).Position.Timeline < s.Timeline {
 		return answers
 	}
 	return append(slices.Clone(answers), Sealed{Node: s.Ruler(), Position: wal.Position{Timeline: s.Origin, LSN: 1}, Err: "the other nodes have every acknowledged commit"})
@@ -41,13 +42,14 @@ func (s *State) withRulerExcused(answers []Sealed) []Sealed {
 func (e *Engine) atStartOfTimeline(answers []Sealed) []Sealed {
 	s := e.state
 	parent := s.parentTimeline()
-	if parent == 0 || !s.allButRuler(answers) || s.furthest(answers).Position.Timeline >= s.Timeline {
+	if parent == 0 || !s.allButLastReady(answers) || s.furthest(answers).Position.Timeline >= s.Timeline {
 		return answers
 	}
 	answers = slices.Clone(answers)
 	for i, a := range answers {
+		reachedFork := a.Position.Timeline == parent && a.Position.LSN >= s.SwitchLSN
 		// The companion of an earlier release reports no Reign, and would use the timeline's number again.
-		if a.Position.Timeline == parent && a.Position.LSN >= s.SwitchLSN && !s.Astray(a.Reign, a.Position) && e.peer(a.Node).Reign != 0 {
+		if reachedFork && !s.Astray(a.Reign, a.Position) && e.peer(a.Node).Reign != 0 {
 			answers[i] = Sealed{
 				Node: a.Node, Err: a.Err, Parent: parent,
 				Position: wal.Position{Timeline: s.Timeline, LSN: s.SwitchLSN}, ReplayLSN: min(a.ReplayLSN, s.SwitchLSN),

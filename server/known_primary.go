@@ -24,11 +24,11 @@ func knownPrimaryOf(s *failover.State) knownPrimary {
 	return knownPrimary{Epoch: s.Epoch, Primary: s.Primary}
 }
 
-// askAround asks all other voting companions at once which primary they know. Each call
+// askKnownPrimary asks all other voting companions at once which primary they know. Each call
 // uses a new connection, because an existing one may still hang after a network failure has
 // ended. The own log counts as an answer: the leader may reach this companion while this one
 // looks for the others at outdated addresses, whose ports are closed.
-func askAround(ctx context.Context, s *failover.State, self string, callers *peer.Client) agent.Around {
+func askKnownPrimary(ctx context.Context, s *failover.State, self string, callers *peer.Client) agent.Around {
 	var seen agent.Around
 	note := func(k knownPrimary) {
 		if k.Primary != "" && k.Epoch > seen.Epoch {
