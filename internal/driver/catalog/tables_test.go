@@ -20,7 +20,7 @@ func scriptedTables(onChange string) map[string][7]string {
 	}
 }
 
-// playTables is like play with two nodes and those tables. The replica does not replay.
+// playTables is like stage.Play with two nodes and those tables. The replica does not replay.
 func playTables(t *testing.T, params string, f func(s *stage.Stage)) {
 	t.Helper()
 	stage.Play(t, 2, params, func(s *stage.Stage) {

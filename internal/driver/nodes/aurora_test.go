@@ -22,7 +22,7 @@ const (
 
 type instances = atomic.Pointer[[][]any]
 
-// playAurora is like play, with three instances. The DSN names only the writer endpoint, which leads to n1 until n1
+// playAurora is like stage.Play, with three instances. The DSN names only the writer endpoint, which leads to n1 until n1
 // runs as a replica.
 func playAurora(t *testing.T, params string, isAurora bool, f func(s *stage.Stage, rows *instances)) {
 	synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,7 @@ var (
 	errFakeDatabase = &pgfake.Error{Severity: "FATAL", Code: fault.CodeNoDatabase, Message: `database "shop" does not exist`}
 )
 
-// playUnreachable is like playPrepared, with two nodes.
+// playUnreachable is like stage.PlayPrepared, with two nodes.
 func playUnreachable(t *testing.T, params string, prepare, f func(s *stage.Stage), options ...helios.ClusterOption) {
 	t.Helper()
 	stage.PlayPrepared(t, "15.18", 2, params, prepare, f, options...)

@@ -39,7 +39,7 @@ func (p *fakePatroni) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// playPatroni is like play, with three nodes. The DSN names only host. The name alias leads to n2.
+// playPatroni is like stage.Play, with three nodes. The DSN names only host. The name alias leads to n2.
 func playPatroni(t *testing.T, host, listed string, otherCluster bool, f func(s *stage.Stage, p *fakePatroni)) {
 	synctest.Test(t, func(t *testing.T) {
 		s, p, network := &stage.Stage{T: t, Cluster: pgfake.NewCluster(3), Hosts: []string{host}}, new(fakePatroni), memnet.New()

@@ -20,7 +20,7 @@ const longestStrongRest = time.Second
 // strongOnReplicas makes all strong reads try a replica.
 const strongOnReplicas = "consistency=strong&catch_up=200ms"
 
-// playStrong is like play, but calls lookUpTables first.
+// playStrong is like stage.Play, but calls lookUpTables first.
 func playStrong(t *testing.T, n int, params string, f func(s *stage.Stage)) {
 	t.Helper()
 	stage.Play(t, n, params, func(s *stage.Stage) {

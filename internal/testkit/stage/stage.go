@@ -3,8 +3,8 @@ package stage
 import (
 	"database/sql"
 	"log/slog"
-	"sync"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
