@@ -166,11 +166,12 @@ func (g *guardian) perform(ctx context.Context, what task) (pause time.Duration,
 	o := g.watch.orders
 	running, err := g.server.find(ctx)
 	err = errors.Join(err, g.server.releaseIfEnding(ctx))
+	aboutToRefuseUnasked := what == taskRefuseWrites && !o.RefuseWrites && !g.server.refusesWrites()
 	switch {
 	case err != nil:
 	case !running:
 		return sweepInterval, g.watch.orphaned && clock()-g.watch.heard > launchLimit
-	case what == taskRefuseWrites && !o.RefuseWrites && !g.server.isFenced() && !othersCanElect(ctx, o):
+	case aboutToRefuseUnasked && !othersCanElect(ctx, o):
 		return askInterval, false // no other primary can be elected now, and commits wait for the companion
 	default:
 		done, err = g.server.perform(ctx, what, o)

@@ -142,7 +142,8 @@ func signalAll(pids []int, sig syscall.Signal) (all error) {
 	for _, pid := range pids {
 		err := syscall.Kill(pid, sig)
 		// After a restart of the machine, an ID in the file may belong to a process of another user.
-		if err != nil && !errors.Is(err, syscall.ESRCH) && (sig != syscall.SIGCONT || !errors.Is(err, fs.ErrPermission)) {
+		reusedID := sig == syscall.SIGCONT && errors.Is(err, fs.ErrPermission)
+		if err != nil && !errors.Is(err, syscall.ESRCH) && !reusedID {
 			all = errors.Join(all, fmt.Errorf("process %d: %w", pid, err))
 		}
 	}

@@ -2,12 +2,6 @@ package pgctl
 
 import (
 	"context"
-	"errors"
-	"maps"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
@@ -54,18 +48,24 @@ func (i *Instance) Adopt(ctx context.Context) (bool, error) {
 // the postmaster's process ID, or 0 if there is none. It does not wait for a concurrent Rejoin,
 // because the postmaster changes the files that Rejoin works on.
 func (i *Instance) EndIntruder(ctx context.Context) (pid int, err error) {
-	lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir)
+	pid, err = endPostmasterIn(ctx, i.cfg.Dir, func(found int) bool { return found == i.PID() })
+	return pid, i.failed(err)
+}
+
+// endPostmasterIn ends the postmaster of a data directory, unless it is ours, and returns its process ID.
+func endPostmasterIn(ctx context.Context, dir string, isOurs func(pid int) bool) (int, error) {
+	lock, ok, err := postmaster.ReadLockFile(dir)
 	// A negative process ID is that of a server in single-user mode, which this package starts for a
 	// recovery.
 	if err != nil || !ok || lock.PID < 0 {
-		return 0, i.failed(err)
+		return 0, err
 	}
-	p, err := postmaster.Find(lock, i.cfg.Dir)
+	p, err := postmaster.Find(lock, dir)
 	if err != nil || p == nil {
-		return 0, i.failed(err)
+		return 0, err
 	}
 	defer p.Abandon()
-	if p.PID() == i.PID() { // compared last, because Start sets the PID after the file exists
+	if isOurs(p.PID()) { // asked last, because Start sets the PID after the file exists
 		return 0, nil
 	}
 	quick, cancel := context.WithTimeout(ctx, time.Second)
@@ -73,7 +73,7 @@ func (i *Instance) EndIntruder(ctx context.Context) (pid int, err error) {
 	if p.Stop(quick, Immediate.signal()) != nil {
 		err = p.Kill()
 	}
-	return p.PID(), i.failed(err)
+	return p.PID(), err
 }
 
 // setServer makes p the server of the instance.
@@ -87,7 +87,7 @@ func (i *Instance) setServer(p *postmaster.Process) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if args != nil {
-		i.args = withoutHeld(args)
+		i.conf.SetCommandLine(args)
 	}
 	i.server = p
 	return nil
@@ -106,48 +106,4 @@ func (i *Instance) Release() {
 	if p != nil {
 		p.Abandon()
 	}
-}
-
-// savedCommandLine returns the arguments of the server that ran last. They are in
-// postmaster.opts: the program, and then each argument in quotes (CreateOptsFile in
-// postmaster.c). It returns none if the file does not exist.
-func savedCommandLine(dir string) ([]string, error) {
-	content, err := os.ReadFile(filepath.Join(dir, "postmaster.opts"))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	parts := strings.Split(strings.TrimRight(string(content), "\n"), ` "`)
-	args := parts[1:]
-	for n := range args {
-		args[n] = strings.TrimSuffix(args[n], `"`)
-	}
-	return withoutTemporary(withoutHeld(args)), nil
-}
-
-// withoutTemporary removes the options of a start that was not meant for clients. pg_upgrade starts
-// servers with -b, without fsync and on a port of its own (start_postmaster in its server.c): only the
-// places of the files count. Setup scripts start a server with an empty listen_addresses.
-func withoutTemporary(args []string) []string {
-	given := parseArgs(args)
-	names := []string{"data_directory", "config_file", "hba_file", "ident_file"}
-	if !slices.Contains(given.rest, "-b") {
-		if listen, set := given.set["listen_addresses"]; !set || listen != "" {
-			return args
-		}
-		delete(given.set, "listen_addresses")
-		names = slices.Sorted(maps.Keys(given.set))
-	}
-	kept := []string{}
-	if given.dir != "" {
-		kept = append(kept, "-D", given.dir)
-	}
-	for _, name := range names {
-		if value, ok := given.set[name]; ok {
-			kept = append(kept, "-c", name+"="+value)
-		}
-	}
-	return kept
 }

@@ -48,9 +48,7 @@ func startBelowAParentThatDoesNotReap(t *testing.T, i *Instance) {
 func killToZombie(t *testing.T) *Instance {
 	t.Helper()
 	ctx, i := initialised(t, newDetached(t, "n1"))
-	i.mu.Lock()
-	err := i.writeSettingsLocked()
-	i.mu.Unlock()
+	err := i.Configure(nil)
 	ok(t, err)
 	startBelowAParentThatDoesNotReap(t, i)
 	for found := false; !found; found, err = i.Adopt(ctx) {

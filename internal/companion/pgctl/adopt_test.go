@@ -166,10 +166,11 @@ func TestServerStartsDespiteForeignSocketLocks(t *testing.T) {
 	for _, port := range []int{port, port + 1} {
 		ok(t, WriteFile(filepath.Join(i.Dir(), fmt.Sprintf(".s.PGSQL.%d.lock", port)), ""))
 	}
-	own, err := configFiles(i.Dir())
+	ok(t, i.conf.SaveConfigFiles())
+	saved, err := filepath.Glob(filepath.Join(i.cfg.State, "keep", "*"))
 	ok(t, err)
-	if slices.ContainsFunc(own, func(name string) bool { return strings.HasPrefix(name, ".s.") }) {
-		t.Errorf("configFiles = %v, want no sockets among them", own)
+	if len(saved) == 0 || slices.ContainsFunc(saved, func(path string) bool { return strings.HasPrefix(filepath.Base(path), ".s.") }) {
+		t.Errorf("saved configuration files = %v, want some, and no sockets among them", saved)
 	}
 	ok(t, i.Start(ctx))
 }

@@ -3,11 +3,14 @@ package pgctl
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 // Files by which PostgreSQL knows that it starts from a backup, and how (continuous-archiving.html).
@@ -18,7 +21,7 @@ const (
 	standbySignal  = "standby.signal"
 )
 
-// renewalFile is a file in the data directory while [Instance.Renew] is incomplete. Like gateFile, it is
+// renewalFile is a file in the data directory while [Instance.Renew] is incomplete. Like GateFile, it is
 // not part of backups.
 const renewalFile = "pgsql_tmp.pgctl.renewal"
 
@@ -26,23 +29,25 @@ const renewalFile = "pgsql_tmp.pgctl.renewal"
 // recovery may have begun or ended. A backup that was started as a standby is a replica like any other,
 // unless it has a recovery target.
 func IsBackup(dir string) bool {
-	has := func(name string) bool { return hasEntry(dir, name) }
+	has := func(name string) bool { return disk.HasEntry(dir, name) }
 	switch {
-	case !has(versionFile):
+	case !has(datadir.VersionFile):
 		return false
 	case has(renewalFile) || has(backupLabel):
 		return true
 	case has(standbySignal):
-		return (has(recoverySignal) || !has(settingsFile) || lacksGateFile(dir)) && wantedTarget(dir) != ""
+		setUpByCompanion := has(datadir.SettingsFile) && !lacksGateFile(dir)
+		restored := has(recoverySignal) || !setUpByCompanion
+		return restored && wantedTarget(dir) != ""
 	}
 	return has(recoverySignal) || (has(usedLabel) && lacksGateFile(dir))
 }
 
 // wantedTarget returns the recovery target that an operator has given to a backup, or "". PostgreSQL obeys
 // it with either signal file. A standby that a companion has set up may only have copied the setting from its
-// primary; it has gateFile.
+// primary; it has GateFile.
 func wantedTarget(dir string) string {
-	if hasEntry(dir, recoverySignal) || (hasEntry(dir, standbySignal) && !hasEntry(dir, gateFile)) {
+	if disk.HasEntry(dir, recoverySignal) || (disk.HasEntry(dir, standbySignal) && !disk.HasEntry(dir, datadir.GateFile)) {
 		return readBackupConfig(dir).target()
 	}
 	return ""
@@ -52,18 +57,18 @@ func wantedTarget(dir string) string {
 // its first start it looks like a backup, but it must not become a cluster of its own.
 func FollowsAServer(dir string) bool {
 	follows := false
-	for _, l := range readBackupConfig(dir).lines {
-		if l.name == "primary_conninfo" && !isManaged(l.file) { // a backup of a companion's replica has the companion's line
-			follows = l.value != ""
+	for _, l := range readBackupConfig(dir).Lines {
+		if l.Name == "primary_conninfo" && !pgconf.IsManaged(l.File) { // a backup of a companion's replica has the companion's line
+			follows = l.Value != ""
 		}
 	}
-	return follows && hasEntry(dir, standbySignal) && !hasEntry(dir, renewalFile)
+	return follows && disk.HasEntry(dir, standbySignal) && !disk.HasEntry(dir, renewalFile)
 }
 
 // lacksGateFile reports whether the files of a companion's server have passed through a backup.
 func lacksGateFile(dir string) bool {
-	settings, err := os.ReadFile(filepath.Join(dir, settingsFile))
-	return err == nil && strings.Contains(string(settings), gateFile) && !hasEntry(dir, gateFile)
+	settings, err := os.ReadFile(filepath.Join(dir, datadir.SettingsFile))
+	return err == nil && strings.Contains(string(settings), datadir.GateFile) && !disk.HasEntry(dir, datadir.GateFile)
 }
 
 // CheckJoinable returns an error if a data directory is a backup that is meant for a new cluster. As a
@@ -72,7 +77,7 @@ func CheckJoinable(dir, companionState string) error {
 	what := "has begun to become a new cluster"
 	if target := wantedTarget(dir); target != "" {
 		what = "is to be recovered up to " + target
-	} else if !hasEntry(dir, renewalFile) {
+	} else if !disk.HasEntry(dir, renewalFile) {
 		return nil
 	}
 	return fmt.Errorf("the restored backup in %s %s, but this companion would be a member of an existing cluster; for a new cluster, "+
@@ -80,7 +85,7 @@ func CheckJoinable(dir, companionState string) error {
 }
 
 // sourceSettings tie a server to the machine, the cluster or the archive of its source.
-var sourceSettings = slices.Concat(placeSettings, ownSettings, []string{
+var sourceSettings = slices.Concat(pgconf.PlaceSettings, pgconf.OwnSettings, []string{
 	"cluster_name", "stats_temp_directory", "ssl_crl_file", "ssl_crl_dir", "ssl_passphrase_command",
 	"primary_conninfo", "primary_slot_name", "promote_trigger_file", "recovery_min_apply_delay", "sync_replication_slots",
 	"synchronous_standby_names", "synchronized_standby_slots",
@@ -92,11 +97,11 @@ var sourceSettings = slices.Concat(placeSettings, ownSettings, []string{
 var targetSettings = []string{"recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid"}
 
 // recoverySettings are needed until the end of the recovery of a backup.
-var recoverySettings = slices.Concat(targetSettings, []string{"restore_command", timelineSetting, "recovery_target_action", "recovery_target_inclusive"})
+var recoverySettings = slices.Concat(targetSettings, []string{"restore_command", pgconf.TimelineSetting, "recovery_target_action", "recovery_target_inclusive"})
 
 // A backupConfig is the configuration in a restored backup.
 type backupConfig struct {
-	confReader
+	pgconf.Reader
 
 	dir string
 }
@@ -104,20 +109,15 @@ type backupConfig struct {
 // readBackupConfig reads the configuration in a data directory. Command lines do not count: they are the
 // source's, or those of a recovery.
 func readBackupConfig(dir string) *backupConfig {
-	c := &backupConfig{confReader{restoredIn: dir}, dir}
-	c.read(filepath.Join(dir, "postgresql.conf"), maxIncludes)
-	c.read(filepath.Join(dir, autoConf), maxIncludes)
+	c := &backupConfig{pgconf.Reader{RestoredIn: dir}, dir}
+	c.Read(filepath.Join(dir, "postgresql.conf"), pgconf.MaxIncludes)
+	c.Read(filepath.Join(dir, pgconf.AutoConf), pgconf.MaxIncludes)
 	return c
 }
 
-// managedFiles are the configuration files that a companion writes.
-var managedFiles = []string{SharedFile, settingsFile, gateFile}
-
-func isManaged(path string) bool { return slices.Contains(managedFiles, filepath.Base(path)) }
-
 // target returns the recovery target as a setting, or "".
 func (c *backupConfig) target() string {
-	set := c.values()
+	set := c.Values()
 	for _, name := range targetSettings {
 		if set[name] != "" {
 			return fmt.Sprintf("%s = '%s'", name, set[name])
@@ -127,7 +127,9 @@ func (c *backupConfig) target() string {
 }
 
 // isInside reports whether a file belongs to the backup. Any other file may be in use by its source.
-func (c *backupConfig) isInside(file string) bool { return isBelow(resolved(file), resolved(c.dir)) }
+func (c *backupConfig) isInside(file string) bool {
+	return disk.IsBelow(disk.Resolved(file), disk.Resolved(c.dir))
+}
 
 // neededSettings are kept from the files of the source's companion, because the recovery or the data
 // may depend on them.
@@ -137,9 +139,9 @@ var neededSettings = []string{
 }
 
 // leaves reports whether a line is gone after [Instance.Renew].
-func (l confSetting) leaves() bool {
-	return slices.Contains(sourceSettings, l.name) || slices.Contains(recoverySettings, l.name) ||
-		(isManaged(l.file) && !slices.Contains(neededSettings, l.name))
+func leaves(l pgconf.Setting) bool {
+	return slices.Contains(sourceSettings, l.Name) || slices.Contains(recoverySettings, l.Name) ||
+		(pgconf.IsManaged(l.File) && !slices.Contains(neededSettings, l.Name))
 }
 
 // A Backup describes what [Instance.Renew] does with a restored backup.
@@ -154,18 +156,18 @@ type Backup struct {
 func (i *Instance) Backup() Backup {
 	c := readBackupConfig(i.cfg.Dir)
 	b := Backup{Recovery: c.recovery(), Dropped: map[string]string{}, Kept: map[string]string{}, Problems: c.problems()}
-	for _, l := range c.lines {
-		if l.leaves() {
-			b.Dropped[l.name] = Override{Value: l.value}.Shown()
+	for _, l := range c.Lines {
+		if leaves(l) {
+			b.Dropped[l.Name] = pgconf.Override{Value: l.Value}.Shown()
 		} else {
-			b.Kept[l.name] = l.value
+			b.Kept[l.Name] = l.Value
 		}
 	}
-	if i.Running() && !c.recovers() && !hasEntry(c.dir, renewalFile) {
+	if i.Running() && !c.recovers() && !disk.HasEntry(c.dir, renewalFile) {
 		b.Problems = append(b.Problems, Problem{
 			What: "the server was restored from a backup of a cluster, and runs with the identity of that cluster",
 			Hint: "stop it, and it gets an identity of its own; to adopt it as it is, move what it needs from " +
-				filepath.Join(c.dir, settingsFile) + " to postgresql.conf, and remove that file",
+				filepath.Join(c.dir, datadir.SettingsFile) + " to postgresql.conf, and remove that file",
 			Fatal: true,
 		})
 	}
@@ -174,14 +176,14 @@ func (i *Instance) Backup() Backup {
 
 // recovers reports whether the server is in archive recovery, or begins one at its next start.
 func (c *backupConfig) recovers() bool {
-	return hasEntry(c.dir, recoverySignal) || hasEntry(c.dir, standbySignal)
+	return disk.HasEntry(c.dir, recoverySignal) || disk.HasEntry(c.dir, standbySignal)
 }
 
 func (c *backupConfig) recovery() string {
 	switch target := c.target(); {
 	case c.recovers() && target != "":
 		return "up to " + target
-	case c.recovers() && c.values()["restore_command"] != "":
+	case c.recovers() && c.Values()["restore_command"] != "":
 		return "to the end of the archive"
 	}
 	return "to the end of its own WAL"
@@ -196,16 +198,16 @@ func (c *backupConfig) problems() []Problem {
 			standbySignal+" to "+recoverySignal+" in "+c.dir)
 	}
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {
-		if path := filepath.Join(c.dir, name); !exists(path) || !c.isInside(path) {
+		if path := filepath.Join(c.dir, name); !disk.Exists(path) || !c.isInside(path) {
 			add("the backup has no "+name+" of its own", "copy the file of the source into "+c.dir)
 		}
 	}
-	for _, l := range c.lines {
-		if l.leaves() && !c.isInside(l.file) {
-			add(fmt.Sprintf("%s sets %s, and is outside the backup", l.file, l.name), "include a copy of the file in "+c.dir+" instead")
+	for _, l := range c.Lines {
+		if leaves(l) && !c.isInside(l.File) {
+			add(fmt.Sprintf("%s sets %s, and is outside the backup", l.File, l.Name), "include a copy of the file in "+c.dir+" instead")
 		}
 	}
-	if target := c.target(); target != "" && !c.recovers() && hasEntry(c.dir, backupLabel) {
+	if target := c.target(); target != "" && !c.recovers() && disk.HasEntry(c.dir, backupLabel) {
 		add("PostgreSQL would ignore "+target+", because there is no "+recoverySignal, "create that file in "+c.dir+", or remove the setting")
 	}
 	return found
@@ -213,28 +215,28 @@ func (c *backupConfig) problems() []Problem {
 
 // dropSource removes the files of the source's companion and all sourceSettings from the configuration.
 // It may be repeated after an interruption.
-func (i *Instance) dropSource() error {
-	c := readBackupConfig(i.cfg.Dir)
-	values, needed := c.values(), map[string]string{}
-	for _, l := range c.lines {
-		if isManaged(l.file) && slices.Contains(neededSettings, l.name) {
-			needed[l.name] = values[l.name]
+func (rs *restorer) dropSource() error {
+	c := readBackupConfig(rs.data.Path())
+	values, needed := c.Values(), map[string]string{}
+	for _, l := range c.Lines {
+		if pgconf.IsManaged(l.File) && slices.Contains(neededSettings, l.Name) {
+			needed[l.Name] = values[l.Name]
 		}
 	}
-	err := i.editFile(filepath.Join(c.dir, "postgresql.conf"), func(text string) string {
-		text = withoutLines(text, func(line string) bool { return includesFile(line, SharedFile) })
-		if text = withoutInclude(text); len(needed) > 0 {
-			text += "\n# Settings of the cluster whose backup this was.\n" + confText(needed)
+	err := rs.user.Edit(filepath.Join(c.dir, "postgresql.conf"), func(text string) string {
+		text = withoutLines(text, func(line string) bool { return pgconf.IncludesFile(line, pgconf.SharedFile) })
+		if text = pgconf.WithoutInclude(text); len(needed) > 0 {
+			text += "\n# Settings of the cluster whose backup this was.\n" + pgconf.Text(needed)
 		}
 		return text
 	})
 	if err != nil {
 		return err
 	}
-	for _, name := range managedFiles {
-		err = errors.Join(err, ignoreGone(os.Remove(filepath.Join(c.dir, name))))
+	for _, name := range pgconf.ManagedFiles {
+		err = errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(c.dir, name))))
 	}
-	return errors.Join(err, i.dropLines(sourceSettings))
+	return errors.Join(err, rs.dropLines(sourceSettings))
 }
 
 func withoutLines(text string, unwanted func(line string) bool) string {
@@ -243,48 +245,20 @@ func withoutLines(text string, unwanted func(line string) bool) string {
 
 // dropLines removes settings from the configuration files of a backup. It leaves no comment, because a
 // value may contain a password.
-func (i *Instance) dropLines(names []string) error {
-	for _, l := range readBackupConfig(i.cfg.Dir).lines {
-		if !slices.Contains(names, l.name) {
+func (rs *restorer) dropLines(names []string) error {
+	for _, l := range readBackupConfig(rs.data.Path()).Lines {
+		if !slices.Contains(names, l.Name) {
 			continue
 		}
-		err := i.editFile(l.file, func(text string) string {
+		err := rs.user.Edit(l.File, func(text string) string {
 			return withoutLines(text, func(line string) bool {
-				name, _ := parseSetting(line)
-				return name == l.name
+				name, _ := pgconf.ParseSetting(line)
+				return name == l.Name
 			})
 		})
 		if err != nil {
 			return err
 		}
 	}
-	return nil
-}
-
-// editFile changes the text of a file durably.
-func (i *Instance) editFile(path string, change func(text string) string) error {
-	path = resolved(path)
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(i.user.Replace(path, strings.NewReader(change(string(text))), info.Mode().Perm(), true), syncDir(filepath.Dir(path)))
-}
-
-// ReplaceOwnSettings replaces the addresses and certificates that the companion of a backup's source has
-// written by those in own. A clone that has never started is such a backup too. The files change with the next Configure or Start.
-func (i *Instance) ReplaceOwnSettings(own func() map[string]string) error {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if err := i.loadSettingsLocked(); err != nil || i.settings["listen_addresses"] == "" { // an adopted server has none
-		return i.failed(err)
-	}
-	maps.DeleteFunc(i.settings, func(name, _ string) bool { return slices.Contains(ownSettings, name) })
-	maps.Copy(i.settings, own())
-	maps.Copy(i.settings, i.cfg.baseSettings())
 	return nil
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 // A Problem is a property of a server that prevents replication or failover, described
@@ -71,10 +73,10 @@ func (i *Instance) Check(ctx context.Context, opt CheckOptions) ([]Problem, erro
 	if opt.Primary {
 		problems = append(problems, i.placeProblems(f)...)
 	}
-	overrides, err := i.Overridden()
+	overrides, err := i.conf.Overridden()
 	for _, o := range overrides {
-		if !opt.Early || o.By != autoConf {
-			problems = append(problems, o.problem())
+		if !opt.Early || o.By != pgconf.AutoConf {
+			problems = append(problems, overrideProblem(o))
 		}
 	}
 	slices.SortStableFunc(problems, func(a, b Problem) int { return rank(a) - rank(b) })
@@ -121,12 +123,12 @@ func (i *Instance) placeProblems(f checkFacts) []Problem {
 	return found
 }
 
-func (o Override) problem() Problem {
+func overrideProblem(o pgconf.Override) Problem {
 	hint := "ALTER SYSTEM RESET " + o.Name
-	if o.By == commandLineName {
+	if o.By == pgconf.CommandLineName {
 		hint = "start the server without it"
 	}
-	return Problem{What: fmt.Sprintf("%s = '%s' in %s overrides the companion's setting", o.Name, o.Shown(), o.By), Hint: hint, Fatal: o.By == commandLineName}
+	return Problem{What: fmt.Sprintf("%s = '%s' in %s overrides the companion's setting", o.Name, o.Shown(), o.By), Hint: hint, Fatal: o.By == pgconf.CommandLineName}
 }
 
 // tryReplication opens a replication connection, as a replica does.

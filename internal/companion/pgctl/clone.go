@@ -4,17 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
 )
 
 // Clone makes the data directory a copy of another server's. It copies the files if that
 // server is stopped, and uses pg_basebackup if it runs. The data directory must not exist
 // before, and does not exist after an error. The copy has this server's own port and
-// settings. It becomes a standby only with [Instance.SetStandby].
+// settings. It becomes a standby only with [pgconf.Files.SetStandby].
 func (i *Instance) Clone(ctx context.Context, from *Instance) error {
 	i.control.Lock()
 	defer i.control.Unlock()
@@ -28,7 +29,7 @@ func (i *Instance) Clone(ctx context.Context, from *Instance) error {
 		err = i.copyFiles(ctx, from)
 	}
 	if err != nil {
-		return errors.Join(i.failed(err), os.RemoveAll(i.cfg.Dir))
+		return errors.Join(i.failed(err), i.data.Delete())
 	}
 	return nil
 }
@@ -46,7 +47,7 @@ func (i *Instance) CloneFrom(ctx context.Context, conninfo string) error {
 
 // baseBackup runs pg_basebackup, which removes its files if it fails.
 func (i *Instance) baseBackup(ctx context.Context, conninfo string) error {
-	_, err := i.tool(ctx, "", "pg_basebackup", "--pgdata", i.cfg.Dir, "--dbname", conninfo,
+	_, err := i.tools.tool(ctx, "", "pg_basebackup", "--pgdata", i.cfg.Dir, "--dbname", conninfo,
 		"--wal-method", "stream", "--checkpoint", "fast", "--no-sync", "--no-password")
 	return err
 }
@@ -62,7 +63,7 @@ func (i *Instance) Rewind(ctx context.Context, conninfo string) error {
 	if i.Running() {
 		return i.failed(errRunning)
 	}
-	_, err := i.tool(ctx, "", "pg_rewind", "--target-pgdata", i.cfg.Dir,
+	_, err := i.tools.tool(ctx, "", "pg_rewind", "--target-pgdata", i.cfg.Dir,
 		"--source-server", conninfo, "--no-sync")
 	return i.failed(err)
 }
@@ -83,7 +84,7 @@ func (i *Instance) copyFiles(ctx context.Context, from *Instance) error {
 		case entry.IsDir():
 			return i.user.Mkdir(target)
 		case entry.Type().IsRegular() && !isServerSpecific(entry.Name()):
-			return i.copyFile(target, path)
+			return i.user.CopyNew(target, path)
 		}
 		return nil
 	})
@@ -93,22 +94,8 @@ func (i *Instance) copyFiles(ctx context.Context, from *Instance) error {
 // another.
 func isServerSpecific(name string) bool {
 	switch name {
-	case "postmaster.pid", "postmaster.opts", "standby.signal", settingsFile, gateFile:
+	case "postmaster.pid", "postmaster.opts", "standby.signal", datadir.SettingsFile, datadir.GateFile:
 		return true
 	}
 	return false
-}
-
-func (i *Instance) copyFile(target, source string) error {
-	in, err := os.Open(source)
-	if err != nil {
-		return err
-	}
-	defer in.Close() //nolint:errcheck // only read
-	out, err := os.OpenFile(target, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, i.user.OwnFile(out), out.Close())
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +14,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/wal"
 )
@@ -35,18 +37,18 @@ type CloneCommand struct {
 }
 
 // copyByCommand is like copySource, with opt.Command. It checks that the copy can follow the primary.
-func (i *Instance) copyByCommand(ctx context.Context, opt RejoinOptions, p *clonePlan, was LocalData) error {
+func (cl *cloner) copyByCommand(ctx context.Context, opt RejoinOptions, p *clonePlan, was LocalData) error {
 	if p.spaces > 0 { // the program would write into the directories of the old tablespaces
 		return errors.New("it cannot be used for a cluster with tablespaces")
 	}
-	if err := i.prepareCopy(&p.replacement, p.apart); err != nil {
+	if err := cl.data.PrepareCopy(&p.Replacement, p.apart); err != nil {
 		return err
 	}
 	copied := p.Swaps[0].New
-	if err := i.runCloneCommand(ctx, opt, p.programs, copied); err != nil {
+	if err := cl.runCloneCommand(ctx, opt, p.programs, copied); err != nil {
 		return err
 	}
-	start, size, err := i.checkCopy(ctx, opt, p.programs, copied)
+	start, size, err := cl.checkCopy(ctx, opt, p.programs, copied)
 	if err != nil {
 		return err
 	}
@@ -55,38 +57,38 @@ func (i *Instance) copyByCommand(ctx context.Context, opt RejoinOptions, p *clon
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // all answers have arrived
-	if err := i.cleanCopy(ctx, conn, copied); err != nil {
+	if err := cl.cleanCopy(ctx, conn, copied); err != nil {
 		return err
 	}
-	if err := i.checkNextWAL(ctx, conn, opt, copied, firstMissing(copied, opt, start, size), size, was); err != nil {
+	if err := cl.checkNextWAL(ctx, conn, opt, copied, firstMissing(copied, opt, start, size), size, was); err != nil {
 		return err
 	}
 	var end int64
 	if err := conn.QueryRow(ctx, "SELECT (pg_current_wal_flush_lsn() - '0/0')::int8").Scan(&end); err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	if err := errors.Join(i.moveWAL(copied, p.wal), syncTree(copied)); err != nil {
+	if err := errors.Join(cl.data.MoveWAL(copied, p.wal), disk.SyncTree(copied)); err != nil {
 		return err
 	}
 	return opt.Command.Accept(wal.Position{Timeline: opt.Target, LSN: wal.LSN(end)})
 }
 
-func (i *Instance) runCloneCommand(ctx context.Context, opt RejoinOptions, programs Binaries, dir string) error {
+func (cl *cloner) runCloneCommand(ctx context.Context, opt RejoinOptions, programs Binaries, dir string) error {
 	fill := strings.NewReplacer("%p", dir, "%s", opt.Command.Source, "%%", "%")
 	var args []string
 	for _, arg := range opt.Command.Args {
 		args = append(args, fill.Replace(arg))
 	}
 	program := args[0]
-	if own := programs.Program(program); !strings.Contains(program, "/") && exists(own) {
+	if own := programs.Program(program); !strings.Contains(program, "/") && disk.Exists(own) {
 		program = own
 	}
 	program, err := exec.LookPath(program)
 	if err != nil {
 		return err
 	}
-	if _, err = i.runTool(ctx, opt.Password, program, nil, args[1:]...); err != nil && ctx.Err() == nil {
-		return errors.New(Override{Value: lastLines(err.Error(), 12)}.Shown())
+	if _, err = cl.tools.runTool(ctx, opt.Password, program, nil, args[1:]...); err != nil && ctx.Err() == nil {
+		return errors.New(pgconf.Override{Value: lastLines(err.Error(), 12)}.Shown())
 	}
 	return err
 }
@@ -112,20 +114,20 @@ func parseLabel(label string) (start, checkpoint wal.Position, err error) {
 
 // checkCopy returns an error unless a directory is a base backup from the history of the primary. It
 // returns where the recovery begins.
-func (i *Instance) checkCopy(ctx context.Context, opt RejoinOptions, programs Binaries, dir string) (start wal.Position, size wal.SegmentSize, err error) {
+func (cl *cloner) checkCopy(ctx context.Context, opt RejoinOptions, programs Binaries, dir string) (start wal.Position, size wal.SegmentSize, err error) {
 	label, err := os.ReadFile(filepath.Join(dir, backupLabel))
-	switch major := dataMajor(dir); {
+	switch major := datadir.Major(dir); {
 	case major == 0:
 		return start, 0, errors.New("it has left no data directory in %p")
 	case major != programs.Major():
 		return start, 0, fmt.Errorf("the copy is of PostgreSQL %d, and the cluster runs %d; make a new backup", major, programs.Major())
 	case err != nil: // a copy of the files of a running server is corrupt, and would start nevertheless
 		return start, 0, fmt.Errorf("the copy is not a base backup: %w", err)
-	case len(linksOf(dir)) > 0 || hasContent(filepath.Join(dir, "tablespace_map")):
+	case len(datadir.LinksOf(dir)) > 0 || hasContent(filepath.Join(dir, "tablespace_map")):
 		return start, 0, errors.New("the copy has tablespaces, or a link for pg_wal")
 	}
-	copied := &Instance{cfg: Config{Name: "the copy", Dir: dir}, user: i.user}
-	out, err := i.user.Output(ctx, programs.Program("pg_controldata"), "--pgdata", dir)
+	copied := walReader{dir}
+	out, err := cl.user.Output(ctx, programs.Program("pg_controldata"), "--pgdata", dir)
 	if err != nil {
 		return start, 0, err
 	}
@@ -151,9 +153,9 @@ func (i *Instance) checkCopy(ctx context.Context, opt RejoinOptions, programs Bi
 }
 
 // checkHistory returns an error if one of the server's positions is not in the history of the primary.
-func (i *Instance) checkHistory(opt RejoinOptions, positions []wal.Position) error {
+func (w walReader) checkHistory(opt RejoinOptions, positions []wal.Position) error {
 	for _, p := range positions {
-		h, err := i.readHistory(p.Timeline)
+		h, err := w.readHistory(p.Timeline)
 		if err != nil {
 			return err
 		}
@@ -172,19 +174,19 @@ func hasContent(path string) bool {
 
 // cleanCopy makes a copy like one that pg_basebackup has made of the primary. It gets the primary's present
 // configuration, because a backup has old rules of access, and the settings of its restore.
-func (i *Instance) cleanCopy(ctx context.Context, conn *pgx.Conn, copied string) error {
-	dirs, err := configDirs(copied)
-	old := confFilesIn(copied)
+func (cl *cloner) cleanCopy(ctx context.Context, conn *pgx.Conn, copied string) error {
+	dirs, err := pgconf.ConfigDirs(copied)
+	old := pgconf.FilesIn(copied)
 	for _, dir := range dirs {
-		old = append(old, confFilesIn(filepath.Join(copied, dir))...)
+		old = append(old, pgconf.FilesIn(filepath.Join(copied, dir))...)
 	}
 	for _, name := range []string{recoverySignal, standbySignal, "postmaster.pid", "postmaster.opts"} {
 		old = append(old, filepath.Join(copied, name))
 	}
 	for _, path := range old {
-		err = errors.Join(err, ignoreGone(os.Remove(path)))
+		err = errors.Join(err, disk.IgnoreGone(os.Remove(path)))
 	}
-	if err := errors.Join(err, emptyDir(filepath.Join(copied, "pg_replslot"))); err != nil {
+	if err := errors.Join(err, datadir.DropSlots(copied)); err != nil {
 		return err
 	}
 	rows, err := conn.Query(ctx, confFilesSQL)
@@ -195,10 +197,10 @@ func (i *Instance) cleanCopy(ctx context.Context, conn *pgx.Conn, copied string)
 	var content []byte
 	_, err = pgx.ForEachRow(rows, []any{&name, &content}, func() error {
 		path := filepath.Join(copied, name)
-		if name == gateFile || !filepath.IsLocal(name) {
+		if name == datadir.GateFile || !filepath.IsLocal(name) {
 			return nil
 		}
-		return errors.Join(i.user.MkdirAll(filepath.Dir(path)), i.user.WriteFile(path, string(content)))
+		return errors.Join(cl.user.MkdirAll(filepath.Dir(path)), cl.user.WriteFile(path, string(content)))
 	})
 	return err
 }
@@ -221,14 +223,14 @@ func segmentNames(opt RejoinOptions, at wal.LSN, size wal.SegmentSize) (names []
 // firstMissing returns the beginning of the first segment that the recovery of a copy needs and does not have.
 func firstMissing(copied string, opt RejoinOptions, start wal.Position, size wal.SegmentSize) wal.LSN {
 	at := size.Start(start.LSN)
-	for slices.ContainsFunc(segmentNames(opt, at, size), func(name string) bool { return exists(filepath.Join(copied, walLink, name)) }) {
+	for slices.ContainsFunc(segmentNames(opt, at, size), func(name string) bool { return disk.Exists(filepath.Join(copied, datadir.WALLink, name)) }) {
 		at = size.End(at)
 	}
 	return at
 }
 
 // checkNextWAL returns an error if neither the primary nor the archive has the segment that begins at next.
-func (i *Instance) checkNextWAL(ctx context.Context, conn *pgx.Conn, opt RejoinOptions, copied string, next wal.LSN, size wal.SegmentSize, was LocalData) error {
+func (cl *cloner) checkNextWAL(ctx context.Context, conn *pgx.Conn, opt RejoinOptions, copied string, next wal.LSN, size wal.SegmentSize, was LocalData) error {
 	names := segmentNames(opt, next, size)
 	var kept bool
 	err := conn.QueryRow(ctx, `SELECT count(*) > 0 FROM pg_ls_dir('pg_wal', true, false) f WHERE f ~ '^[0-9A-F]{24}$' AND substr(f, 9) <= $1 COLLATE "C"`,
@@ -237,47 +239,14 @@ func (i *Instance) checkNextWAL(ctx context.Context, conn *pgx.Conn, opt RejoinO
 		return err
 	}
 	if was.Empty { // restore_command may need a server in the data directory, and there is no old data to lose
-		kept = readBackupConfig(copied).values()["restore_command"] != ""
-	} else if command, _ := i.configured(ctx, "restore_command"); command != "" { // an error counts as no command
-		const local = "RECOVERYXLOG"                      // PostgreSQL's own name for this copy
-		defer os.Remove(filepath.Join(i.WALDir(), local)) //nolint:errcheck // PostgreSQL removes it too
-		kept = slices.ContainsFunc(names, func(name string) bool { return i.runWALCommand(ctx, command, name, local) == nil })
+		kept = readBackupConfig(copied).Values()["restore_command"] != ""
+	} else if command, _ := cl.conf.Configured(ctx, "restore_command"); command != "" { // an error counts as no command
+		const local = "RECOVERYXLOG"                           // PostgreSQL's own name for this copy
+		defer os.Remove(filepath.Join(cl.pgWAL.Path(), local)) //nolint:errcheck // PostgreSQL removes it too
+		kept = slices.ContainsFunc(names, func(name string) bool { return cl.pgWAL.RunCommand(ctx, command, name, local) == nil })
 	}
 	if !kept {
 		return fmt.Errorf("the copy needs the WAL from %s on, which the primary has removed; set a restore_command that returns it, or make a new backup", next)
 	}
 	return nil
-}
-
-// moveWAL moves the WAL of a copy to another directory, which may be on another volume, and links it.
-// It does nothing if that directory is "".
-func (i *Instance) moveWAL(copied, to string) error {
-	if to == "" {
-		return nil
-	}
-	from := filepath.Join(copied, walLink)
-	err := filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
-		target := to + strings.TrimPrefix(path, from)
-		if err != nil {
-			return err
-		}
-		if entry.IsDir() {
-			return i.user.Mkdir(target)
-		}
-		return i.copyFile(target, path)
-	})
-	if err != nil {
-		return err
-	}
-	return errors.Join(syncTree(to), os.RemoveAll(from), os.Symlink(to, from))
-}
-
-// syncTree flushes all files below a directory to disk. A program of the operator may not have done so.
-func syncTree(dir string) error {
-	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || (!entry.IsDir() && !entry.Type().IsRegular()) {
-			return err
-		}
-		return syncDir(path)
-	})
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -24,7 +25,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 	ok(t, diverged.CloneFrom(ctx, p.old.ConnString()))
 	ok(t, p.old.Stop(ctx, Fast))
 	ok(t, other.Init(ctx))
-	ok(t, other.writeData(backupLabel, ""))
+	ok(t, writeData(other, backupLabel, ""))
 	for range 3 {
 		run(ctx, t, p.now, "SELECT pg_logical_emit_message(true, '', ''); SELECT pg_switch_wal(); CHECKPOINT")
 	}
@@ -46,7 +47,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 		if _, err := p.old.Rejoin(ctx, opt); err == nil || !strings.Contains(err.Error(), want) {
 			t.Fatalf("Rejoin with %q = %v, want an error with %q", args, err, want)
 		}
-		if now, err := p.old.LocalData(ctx); err != nil || now.Position != before.Position || exists(p.old.Dir()+cloneSuffix) {
+		if now, err := p.old.LocalData(ctx); err != nil || now.Position != before.Position || disk.Exists(p.old.Dir()+cloneSuffix) {
 			t.Fatalf("after %q the data is %+v, %v; want it unchanged, and no copy", args, now, err)
 		}
 	}
@@ -62,7 +63,7 @@ func TestACloneCommandCopiesAReplica(t *testing.T) {
 	p := failedOver(ctx, t, nil)
 	addConf(t, p.now, "work_mem = 5MB\n")
 	ok(t, p.old.user.Mkdir(filepath.Join(p.old.Dir(), "conf.d")))
-	ok(t, p.old.writeData("conf.d/memory.conf", "work_mem = 7MB\n"))
+	ok(t, writeData(p.old, "conf.d/memory.conf", "work_mem = 7MB\n"))
 	addConf(t, p.old, "include_dir 'conf.d'\n")
 	c, err := p.old.ControlData(ctx)
 	ok(t, err)
@@ -70,7 +71,7 @@ func TestACloneCommandCopiesAReplica(t *testing.T) {
 	log := i.Dir() + ".wal"
 	ok(t, i.user.Mkdir(i.Dir()))
 	ok(t, i.user.Mkdir(log))
-	ok(t, os.Symlink(log, i.WALDir()))
+	ok(t, os.Symlink(log, i.pgWAL.Path()))
 	var primary wal.Position
 	done, err := i.Rejoin(ctx, RejoinOptions{
 		Source: p.old.ConnString(), Primary: p.old.ConnString(), SystemID: c.SystemID, Target: 1,
@@ -84,8 +85,8 @@ func TestACloneCommandCopiesAReplica(t *testing.T) {
 	await(ctx, t, i, "SELECT count(*)::text FROM t", "2")
 	label, err := os.ReadFile(filepath.Join(i.Dir(), usedLabel))
 	ok(t, err)
-	if mem := ask(ctx, t, i, "SHOW work_mem"); mem != "7MB" || !done.ByCommand || primary.LSN == 0 || resolved(i.WALDir()) != resolved(log) || !strings.Contains(string(label), "FROM: standby") {
-		t.Errorf("Rejoin = %+v, work_mem = %s, WAL in %s, and the label\n%s", done, mem, resolved(i.WALDir()), label)
+	if mem := ask(ctx, t, i, "SHOW work_mem"); mem != "7MB" || !done.ByCommand || primary.LSN == 0 || disk.Resolved(i.pgWAL.Path()) != disk.Resolved(log) || !strings.Contains(string(label), "FROM: standby") {
+		t.Errorf("Rejoin = %+v, work_mem = %s, WAL in %s, and the label\n%s", done, mem, disk.Resolved(i.pgWAL.Path()), label)
 	}
 }
 

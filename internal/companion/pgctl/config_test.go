@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
@@ -32,7 +34,7 @@ func TestConfigureOnlyRaisesWhatOthersNeed(t *testing.T) {
 		t.Errorf("max_wal_senders, max_replication_slots, wal_keep_size = %s, want %s", got, want)
 	}
 	run(ctx, t, i, "ALTER SYSTEM SET max_replication_slots = 40")
-	if outdated, err := i.Outdated(); err != nil || !outdated {
+	if outdated, err := i.conf.Outdated(); err != nil || !outdated {
 		t.Errorf("Outdated after a higher value = %v, %v; want true", outdated, err)
 	}
 	if found, err := i.ClearOverrides(ctx); err != nil || len(found) > 0 {
@@ -61,13 +63,14 @@ func TestReplicaHasAtLeastTheValuesOfItsPrimary(t *testing.T) {
 }
 
 func TestWithdrawRestoresTheConfiguration(t *testing.T) {
-	ctx, i := testContext(t), newDetached(t, "n1")
-	i.cfg.Original = i.Dir() + ".original"
+	cfg := newDetached(t, "n1").cfg
+	cfg.Original = cfg.Dir + ".original"
+	ctx, i := testContext(t), detachedFrom(t, cfg)
 	initialise(ctx, t, i)
 	if _, port := i.endpoint(); port != 0 {
 		addConf(t, i, fmt.Sprintf("port = %d\n", port))
 	}
-	ok(t, os.WriteFile(filepath.Join(i.Dir(), autoConf), []byte("synchronous_standby_names = 'ANY 1 (\"it''s\", s2)'\nwork_mem = '7MB'\n"), 0o600))
+	ok(t, os.WriteFile(filepath.Join(i.Dir(), pgconf.AutoConf), []byte("synchronous_standby_names = 'ANY 1 (\"it''s\", s2)'\nwork_mem = '7MB'\n"), 0o600))
 	read := func() (all string) {
 		files, err := filepath.Glob(filepath.Join(i.Dir(), "*.conf"))
 		ok(t, err)
@@ -79,7 +82,7 @@ func TestWithdrawRestoresTheConfiguration(t *testing.T) {
 	}
 	was := read()
 	for _, running := range []bool{false, true} {
-		noted, err := i.KeepOriginal()
+		noted, err := i.conf.KeepOriginal()
 		if !noted || err != nil {
 			t.Fatalf("KeepOriginal = %v, %v", noted, err)
 		}
@@ -105,7 +108,7 @@ func TestWithdrawRestoresTheConfiguration(t *testing.T) {
 
 // sortedLines returns the settings in a file's text as sorted lines, because their order in
 // postgresql.auto.conf may change.
-func sortedLines(text string) string { return confText(parseConf(text)) }
+func sortedLines(text string) string { return pgconf.Text(pgconf.Parse(text)) }
 
 func TestRestoredBaseBackupDoesNotWaitForACompanion(t *testing.T) {
 	ctx, i := initialised(t, newDetached(t, "n1"))
@@ -160,7 +163,7 @@ func TestCloneHasTheConfigurationFromOutsideTheDataDirectory(t *testing.T) {
 	conf := must.ReadFile(t, filepath.Join(etc, "postgresql.conf"))
 	ok(t, WriteFile(filepath.Join(etc, "postgresql.conf"), string(conf)+fmt.Sprintf(
 		"data_directory = '%s'\nhba_file = '%s/pg_hba.conf'\nident_file = '%[2]s/pg_ident.conf'\nshared_preload_libraries = 'auto_explain'\narchive_mode = on\narchive_command = 'test %%p'\nssl_cert_file = '/none/node.crt'\nauto_explain.log_min_duration = 7000\n", i.Dir(), etc)))
-	i.args = []string{"-D", i.Dir(), "-c", "config_file=" + filepath.Join(etc, "postgresql.conf")}
+	i.conf.SetCommandLine([]string{"-D", i.Dir(), "-c", "config_file=" + filepath.Join(etc, "postgresql.conf")})
 	ok(t, i.Start(ctx))
 	fresh := newDetached(t, "fresh")
 	done, err := fresh.Rejoin(ctx, RejoinOptions{Source: i.ConnString(), Primary: i.ConnString(), Target: 1, From: Reclone})
@@ -224,7 +227,7 @@ func TestSettingsAreReadableForTheGroupIfTheDataAre(t *testing.T) {
 		i := newDetached(t, "n1")
 		ok(t, errors.Join(MakeDir(i.Dir()), WriteFile(filepath.Join(i.Dir(), "postgresql.conf"), ""), os.Chmod(i.Dir(), dirMode)))
 		ok(t, i.SetStandby("host=db1"))
-		for _, name := range []string{settingsFile, gateFile, "standby.signal"} {
+		for _, name := range []string{datadir.SettingsFile, datadir.GateFile, "standby.signal"} {
 			info, err := os.Stat(filepath.Join(i.Dir(), name))
 			ok(t, err)
 			if got := info.Mode().Perm(); got != want {

@@ -27,7 +27,9 @@ func TestControlDataHasTheStateAfterAStopAndACrash(t *testing.T) {
 		if err != nil || c.State != step.want {
 			t.Errorf("state of %s = %q, %v; want %q", step.server.cfg.Name, c.State, err, step.want)
 		}
-		if c.SystemID == 0 || c.Checkpoint == 0 || c.Redo == 0 || c.Timeline != 1 || c.SegmentSize != wal.DefaultSegmentSize || !c.WALLogHints || !c.CanRewind() {
+		hasPositions := c.Checkpoint != 0 && c.Redo != 0 && c.Timeline == 1
+		hasSettings := c.SegmentSize == wal.DefaultSegmentSize && c.WALLogHints && c.CanRewind()
+		if c.SystemID == 0 || !hasPositions || !hasSettings {
 			t.Errorf("ControlData of %s = %+v", step.server.cfg.Name, c)
 		}
 	}

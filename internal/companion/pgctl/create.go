@@ -7,6 +7,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // A Seed is what [Instance.Create] adds to the result of initdb.
@@ -26,10 +29,10 @@ func (i *Instance) Create(ctx context.Context, seed Seed) error {
 	if err := i.AwaitTools(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(i.finishClone(), checkEmpty(i.cfg.Dir)); err != nil {
+	if err := errors.Join(i.data.FinishClone(), datadir.CheckEmpty(i.cfg.Dir)); err != nil {
 		return i.failed(err)
 	}
-	return i.failed(errors.Join(i.create(ctx, seed), i.dropPartialCopy()))
+	return i.failed(errors.Join(i.create(ctx, seed), i.data.DropPartialCopy()))
 }
 
 // initdbArgs returns the options after the defaults, which they override. The server's messages are in
@@ -48,13 +51,13 @@ func initdbArgs(options []string, major int) []string {
 }
 
 func (i *Instance) create(ctx context.Context, seed Seed) error {
-	r := &replacement{Swaps: []swap{i.dataSwap(false)}}
+	r := &datadir.Replacement{Swaps: []datadir.Swap{i.data.DataSwap(false)}}
 	args := initdbArgs(seed.Options, i.Binaries().Major())
-	if dir := i.walDir(); dir != "" && hasEntry(i.cfg.Dir, walLink) { // a former place may contain WAL
-		r.Swaps = append(r.Swaps, i.placeSwap(dir, walLink, false))
+	if dir := i.data.WALPlace(); dir != "" && disk.HasEntry(i.cfg.Dir, datadir.WALLink) { // a former place may contain WAL
+		r.Swaps = append(r.Swaps, i.data.PlaceSwap(dir, datadir.WALLink, false))
 		args = append(args, "--waldir", r.Swaps[1].New)
 	}
-	if err := errors.Join(r.listOld(), i.prepareCopy(r, nil)); err != nil {
+	if err := errors.Join(r.ListOld(), i.data.PrepareCopy(r, nil)); err != nil {
 		return err
 	}
 	made := r.Swaps[0].New
@@ -63,7 +66,7 @@ func (i *Instance) create(ctx context.Context, seed Seed) error {
 	}
 	if len(seed.Statements) > 0 {
 		input := strings.NewReader(strings.Join(seed.Statements, "\n") + "\n")
-		_, err := i.runTool(ctx, "", i.Binaries().Program("postgres"), input, "--single", "-D", made, "-c", "exit_on_error=on", "postgres")
+		_, err := i.tools.runTool(ctx, "", i.Binaries().Program("postgres"), input, "--single", "-D", made, "-c", "exit_on_error=on", "postgres")
 		if err != nil {
 			return err
 		}
@@ -71,15 +74,12 @@ func (i *Instance) create(ctx context.Context, seed Seed) error {
 	write := func(name, text string) error {
 		return i.user.Replace(filepath.Join(made, name), strings.NewReader(text), 0o600, true)
 	}
-	i.mu.Lock()
-	settings := i.settingsTitle() + confText(i.settings)
-	i.mu.Unlock()
-	err := errors.Join(write(settingsFile, settings), os.Chmod(r.Swaps[0].Dir, 0o700))
+	err := errors.Join(write(datadir.SettingsFile, i.conf.FirstSettings()), os.Chmod(r.Swaps[0].Dir, 0o700))
 	for name, text := range seed.Files {
 		err = errors.Join(err, write(name, text))
 	}
-	if err := errors.Join(err, syncDir(made)); err != nil {
+	if err := errors.Join(err, disk.SyncDir(made)); err != nil {
 		return err
 	}
-	return i.replace(r)
+	return i.data.Replace(r)
 }

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
 
@@ -50,16 +52,13 @@ func (i *Instance) cleanUp(sockets string) error {
 	return errors.Join(err, postmaster.EndStragglers(i.cfg.Dir), removeSocketLocks(i.cfg.Dir), i.replaceLockPIDs(lock, sockets))
 }
 
-// socketPrefix is the prefix of the names of a server's Unix socket and of its lock file.
-const socketPrefix = ".s.PGSQL."
-
 // removeSocketLocks removes lock files of sockets from the data directory of a stopped server. A
 // rewind or a copy brings the lock files of the source, or creates empty ones. PostgreSQL refuses
 // to start while there are any.
 func removeSocketLocks(dir string) error {
-	locks, err := filepath.Glob(filepath.Join(dir, socketPrefix+"*.lock"))
+	locks, err := filepath.Glob(filepath.Join(dir, datadir.SocketPrefix+"*.lock"))
 	for _, lock := range locks {
-		err = errors.Join(err, ignoreGone(os.Remove(lock)))
+		err = errors.Join(err, disk.IgnoreGone(os.Remove(lock)))
 	}
 	return err
 }
@@ -82,7 +81,7 @@ func (i *Instance) replaceLockPIDs(last postmaster.LockFile, sockets string) err
 		}
 		entries, _ := os.ReadDir(dir) // PostgreSQL reports a directory that it cannot use
 		for _, e := range entries {
-			if strings.HasPrefix(e.Name(), socketPrefix) && strings.HasSuffix(e.Name(), ".lock") {
+			if strings.HasPrefix(e.Name(), datadir.SocketPrefix) && strings.HasSuffix(e.Name(), ".lock") {
 				err = errors.Join(err, i.replaceLockPID(filepath.Join(dir, e.Name()), ours))
 			}
 		}
@@ -97,7 +96,8 @@ func (i *Instance) replaceLockPID(path string, ours func(postmaster.LockFile) bo
 		return nil //nolint:nilerr // missing, or the file of another user's server
 	}
 	lock, err := postmaster.ParseLockFile(content)
-	if err != nil || lock.PID < 0 || !ours(lock) || syscall.Kill(lock.PID, 0) != nil {
+	ofOurPostmaster := err == nil && lock.PID >= 0 && ours(lock)
+	if !ofOurPostmaster || syscall.Kill(lock.PID, 0) != nil {
 		return nil //nolint:nilerr // PostgreSQL ignores the file, or reports it
 	}
 	_, rest, _ := bytes.Cut(content, []byte("\n"))

@@ -6,19 +6,22 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/dsn"
-
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/companion/pgwal"
+	"github.com/heliosdb/helios/internal/dsn"
 )
 
 // Superuser is the role that Init creates and that an Instance connects as, unless Config
@@ -46,7 +49,7 @@ type Config struct {
 	// directory. It is created when needed; "": Dir + ".pgctl".
 	State string
 	// Original is a file outside the data directory that notes the configuration of an adopted
-	// server; see [Instance.KeepOriginal]. Its directory must exist. "": there is no such file.
+	// server; see [pgconf.Files.KeepOriginal]. Its directory must exist. "": there is no such file.
 	Original string
 	// Spare is an existing directory for Log and State if their defaults are unsuitable: the parent of
 	// Dir is not writable, or, for State, Dir is a mount point. "": there is none.
@@ -61,20 +64,27 @@ const stateSuffix = ".pgctl"
 type Instance struct {
 	cfg      Config
 	user     account.User
-	programs programs
-	clones   cloneSwitch
+	programs *programs
+
+	data   *datadir.Dir
+	conf   *pgconf.Files
+	pgWAL  *pgwal.Dir
+	reader walReader
+	tools  *toolRunner
+	trials *Trials
+
+	// These parts change the files of the stopped server while control is locked.
+	cloner   *cloner
+	rewinder *rewinder
+	restorer *restorer
+	upgrader *upgrader
 
 	beforeStart func(context.Context) // see Instance.BeforeStart; nil for none
 
 	control sync.RWMutex // locked to start or stop the server or replace its files; read-locked to copy them
 
-	mu       sync.Mutex
-	settings map[string]string   // guarded by mu
-	server   *postmaster.Process // guarded by mu; nil before the first start
-	args     []string            // guarded by mu; last command line of a detached server; nil until it is read
-	loaded   bool                // guarded by mu; true after the settings file was read or written
-	required map[string]string   // guarded by mu; settings of the primary; a replica must not have lower values
-	ownFile  fs.FileInfo         // guarded by mu; the settings file that this Instance has read or written last; nil for none
+	mu     sync.Mutex          // locked before the lock of conf
+	server *postmaster.Process // guarded by mu; nil before the first start
 }
 
 // New returns an Instance. It does not access the server. For a detached server it fails if there are
@@ -100,14 +110,13 @@ func New(cfg Config) (*Instance, error) {
 	}
 	cfg.Dir = filepath.Clean(cfg.Dir)
 	cfg.Name = cmp.Or(cfg.Name, filepath.Base(cfg.Dir))
-	cfg.Log = cmp.Or(cfg.Log, cfg.besideOrSpare(".log", isWritable(filepath.Dir(cfg.Dir))))
-	cfg.State = cmp.Or(cfg.State, cfg.besideOrSpare(stateSuffix, hasRoomBeside(cfg.Dir)))
+	cfg.Log = cmp.Or(cfg.Log, cfg.besideOrSpare(".log", disk.IsWritable(filepath.Dir(cfg.Dir))))
+	cfg.State = cmp.Or(cfg.State, cfg.besideOrSpare(stateSuffix, datadir.HasRoomBeside(cfg.Dir)))
 	cfg.Superuser = cmp.Or(cfg.Superuser, Superuser)
 	if !cfg.Detached {
 		cfg.SocketDir = cmp.Or(cfg.SocketDir, filepath.Dir(cfg.Dir))
 	}
-	i := &Instance{cfg: cfg, user: user, programs: programs{given: cfg.Binaries}, settings: cfg.baseSettings()}
-	maps.Copy(i.settings, cfg.Settings)
+	i := assemble(cfg, user)
 	if cfg.Detached {
 		if err := i.checkPrograms(); err != nil {
 			return nil, i.failed(err)
@@ -120,7 +129,7 @@ func New(cfg Config) (*Instance, error) {
 // that is already in use stays.
 func (c Config) besideOrSpare(suffix string, beside bool) string {
 	usual, spare := c.Dir+suffix, filepath.Join(c.Spare, "postgres"+suffix)
-	if c.Spare == "" || exists(usual) || (beside && !exists(spare)) {
+	if c.Spare == "" || disk.Exists(usual) || (beside && !disk.Exists(spare)) {
 		return usual
 	}
 	return spare
@@ -233,7 +242,7 @@ func (i *Instance) initdb(ctx context.Context, dir string, more ...string) error
 		file := dir + ".password"
 		if i.cfg.Detached { // the parent of dir may be the data directory, which must stay empty
 			file = filepath.Join(i.cfg.State, "password")
-			if err := i.makeState(); err != nil {
+			if err := i.data.MakeState(); err != nil {
 				return err
 			}
 		}
@@ -243,7 +252,7 @@ func (i *Instance) initdb(ctx context.Context, dir string, more ...string) error
 		defer os.Remove(file) //nolint:errcheck // a file that remains is readable for its owner only
 		args = append(args, "--auth-host", "scram-sha-256", "--pwfile", file)
 	}
-	_, err := i.tool(ctx, "", "initdb", args...)
+	_, err := i.tools.tool(ctx, "", "initdb", args...)
 	return err
 }
 
@@ -259,7 +268,7 @@ func (i *Instance) Remove() error {
 	if logErr := os.Remove(i.cfg.Log); !errors.Is(logErr, fs.ErrNotExist) {
 		err = errors.Join(err, logErr)
 	}
-	return i.failed(errors.Join(err, os.RemoveAll(i.cfg.Dir)))
+	return i.failed(errors.Join(err, i.data.Delete()))
 }
 
 var errRunning = errors.New("is running")
@@ -270,4 +279,10 @@ func (i *Instance) failed(err error) error {
 		return nil
 	}
 	return fmt.Errorf("pgctl: %s: %w", i.cfg.Name, err)
+}
+
+// ConnectsByTCP reports whether [Instance.Connect] uses TCP, because the server has no Unix socket.
+func (i *Instance) ConnectsByTCP() bool {
+	host, _ := i.endpoint()
+	return host != "" && !strings.HasPrefix(host, "/") && !strings.HasPrefix(host, "@")
 }

@@ -362,3 +362,8 @@ func TestAFailedStartQuotesTheEndOfALongLog(t *testing.T) {
 		t.Errorf("logTail = %q, want the last twelve lines", got)
 	}
 }
+
+// writeData writes a file in the data directory.
+func writeData(i *Instance, name, text string) error {
+	return i.user.WriteFile(filepath.Join(i.Dir(), name), text)
+}

@@ -15,11 +15,10 @@ import (
 func TestFilesAreNotWrittenThroughLinks(t *testing.T) {
 	owner, err := account.Server()
 	ok(t, err)
-	i := &Instance{user: owner}
 	source := must.TempFile(t, "source", "new")
 	for name, write := range map[string]func(path string) error{
-		"writeFile":   func(path string) error { return owner.WriteFile(path, "new") },
-		"installFile": func(path string) error { return i.installFile(source, path) },
+		"writeFile": func(path string) error { return owner.WriteFile(path, "new") },
+		"install":   func(path string) error { return owner.Install(source, path) },
 		"rewrite": func(path string) error {
 			return errors.Join(os.Remove(path), os.WriteFile(path, []byte("old"), 0o600), owner.Rewrite(path, "new"))
 		},

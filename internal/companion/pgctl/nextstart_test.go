@@ -6,12 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 func TestNextStartListsWhatARestartChanges(t *testing.T) {
 	ctx, i := initialised(t, newDetached(t, "n1"))
-	i.args = []string{"-c", "max_files_per_process=500"}
-	auto := filepath.Join(i.Dir(), autoConf)
+	i.conf.SetCommandLine([]string{"-c", "max_files_per_process=500"})
+	auto := filepath.Join(i.Dir(), pgconf.AutoConf)
 	const first = "max_connections = 30\ntrack_commit_timestamp = on\n"
 	ok(t, i.user.Rewrite(auto, first))
 	ok(t, i.Start(ctx))
@@ -36,7 +38,7 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 		if got := fmt.Sprint(next.Pending, next.Limits["max_connections"]); err != nil || (tt.want != "" && got != tt.want) {
 			t.Errorf("%s: NextStart = %s, %v; want %s", tt.name, got, err, tt.want)
 		}
-		if err := i.CheckStart(ctx); (err == nil) != (tt.refusal == "") || (err != nil && !strings.Contains(err.Error(), tt.refusal)) {
+		if err := i.trials.CheckStart(ctx); (err == nil) != (tt.refusal == "") || (err != nil && !strings.Contains(err.Error(), tt.refusal)) {
 			t.Errorf("%s: CheckStart = %v, want %q", tt.name, err, tt.refusal)
 		}
 	}
@@ -55,7 +57,7 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 		if next, err := i.NextStart(ctx, conn); err != nil || fmt.Sprint(next.Pending) != "[server_version]" {
 			t.Errorf("programs of %d: NextStart = %v, %v; want server_version", major, next.Pending, err)
 		}
-		if err := i.CheckStart(ctx); (err == nil) != (refusal == "") || (err != nil && !strings.Contains(err.Error(), refusal)) {
+		if err := i.trials.CheckStart(ctx); (err == nil) != (refusal == "") || (err != nil && !strings.Contains(err.Error(), refusal)) {
 			t.Errorf("programs of %d: CheckStart = %v, want %q", major, err, refusal)
 		}
 	}
@@ -64,7 +66,7 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 
 func TestHeldLimitsBelongToOneStart(t *testing.T) {
 	ctx, i := initialised(t, newDetached(t, "n1"))
-	auto := filepath.Join(i.Dir(), autoConf)
+	auto := filepath.Join(i.Dir(), pgconf.AutoConf)
 	ok(t, i.user.Rewrite(auto, "max_connections = 40\n"))
 	ok(t, i.Start(ctx))
 	run(ctx, t, i, "ALTER SYSTEM SET max_connections = 20")
@@ -76,7 +78,9 @@ func TestHeldLimitsBelongToOneStart(t *testing.T) {
 	}
 	second := adopted(ctx, t, i)
 	ok(t, second.Stop(ctx, Fast))
-	if saved, err := savedCommandLine(i.Dir()); err != nil || strings.Contains(fmt.Sprint(saved, second.args), "max_connections") {
-		t.Errorf("command lines for the next start: %q, %q, %v; want none with the limit", saved, second.args, err)
+	for name, one := range map[string]*Instance{"adopted": second, "saved": detachedFrom(t, i.cfg)} {
+		if args, err := one.conf.Args(); err != nil || strings.Contains(fmt.Sprint(args), "max_connections") {
+			t.Errorf("%s command line for the next start: %q, %v; want none with the limit", name, args, err)
+		}
 	}
 }

@@ -6,26 +6,27 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 func TestOverridesAreFoundAndRemoved(t *testing.T) {
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
-	i.args = []string{"-c", "max_connections=33", "--synchronous-standby-names=someone"}
+	i.conf.SetCommandLine([]string{"-c", "max_connections=33", "--synchronous-standby-names=someone"})
 	ok(t, i.Start(ctx))
 	run(ctx, t, i, "ALTER SYSTEM SET work_mem = '6MB'")
 	run(ctx, t, i, "ALTER SYSTEM SET maintenance_work_mem = '7MB'")
 	run(ctx, t, i, "ALTER SYSTEM SET primary_conninfo = 'host=it''s'")
-	want := []Override{
-		{"primary_conninfo", "host=it's", autoConf},
-		{"synchronous_standby_names", "someone", commandLineName},
-		{"work_mem", "6MB", autoConf},
+	want := []pgconf.Override{
+		{"primary_conninfo", "host=it's", pgconf.AutoConf},
+		{"synchronous_standby_names", "someone", pgconf.CommandLineName},
+		{"work_mem", "6MB", pgconf.AutoConf},
 	}
-	if got, err := i.Overridden(); err != nil || !slices.Equal(got, want) {
+	if got, err := i.conf.Overridden(); err != nil || !slices.Equal(got, want) {
 		t.Errorf("Overridden = %v, %v; want %v", got, err, want)
 	}
-	removed := []Override{want[0], want[2]}
+	removed := []pgconf.Override{want[0], want[2]}
 	if got, err := i.ClearOverrides(ctx); err != nil || !slices.Equal(got, removed) {
 		t.Errorf("ClearOverrides of a running server = %v, %v; want %v", got, err, removed)
 	}
@@ -62,7 +63,7 @@ func TestConfigurationOutsideTheDataDirectoryIsUsed(t *testing.T) {
 		{"-D", i.Dir(), "-c", "config_file=" + conf},
 		{"-D", etc},
 	} {
-		i.args = args
+		i.conf.SetCommandLine(args)
 		ok(t, i.Start(ctx))
 		second := adopted(ctx, t, i)
 		ok(t, second.Configure(map[string]string{"work_mem": "5MB"}))
@@ -78,21 +79,6 @@ func TestConfigurationOutsideTheDataDirectoryIsUsed(t *testing.T) {
 	}
 	if info, err := os.Stat(conf); err != nil || info.Mode().Perm() != 0o644 {
 		t.Errorf("mode of postgresql.conf = %v, %v; want it as it was", info.Mode(), err)
-	}
-}
-
-func TestParseArgs(t *testing.T) {
-	got := parseArgs([]string{"-D", "/data", "-p5433", "-c", "config_file=/etc/x", "--wal-level=logical", "-F", "-k", "/run", "-i"})
-	if got.dir != "/data" || got.configFile() != "/etc/x" {
-		t.Errorf("parseArgs = %+v", got)
-	}
-	for name, want := range map[string]string{"port": "5433", "wal_level": "logical", "fsync": "off", "unix_socket_directories": "/run"} {
-		if got.set[name] != want {
-			t.Errorf("%s = %q, want %q", name, got.set[name], want)
-		}
-	}
-	if want := []string{"-p5433", "-c", "config_file=/etc/x", "--wal-level=logical", "-F", "-k", "/run", "-i"}; !slices.Equal(got.rest, want) {
-		t.Errorf("rest = %q, want %q", got.rest, want)
 	}
 }
 
@@ -121,7 +107,7 @@ func TestPasswordsInOverridesAreNotShown(t *testing.T) {
 		`password=se\ cret host=a`:           "password=… host=a",
 		"ANY 1 (s1, s2)":                     "ANY 1 (s1, s2)",
 	} {
-		if got := (Override{Value: value}).Shown(); got != want {
+		if got := (pgconf.Override{Value: value}).Shown(); got != want {
 			t.Errorf("Shown of %q = %q, want %q", value, got, want)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 // A Change is a setting that would get another value; see [Instance.Preview].
@@ -20,19 +22,9 @@ type Change struct {
 // Preview returns what Configure and ClearOverrides would change with these settings. It changes
 // neither the server nor the Instance.
 func (i *Instance) Preview(ctx context.Context, settings map[string]string) ([]Change, error) {
-	i.mu.Lock()
-	err := i.loadSettingsLocked()
-	saved := i.settings
-	i.settings = maps.Clone(saved)
-	maps.Copy(i.settings, settings)
-	then, _, raiseErr := i.raisedLocked()
-	now, elsewhereErr := i.elsewhereLocked()
-	i.settings = saved
-	i.mu.Unlock()
-	for _, err := range []error{err, raiseErr, elsewhereErr} {
-		if err != nil {
-			return nil, i.failed(err)
-		}
+	now, then, err := i.conf.Planned(settings)
+	if err != nil {
+		return nil, i.failed(err)
 	}
 	restart := map[string]bool{}
 	if i.Running() {
@@ -46,12 +38,12 @@ func (i *Instance) Preview(ctx context.Context, settings map[string]string) ([]C
 			found = append(found, Change{Name: name, Now: now[name], Then: then[name], Restart: restart[name]})
 		}
 	}
-	removed, err := i.Overridden()
+	removed, err := i.conf.Overridden()
 	if err != nil {
 		return nil, err
 	}
 	for _, o := range removed {
-		if _, changes := then[o.Name]; !changes && o.By == autoConf {
+		if _, changes := then[o.Name]; !changes && o.By == pgconf.AutoConf {
 			found = append(found, Change{Name: o.Name, Now: o.Shown(), Then: managed[o.Name]})
 		}
 	}

@@ -31,17 +31,17 @@ func (i *Instance) Promote(ctx context.Context) error {
 	return err
 }
 
-// TakeOver is like Promote and returns details. It sends the request over parked, an open
-// connection of a superuser, and leaves it open. If parked is nil, TakeOver opens a connection
+// TakeOver is like Promote and returns details. It sends the request over the parameter open, a
+// connection of a superuser, and does not close it. If that is nil, TakeOver opens a connection
 // itself. It does not wait for a checkpoint.
-func (i *Instance) TakeOver(ctx context.Context, parked *pgx.Conn) (Promotion, error) {
+func (i *Instance) TakeOver(ctx context.Context, open *pgx.Conn) (Promotion, error) {
 	begin := time.Now()
 	var p Promotion
-	conn, err := i.requestPromotion(ctx, parked, &p)
+	conn, err := i.requestPromotion(ctx, open, &p)
 	if err != nil {
 		return p, err
 	}
-	if conn != parked {
+	if conn != open {
 		defer conn.Close(ctx) //nolint:errcheck // the server may be stopping
 	}
 	p.Requested = time.Since(begin)
@@ -58,9 +58,9 @@ func (i *Instance) TakeOver(ctx context.Context, parked *pgx.Conn) (Promotion, e
 
 // requestPromotion requests the promotion over SQL. If that fails, for example because no
 // connection is free, it uses pg_ctl. It returns a connection for further queries.
-func (i *Instance) requestPromotion(ctx context.Context, parked *pgx.Conn, p *Promotion) (*pgx.Conn, error) {
-	if parked != nil && askPromotion(ctx, parked, p) == nil {
-		return parked, nil
+func (i *Instance) requestPromotion(ctx context.Context, open *pgx.Conn, p *Promotion) (*pgx.Conn, error) {
+	if open != nil && askPromotion(ctx, open, p) == nil {
+		return open, nil
 	}
 	conn, err := i.ConnectSafely(ctx)
 	if err == nil {

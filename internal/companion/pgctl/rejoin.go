@@ -5,11 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -39,35 +38,23 @@ func (i *Instance) localData(ctx context.Context) (LocalData, error) {
 	if err := i.awaitIdle(ctx); err != nil {
 		return LocalData{}, err
 	}
-	if err := i.finishClone(); err != nil {
+	if err := i.data.FinishClone(); err != nil {
 		return LocalData{}, err
 	}
-	if names, err := contents(i.cfg.Dir); err != nil || len(names) == 0 {
+	if names, err := datadir.Contents(i.cfg.Dir); err != nil || len(names) == 0 {
 		return LocalData{Empty: err == nil}, err
 	}
 	c, err := i.ControlData(ctx)
 	if err != nil {
 		return LocalData{}, err
 	}
-	d := LocalData{SystemID: c.SystemID, CleanShutdown: c.State.Clean(), CanRewind: c.CanRewind(), Broken: i.isBroken()}
-	d.Position, err = i.walEnd(ctx, c)
+	d := LocalData{SystemID: c.SystemID, CleanShutdown: c.State.Clean(), CanRewind: c.CanRewind(), Broken: i.data.IsBroken()}
+	d.Position, err = i.reader.walEnd(ctx, c)
 	if err != nil {
 		return d, err
 	}
-	d.History, err = i.readHistory(d.Position.Timeline)
+	d.History, err = i.reader.readHistory(d.Position.Timeline)
 	return d, err
-}
-
-// readHistory reads the history of a timeline from the server's own files.
-func (i *Instance) readHistory(t wal.Timeline) (wal.History, error) {
-	file, err := os.ReadFile(filepath.Join(i.cfg.Dir, "pg_wal", t.HistoryFile()))
-	if err != nil {
-		if gone(err) {
-			return nil, nil
-		}
-		return nil, err
-	}
-	return wal.ParseHistory(t, file)
 }
 
 // Fork returns the position at which the WAL of d separates from the WAL of the timeline target,
@@ -191,7 +178,7 @@ type Rejoined struct {
 	// ByCommand means that RejoinOptions.Command has made the clone.
 	ByCommand bool
 
-	undoable *replacement // the clone, while the old files wait for the start of the server; otherwise nil
+	undoable *datadir.Replacement // the clone, while the old files wait for the start of the server; otherwise nil
 }
 
 // Errors of Rejoin that are not from the tools.
@@ -235,14 +222,14 @@ func (i *Instance) Rejoin(ctx context.Context, opt RejoinOptions) (Rejoined, err
 	i.control.Lock()
 	defer i.control.Unlock()
 	if err != nil && ctx.Err() == nil && !i.Running() {
-		done.Kept, err = "", errors.Join(err, i.failed(errors.Join(i.undo(done.undoable), i.setBroken(done.Was.Broken))))
+		done.Kept, err = "", errors.Join(err, i.failed(errors.Join(i.data.Undo(done.undoable), i.data.SetBroken(done.Was.Broken))))
 	}
-	return done, errors.Join(err, i.failed(i.dropPartialCopy()))
+	return done, errors.Join(err, i.failed(i.data.DropPartialCopy()))
 }
 
 // startReplica starts a server whose files are ready as a replica.
 func (i *Instance) startReplica(ctx context.Context, opt RejoinOptions) error {
-	if err := i.SetStandby(opt.Primary); err != nil {
+	if err := i.conf.SetStandby(opt.Primary); err != nil {
 		return err
 	}
 	if err := i.aimAtTarget(ctx, opt); err != nil {
@@ -266,7 +253,7 @@ func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoin
 	if err := i.awaitIdle(ctx); err != nil {
 		return Rejoined{}, err
 	}
-	if err := i.restoreConfigFiles(); err != nil {
+	if err := i.conf.RestoreConfigFiles(); err != nil {
 		return Rejoined{}, err
 	}
 	was, unknown := i.localData(ctx)
@@ -274,7 +261,8 @@ func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoin
 	if ctx.Err() != nil {
 		return done, unknown
 	}
-	if was.SystemID != 0 && opt.SystemID != 0 && was.SystemID != opt.SystemID && !opt.ReplaceForeign {
+	ofOtherCluster := was.SystemID != 0 && opt.SystemID != 0 && was.SystemID != opt.SystemID
+	if ofOtherCluster && !opt.ReplaceForeign {
 		return done, foreign(was.SystemID, opt.SystemID)
 	}
 	// Without complete WAL it is unknown what has diverged.
@@ -283,7 +271,8 @@ func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoin
 	}
 	reasons := unknown
 	for _, done.Rung = range opt.methods(was, unknown == nil, done.Diverged) {
-		if done.Rung == Reclone && opt.From != Reclone && !was.Empty && opt.NoRewind != nil {
+		insteadOfRewind := done.Rung == Reclone && opt.From != Reclone && !was.Empty
+		if insteadOfRewind && opt.NoRewind != nil {
 			opt.NoRewind(cmp.Or(reasons, was.whyNoRewind()))
 		}
 		err := i.prepareFiles(ctx, opt, &done)
@@ -328,20 +317,20 @@ func (o RejoinOptions) methods(was LocalData, known, diverged bool) []Rung {
 // next method may be tried.
 func (i *Instance) prepareFiles(ctx context.Context, opt RejoinOptions, done *Rejoined) (err error) {
 	if done.Rung == Follow {
-		return i.moveForeignFiles(opt, done.Was)
+		return i.rewinder.moveForeignFiles(opt, done.Was)
 	}
-	source, err := querySource(ctx, opt, dataMajor(i.cfg.Dir) == 0)
+	source, err := querySource(ctx, opt, datadir.Major(i.cfg.Dir) == 0)
 	if err != nil {
 		return err
 	}
 	if done.Diverged && done.Archived == "" && !opt.ReplaceForeign {
-		done.Archived, err = i.archiveTail(ctx, opt, *done)
+		done.Archived, err = i.rewinder.archiveTail(ctx, opt, *done)
 		if err != nil {
 			return fmt.Errorf("the diverged WAL cannot be saved: %w", err)
 		}
 	}
 	if done.Rung == Rewind {
-		return i.rewindFiles(ctx, opt, source, done.Was)
+		return i.rewinder.rewindFiles(ctx, opt, source, done.Was)
 	}
-	return i.replaceByClone(ctx, opt, source, done)
+	return i.cloner.replaceByClone(ctx, opt, source, done)
 }

@@ -10,7 +10,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/wal"
+)
+
+// Names of what an interrupted clone leaves on disk, also that of an earlier release.
+const (
+	cloneSuffix   = ".clone"
+	oldSuffix     = ".old"
+	cloneDoneFile = "pgctl.clone"
 )
 
 // pair is a primary and its replica, both detached. The field old is the primary. The field now is
@@ -123,7 +131,7 @@ func testForeignFiles(t *testing.T, history bool) {
 	ok(t, p.old.Kill())
 	p.promote(ctx, t)
 	left := []string{filepath.Join(p.old.Dir(), "pg_wal", strings.Replace(segment, "00000001", "00000002", 1))}
-	ok(t, p.old.installFile(filepath.Join(p.old.Dir(), "pg_wal", segment), left[0]))
+	ok(t, p.old.user.Install(filepath.Join(p.old.Dir(), "pg_wal", segment), left[0]))
 	if history {
 		left = append(left, filepath.Join(p.old.Dir(), "pg_wal", wal.Timeline(2).HistoryFile()))
 		ok(t, p.old.user.WriteFile(left[1], fmt.Sprintf("1\t%s\tno recovery target specified\n", at)))
@@ -247,8 +255,8 @@ func TestServerThatCannotBeRewoundIsCloned(t *testing.T) {
 	if got := ask(ctx, t, p.old, "SHOW helios.mine"); got != "yes" {
 		t.Errorf("helios.mine = %q after the clone, want yes", got)
 	}
-	for _, name := range []string{p.old.Dir() + cloneSuffix, filepath.Join(p.old.Dir(), cloneMark)} {
-		if _, err := os.Stat(name); !gone(err) {
+	for _, name := range []string{p.old.Dir() + cloneSuffix, filepath.Join(p.old.Dir(), cloneDoneFile)} {
+		if _, err := os.Stat(name); !disk.Gone(err) {
 			t.Errorf("%s is left: %v", name, err)
 		}
 	}
@@ -280,11 +288,11 @@ func TestACloneKeepsTheLinkToTheDataDirectory(t *testing.T) {
 			place := filepath.Join(filepath.Dir(i.Dir()), "disk", "data")
 			ok(t, errors.Join(MakeDir(filepath.Dir(place)), MakeDir(place), MakeDir(place+cloneSuffix), os.Symlink("disk/data", i.Dir())))
 			ok(t, errors.Join(WriteFile(filepath.Join(place, "PG_VERSION"), "old"), WriteFile(filepath.Join(place+cloneSuffix, "PG_VERSION"), "new"),
-				WriteFile(filepath.Join(place+cloneSuffix, cloneMark), place+".kept")))
+				WriteFile(filepath.Join(place+cloneSuffix, cloneDoneFile), place+".kept")))
 			if missing {
 				ok(t, os.Rename(place, place+cloneSuffix+oldSuffix))
 			}
-			ok(t, i.finishClone())
+			ok(t, i.data.FinishClone())
 			target, err := os.Readlink(i.Dir())
 			ok(t, err)
 			for path, want := range map[string]string{i.Dir(): "new", place + ".kept": "old"} {
@@ -333,7 +341,7 @@ func TestServerDoesNotStartAfterAnInterruptedRewind(t *testing.T) {
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	p.diverge(ctx, t, crash)
-	ok(t, p.old.setBroken(true))
+	ok(t, p.old.data.SetBroken(true))
 	if err := p.old.Start(ctx); !errors.Is(err, ErrBroken) {
 		t.Errorf("Start = %v, want %v", err, ErrBroken)
 	}
@@ -361,10 +369,10 @@ func TestInterruptedReplacementByACloneIsCompleted(t *testing.T) {
 			i := newDetached(t, "n1")
 			dir := i.Dir()
 			ok(t, errors.Join(MakeDir(dir), MakeDir(dir+cloneSuffix), WriteFile(filepath.Join(dir, "PG_VERSION"), "old"),
-				WriteFile(filepath.Join(dir+cloneSuffix, "PG_VERSION"), "new"), WriteFile(filepath.Join(dir+cloneSuffix, cloneMark), dir+".kept")))
+				WriteFile(filepath.Join(dir+cloneSuffix, "PG_VERSION"), "new"), WriteFile(filepath.Join(dir+cloneSuffix, cloneDoneFile), dir+".kept")))
 			crashed(t, dir)
-			ok(t, i.finishClone())
-			ok(t, i.finishClone())
+			ok(t, i.data.FinishClone())
+			ok(t, i.data.FinishClone())
 			entries, err := os.ReadDir(filepath.Dir(dir))
 			ok(t, err)
 			var names []string

@@ -16,8 +16,34 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
+
+// A restorer makes a restored backup the primary of a new cluster.
+type restorer struct {
+	host restoreHost
+
+	log, socketDir, original string            // as in Config
+	base                     map[string]string // the result of Config.baseSettings
+
+	user     account.User
+	programs *programs
+	data     *datadir.Dir
+	conf     *pgconf.Files
+	tools    *toolRunner
+}
+
+// A restoreHost is what a restorer needs of its server.
+type restoreHost interface {
+	ControlData(ctx context.Context) (ControlData, error)
+	Running() bool
+	current() *postmaster.Process
+	cleanUp(sockets string) error
+}
 
 // A Renewal is what a restored backup gets in place of the identity of its source.
 type Renewal struct {
@@ -52,59 +78,59 @@ func (i *Instance) Renew(ctx context.Context, r Renewal) (Renewed, error) {
 	}
 	i.control.Lock()
 	defer i.control.Unlock()
-	done, err := i.renew(ctx, r)
+	done, err := i.restorer.renew(ctx, r)
 	return done, i.failed(err)
 }
 
-func (i *Instance) renew(ctx context.Context, r Renewal) (done Renewed, err error) {
-	mark := filepath.Join(i.cfg.Dir, renewalFile)
-	stage, _ := os.ReadFile(mark) // the file is missing at the first attempt
+func (rs *restorer) renew(ctx context.Context, r Renewal) (done Renewed, err error) {
+	record := filepath.Join(rs.data.Path(), renewalFile)
+	stage, _ := os.ReadFile(record) // the file is missing at the first attempt
 	// Since the last attempt, an operator may have started the server or restored it again.
-	if string(stage) != recovered || i.Running() || hasEntry(i.cfg.Dir, backupLabel) {
-		if err := i.writeDurably(renewalFile, ""); err != nil {
+	if string(stage) != recovered || rs.host.Running() || disk.HasEntry(rs.data.Path(), backupLabel) {
+		if err := rs.writeDurably(renewalFile, ""); err != nil {
 			return done, err
 		}
-		if done, err = i.completeData(ctx, r); err != nil {
+		if done, err = rs.completeData(ctx, r); err != nil {
 			return done, err
 		}
-		if err := i.writeDurably(renewalFile, recovered); err != nil {
+		if err := rs.writeDurably(renewalFile, recovered); err != nil {
 			return done, err
 		}
 	}
-	if err := i.renewSystemID(ctx); err != nil {
+	if err := rs.renewSystemID(ctx); err != nil {
 		return done, err
 	}
 	for name, edit := range r.Edits {
-		if err := i.editFile(filepath.Join(i.cfg.Dir, name), edit); err != nil {
+		if err := rs.user.Edit(filepath.Join(rs.data.Path(), name), edit); err != nil {
 			return done, err
 		}
 	}
 	// The server has no earlier configuration to which Withdraw could return it.
-	if err := errors.Join(ignoreGone(os.Remove(i.cfg.Original)), i.resetSettingsTo(r.Settings)); err != nil {
+	if err := errors.Join(disk.IgnoreGone(os.Remove(rs.original)), rs.conf.Reset(r.Settings)); err != nil {
 		return done, err
 	}
-	return done, errors.Join(ignoreGone(os.Remove(filepath.Join(i.cfg.Dir, usedLabel))), os.Remove(mark), syncDir(i.cfg.Dir))
+	return done, errors.Join(disk.IgnoreGone(os.Remove(filepath.Join(rs.data.Path(), usedLabel))), os.Remove(record), disk.SyncDir(rs.data.Path()))
 }
 
 // completeData recovers the backup and runs the statements. The server is then shut down cleanly.
-func (i *Instance) completeData(ctx context.Context, r Renewal) (done Renewed, err error) {
-	if p := i.current(); p != nil { // the recovery continues from its last restartpoint
+func (rs *restorer) completeData(ctx context.Context, r Renewal) (done Renewed, err error) {
+	if p := rs.host.current(); p != nil { // the recovery continues from its last restartpoint
 		if err := p.Stop(ctx, Fast.signal()); err != nil {
 			return done, err
 		}
 	}
 	// A standby would wait for more WAL for ever. The signal is renamed first, because it wins over the other.
-	if err := ignoreGone(os.Rename(filepath.Join(i.cfg.Dir, standbySignal), filepath.Join(i.cfg.Dir, recoverySignal))); err != nil {
+	if err := disk.IgnoreGone(os.Rename(filepath.Join(rs.data.Path(), standbySignal), filepath.Join(rs.data.Path(), recoverySignal))); err != nil {
 		return done, err
 	}
-	if err := errors.Join(i.dropSource(), emptyDir(filepath.Join(i.cfg.Dir, "pg_replslot"))); err != nil {
+	if err := errors.Join(rs.dropSource(), datadir.DropSlots(rs.data.Path())); err != nil {
 		return done, err
 	}
-	done.LastCommit, err = i.recoverBackup(ctx, r)
+	done.LastCommit, err = rs.recoverBackup(ctx, r)
 	if err != nil {
 		return done, err
 	}
-	if err := i.dropLines(recoverySettings); err != nil {
+	if err := rs.dropLines(recoverySettings); err != nil {
 		return done, err
 	}
 	// A subscription would take the changes that are meant for the source from the publisher's slot. ALTER
@@ -112,11 +138,11 @@ func (i *Instance) completeData(ctx context.Context, r Renewal) (done Renewed, e
 	statements := append([]string{`DO $$ DECLARE names text; BEGIN ` +
 		`WITH s AS (UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname) SELECT string_agg(subname, ', ') INTO names FROM s; ` +
 		`IF names IS NOT NULL THEN RAISE WARNING 'disabled subscriptions: %', names; END IF; END $$`}, r.Statements...)
-	args := append([]string{"--single", "-D", i.cfg.Dir}, settingArgs(map[string]string{
+	args := append([]string{"--single", "-D", rs.data.Path()}, settingArgs(map[string]string{
 		"exit_on_error": "on", "search_path": "pg_catalog", "default_transaction_read_only": "off", "log_destination": "stderr",
 		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_error_statement": "panic", "log_min_messages": "warning",
 	})...)
-	said, err := i.runTool(ctx, "", i.Binaries().Program("postgres"), strings.NewReader(strings.Join(statements, "\n")+"\n"), append(args, "postgres")...)
+	said, err := rs.tools.runTool(ctx, "", rs.programs.ofData().Program("postgres"), strings.NewReader(strings.Join(statements, "\n")+"\n"), append(args, "postgres")...)
 	done.Subscriptions = lastMatch(disabledLine, said)
 	return done, err
 }
@@ -142,40 +168,40 @@ func settingArgs(settings map[string]string) (args []string) {
 	return args
 }
 
-func (i *Instance) recoverySockets(r Renewal) string {
-	return cmp.Or(i.cfg.SocketDir, r.Settings["unix_socket_directories"])
+func (rs *restorer) recoverySockets(r Renewal) string {
+	return cmp.Or(rs.socketDir, r.Settings["unix_socket_directories"])
 }
 
 // recoveryCommand returns the server that recovers a backup. Single-user mode is not suitable: it makes no
 // restartpoints, so pg_wal would grow to the size of all WAL.
-func (i *Instance) recoveryCommand(r Renewal) *exec.Cmd {
-	settings := i.cfg.baseSettings()
+func (rs *restorer) recoveryCommand(r Renewal) *exec.Cmd {
+	settings := maps.Clone(rs.base)
 	maps.Copy(settings, map[string]string{
-		"listen_addresses": "", "unix_socket_directories": i.recoverySockets(r),
+		"listen_addresses": "", "unix_socket_directories": rs.recoverySockets(r),
 		"recovery_target_action": "promote",
 		// Without hot standby the server needs none of the limits of its source (CheckRequiredParameterValues in
 		// xlogrecovery.c), and is ready only after the recovery. No subscription or scheduler may start then.
 		"hot_standby": "off", "max_worker_processes": "0", "autovacuum": "off",
 		"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C", "log_min_messages": "warning",
 	})
-	if readBackupConfig(i.cfg.Dir).values()["restore_command"] == "" {
+	if readBackupConfig(rs.data.Path()).Values()["restore_command"] == "" {
 		settings["restore_command"] = "exit 1" // an archive recovery needs one, and then reads pg_wal
 	}
-	cmd := exec.Command(i.Binaries().Program("postgres"), append([]string{"-D", i.cfg.Dir}, settingArgs(settings)...)...) //nolint:noctx // it is stopped in order
-	i.user.Prepare(cmd)
+	cmd := exec.Command(rs.programs.ofData().Program("postgres"), append([]string{"-D", rs.data.Path()}, settingArgs(settings)...)...) //nolint:noctx // it is stopped in order
+	rs.user.Prepare(cmd)
 	return cmd
 }
 
 // recoverBackup runs the server until its recovery has ended, and stops it. The server ends with this
 // process. The result is the time of the last transaction, if the log has it.
-func (i *Instance) recoverBackup(ctx context.Context, r Renewal) (lastCommit string, err error) {
-	if i.cfg.SocketDir != "" {
-		err = i.user.Mkdir(i.cfg.SocketDir)
+func (rs *restorer) recoverBackup(ctx context.Context, r Renewal) (lastCommit string, err error) {
+	if rs.socketDir != "" {
+		err = rs.user.Mkdir(rs.socketDir)
 	}
-	if err := errors.Join(err, i.cleanUp(i.recoverySockets(r))); err != nil {
+	if err := errors.Join(err, rs.host.cleanUp(rs.recoverySockets(r))); err != nil {
 		return "", err
 	}
-	log, err := os.OpenFile(i.cfg.Log, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
+	log, err := os.OpenFile(rs.log, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	if err != nil {
 		return "", err
 	}
@@ -184,13 +210,13 @@ func (i *Instance) recoverBackup(ctx context.Context, r Renewal) (lastCommit str
 	if err != nil {
 		return "", err
 	}
-	cmd := i.recoveryCommand(r)
+	cmd := rs.recoveryCommand(r)
 	cmd.Stdout, cmd.Stderr = log, log
 	p, err := postmaster.Start(cmd, Immediate.signal())
 	if err != nil {
 		return "", err
 	}
-	err = i.awaitRecovery(ctx, p, func() {
+	err = rs.awaitRecovery(ctx, p, func() {
 		if r.Progress != nil {
 			r.Progress(lastLines(endOfLog(log, from), 1))
 		}
@@ -203,17 +229,17 @@ func (i *Instance) recoverBackup(ctx context.Context, r Renewal) (lastCommit str
 	}
 	text := endOfLog(log, from)
 	if errors.Is(err, postmaster.ErrStopped) {
-		err = i.explainRecovery(text)
+		err = rs.explainRecovery(text)
 	}
 	// Later starts must not take their command line from this one.
-	return lastMatch(lastCommitLine, text), errors.Join(err, ignoreGone(os.Remove(filepath.Join(i.cfg.Dir, "postmaster.opts"))))
+	return lastMatch(lastCommitLine, text), errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(rs.data.Path(), "postmaster.opts"))))
 }
 
 // progressInterval is the time between two calls of Renewal.Progress.
 const progressInterval = 10 * time.Second
 
 // awaitRecovery waits until p is ready. The error is [postmaster.ErrStopped] if p ends first.
-func (i *Instance) awaitRecovery(ctx context.Context, p *postmaster.Process, progress func()) error {
+func (rs *restorer) awaitRecovery(ctx context.Context, p *postmaster.Process, progress func()) error {
 	look, report := time.NewTicker(20*time.Millisecond), time.NewTicker(progressInterval)
 	defer look.Stop()
 	defer report.Stop()
@@ -226,7 +252,9 @@ func (i *Instance) awaitRecovery(ctx context.Context, p *postmaster.Process, pro
 		case <-report.C:
 			progress()
 		case <-look.C:
-			if lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir); ok && err == nil && lock.PID == p.PID() && lock.Status == "ready" {
+			lock, ok, err := postmaster.ReadLockFile(rs.data.Path())
+			writtenByP := ok && err == nil && lock.PID == p.PID()
+			if writtenByP && lock.Status == "ready" {
 				return nil
 			}
 		}
@@ -250,8 +278,8 @@ func lastLines(text string, n int) string {
 
 // explainRecovery returns the error for a recovery that has failed with this log. The messages are those
 // of xlogrecovery.c, and of xlog.c before PostgreSQL 15.
-func (i *Instance) explainRecovery(log string) error {
-	target, what := readBackupConfig(i.cfg.Dir).target(), "the recovery of the backup has failed; correct the cause, and start again"
+func (rs *restorer) explainRecovery(log string) error {
+	target, what := readBackupConfig(rs.data.Path()).target(), "the recovery of the backup has failed; correct the cause, and start again"
 	switch {
 	case strings.Contains(log, "recovery ended before configured recovery target was reached"):
 		what = fmt.Sprintf("the recovery has not reached %s: the WAL ends before it, with its last commit at %s; "+
@@ -260,37 +288,10 @@ func (i *Instance) explainRecovery(log string) error {
 	case strings.Contains(log, "requested recovery stop point is before consistent recovery point"):
 		what = fmt.Sprintf("%s is before the end of the backup, or before WAL that was replayed already; restore an earlier backup", target)
 	}
-	return fmt.Errorf("%s; %s ends with:\n%s", what, i.cfg.Log, lastLines(log, 12))
-}
-
-// resetSettingsTo forgets all that was read from the data directory, and writes these settings.
-func (i *Instance) resetSettingsTo(settings map[string]string) error {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.settings, i.required, i.args, i.loaded = i.cfg.baseSettings(), nil, nil, true
-	maps.Copy(i.settings, i.cfg.Settings)
-	maps.Copy(i.settings, settings)
-	return errors.Join(i.writeSettingsLocked(), syncFiles(i.cfg.Dir, settingsFile, gateFile, "postgresql.conf"))
-}
-
-// syncFiles flushes files of a directory to disk.
-func syncFiles(dir string, names ...string) (err error) {
-	for _, name := range names {
-		err = errors.Join(err, syncDir(filepath.Join(dir, name)))
-	}
-	return err
+	return fmt.Errorf("%s; %s ends with:\n%s", what, rs.log, lastLines(log, 12))
 }
 
 // writeDurably writes a file in the data directory, and flushes it.
-func (i *Instance) writeDurably(name, text string) error {
-	return errors.Join(i.user.Replace(filepath.Join(i.cfg.Dir, name), strings.NewReader(text), 0o600, true), syncDir(i.cfg.Dir))
-}
-
-// emptyDir removes the content of a directory.
-func emptyDir(dir string) error {
-	names, err := entries(dir)
-	for _, name := range names {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
-	}
-	return err
+func (rs *restorer) writeDurably(name, text string) error {
+	return errors.Join(rs.user.Replace(filepath.Join(rs.data.Path(), name), strings.NewReader(text), 0o600, true), disk.SyncDir(rs.data.Path()))
 }

@@ -9,6 +9,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 // An archivedSource is a running server with an archive, and a backup from before its rows 2 and 3. The
@@ -27,7 +31,7 @@ func newArchivedSource(ctx context.Context, t *testing.T) archivedSource {
 	initialise(ctx, t, s.Instance)
 	addConf(t, s.Instance, "archive_mode = on\narchive_command = 'cp %p "+s.archive+"/%f'\nrecovery_end_command = 'rm "+s.archive+"/*'\nwork_mem = 7MB\n")
 	ok(t, s.Configure(map[string]string{"cluster_name": "live"}))
-	_, err := s.WriteShared(map[string]string{"max_prepared_transactions": "2", "archive_timeout": "1h"})
+	_, err := s.conf.WriteShared(map[string]string{"max_prepared_transactions": "2", "archive_timeout": "1h"})
 	ok(t, err)
 	ok(t, s.Start(ctx))
 	run(ctx, t, s.Instance, "CREATE TABLE t(x int); INSERT INTO t VALUES (1)")
@@ -48,9 +52,9 @@ func (s archivedSource) restore(ctx context.Context, t *testing.T, signal, conf 
 	i := newDetached(t, "restored")
 	_, err := i.user.Output(ctx, "cp", "-a", s.backup.Dir(), i.Dir())
 	ok(t, err)
-	ok(t, i.writeData(autoConf, "restore_command = 'cp "+s.archive+"/%f %p'\nprimary_conninfo = 'host="+s.archive+" password=secret'\n"+conf))
+	ok(t, writeData(i, pgconf.AutoConf, "restore_command = 'cp "+s.archive+"/%f %p'\nprimary_conninfo = 'host="+s.archive+" password=secret'\n"+conf))
 	if signal != "" {
-		ok(t, i.writeData(signal, ""))
+		ok(t, writeData(i, signal, ""))
 	}
 	if !IsBackup(i.Dir()) {
 		t.Fatal("IsBackup = false for a restored backup")
@@ -63,7 +67,7 @@ func (s archivedSource) wantRenewed(ctx context.Context, t *testing.T, i *Instan
 	t.Helper()
 	_, err := i.Renew(ctx, Renewal{})
 	ok(t, err)
-	if IsBackup(i.Dir()) || hasEntry(i.Dir(), SharedFile) {
+	if IsBackup(i.Dir()) || disk.HasEntry(i.Dir(), pgconf.SharedFile) {
 		t.Error("after Renew, the directory is a backup or has the parameters of its source")
 	}
 	ok(t, i.Start(ctx))
@@ -84,7 +88,7 @@ func (s archivedSource) wantRenewed(ctx context.Context, t *testing.T, i *Instan
 			t.Errorf("%s = %q, want %q", sql, got, want)
 		}
 	}
-	if names, err := entries(s.archive); err != nil || len(names) == 0 || strings.Contains(strings.Join(names, " "), "history") {
+	if names, err := datadir.Entries(s.archive); err != nil || len(names) == 0 || strings.Contains(strings.Join(names, " "), "history") {
 		t.Errorf("the archive of the source contains %v, %v; want it unchanged", names, err)
 	}
 	ok(t, i.Stop(ctx, Immediate))
@@ -111,7 +115,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 		i := newDetached(t, "snapshot")
 		ok(t, s.Freeze())
 		_, err := i.user.Output(ctx, "cp", "-a", s.Dir(), i.Dir())
-		ok(t, errors.Join(err, s.Thaw(), i.writeData(recoverySignal, "")))
+		ok(t, errors.Join(err, s.Thaw(), writeData(i, recoverySignal, "")))
 		s.wantRenewed(ctx, t, i, "1 2 3")
 	})
 	t.Run("paused at its target", func(t *testing.T) {
@@ -123,7 +127,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 	t.Run("a standby that has paused at its target", func(t *testing.T) {
 		i := s.restore(ctx, t, standbySignal, toTwo+"max_prepared_transactions = 2\nprimary_conninfo = ''\n")
 		ok(t, i.Start(ctx))
-		ok(t, os.Remove(filepath.Join(i.Dir(), gateFile))) // Start has written it, unlike pg_ctl
+		ok(t, os.Remove(filepath.Join(i.Dir(), datadir.GateFile))) // Start has written it, unlike pg_ctl
 		await(ctx, t, i, "SELECT pg_is_wal_replay_paused()::text", "true")
 		if !IsBackup(i.Dir()) || CheckJoinable(i.Dir(), "state") == nil {
 			t.Error("the server may join a cluster as a replica")
@@ -147,7 +151,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 		first, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go func() {
-			for !exists(waits) && first.Err() == nil {
+			for !disk.Exists(waits) && first.Err() == nil {
 				_, _ = i.user.Output(first, "sleep", "0.01")
 			}
 			cancel()
@@ -166,7 +170,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 		ok(t, s.user.WriteFile(outside, "archive_mode = on\n"))
 		for conf, want := range map[string]string{toTwo: "would ignore recovery_target_name", "include '" + outside + "'\n": "outside the backup"} {
 			i := s.restore(ctx, t, "", conf)
-			if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), want) || hasEntry(i.Dir(), renewalFile) {
+			if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), want) || disk.HasEntry(i.Dir(), renewalFile) {
 				t.Errorf("Renew with %q = %v, want a refusal with %q", conf, err, want)
 			}
 			if shown := i.Backup().Dropped["primary_conninfo"]; shown == "" || strings.Contains(shown, "secret") {
@@ -177,7 +181,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 	t.Run("recovered without a companion", func(t *testing.T) {
 		i := s.restore(ctx, t, "", "max_prepared_transactions = 2\narchive_mode = off\n")
 		ok(t, i.Start(ctx))
-		ok(t, os.Remove(filepath.Join(i.Dir(), gateFile))) // Start has written it, unlike pg_ctl
+		ok(t, os.Remove(filepath.Join(i.Dir(), datadir.GateFile))) // Start has written it, unlike pg_ctl
 		if _, err := i.Renew(ctx, Renewal{}); !IsBackup(i.Dir()) || err == nil || !strings.Contains(err.Error(), "stop it") || !i.Running() {
 			t.Errorf("Renew = %v, want the running server left alone", err)
 		}
@@ -211,12 +215,12 @@ func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
 		}
 		return i
 	}
-	err = errors.Join(WriteFile(filepath.Join(dir, versionFile), strconv.Itoa(open().Binaries().Major())+"\n"),
+	err = errors.Join(WriteFile(filepath.Join(dir, datadir.VersionFile), strconv.Itoa(open().Binaries().Major())+"\n"),
 		WriteFile(filepath.Join(dir, "postgresql.conf"), ""), WriteFile(filepath.Join(dir, backupLabel), ""))
 	ok(t, errors.Join(err, open().Configure(map[string]string{"listen_addresses": "*"})))
 	i := open()
-	ok(t, i.ReplaceOwnSettings(func() map[string]string { return map[string]string{"listen_addresses": "127.0.0.2"} }))
-	if settings, err := i.Settings(); err != nil || settings["listen_addresses"] != "127.0.0.2" {
+	ok(t, i.conf.ReplaceOwnSettings(func() map[string]string { return map[string]string{"listen_addresses": "127.0.0.2"} }))
+	if settings, err := i.conf.Settings(); err != nil || settings["listen_addresses"] != "127.0.0.2" {
 		t.Errorf("listen_addresses = %q, %v, want 127.0.0.2", settings["listen_addresses"], err)
 	}
 }
@@ -229,21 +233,21 @@ func TestAStandbyWithATargetIsNotJoinable(t *testing.T) {
 		refused bool
 	}{
 		"restored":                      {[]string{backupLabel}, "two", true},
-		"restored from a companion":     {[]string{backupLabel, settingsFile}, "two", true},
+		"restored from a companion":     {[]string{backupLabel, datadir.SettingsFile}, "two", true},
 		"started without a companion":   {[]string{usedLabel}, "two", true},
-		"started, from a companion":     {[]string{usedLabel, settingsFile}, "two", true},
-		"a snapshot with both signals":  {[]string{recoverySignal, settingsFile, gateFile}, "two", true},
+		"started, from a companion":     {[]string{usedLabel, datadir.SettingsFile}, "two", true},
+		"a snapshot with both signals":  {[]string{recoverySignal, datadir.SettingsFile, datadir.GateFile}, "two", true},
 		"restored without a target":     {[]string{backupLabel}, "", false},
 		"started without a target":      {[]string{usedLabel}, "", false},
-		"a clone with a copied setting": {[]string{backupLabel, settingsFile, gateFile}, "two", false},
-		"a member with an old setting":  {[]string{usedLabel, settingsFile, gateFile}, "two", false},
+		"a clone with a copied setting": {[]string{backupLabel, datadir.SettingsFile, datadir.GateFile}, "two", false},
+		"a member with an old setting":  {[]string{usedLabel, datadir.SettingsFile, datadir.GateFile}, "two", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			for _, file := range append(tt.files, versionFile, standbySignal) {
-				ok(t, os.WriteFile(filepath.Join(dir, file), []byte("# "+gateFile+"\n"), 0o600))
+			for _, file := range append(tt.files, datadir.VersionFile, standbySignal) {
+				ok(t, os.WriteFile(filepath.Join(dir, file), []byte("# "+datadir.GateFile+"\n"), 0o600))
 			}
-			ok(t, os.WriteFile(filepath.Join(dir, autoConf), []byte("recovery_target_name = '"+tt.target+"'\n"), 0o600))
+			ok(t, os.WriteFile(filepath.Join(dir, pgconf.AutoConf), []byte("recovery_target_name = '"+tt.target+"'\n"), 0o600))
 			if backup, err := IsBackup(dir), CheckJoinable(dir, "state"); (backup && err != nil) != tt.refused {
 				t.Errorf("IsBackup = %v, CheckJoinable = %v, want refused = %v", backup, err, tt.refused)
 			}

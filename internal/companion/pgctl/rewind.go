@@ -8,12 +8,31 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 	"github.com/heliosdb/helios/wal"
 )
+
+// A rewinder saves and undoes what a stopped server has beyond the fork from its primary.
+type rewinder struct {
+	host   rewindHost
+	user   account.User
+	data   *datadir.Dir
+	conf   *pgconf.Files
+	reader walReader
+	tools  *toolRunner
+}
+
+// A rewindHost is what a rewinder needs of its server.
+type rewindHost interface {
+	ControlData(ctx context.Context) (ControlData, error)
+	localData(ctx context.Context) (LocalData, error)
+}
 
 // source describes the server that the new replica will follow.
 type source struct {
@@ -80,15 +99,15 @@ func querySource(ctx context.Context, opt RejoinOptions, fresh bool) (source, er
 
 // rewindFiles removes the changes beyond the fork with pg_rewind. If only files in pg_wal contain
 // such changes, it moves these files away instead.
-func (i *Instance) rewindFiles(ctx context.Context, opt RejoinOptions, s source, was LocalData) error {
-	c, err := i.ControlData(ctx)
+func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source, was LocalData) error {
+	c, err := rw.host.ControlData(ctx)
 	if err != nil {
 		return err
 	}
 	// Ignore an error, which means that WAL is missing: pg_rewind may not need this WAL.
-	if replayed, err := i.withoutUnreplayed(ctx, c); err == nil {
+	if replayed, err := rw.reader.withoutUnreplayed(ctx, c); err == nil {
 		if _, diverged := replayed.Fork(opt.Target, opt.History); !diverged {
-			return i.moveForeignFiles(opt, replayed)
+			return rw.moveForeignFiles(opt, replayed)
 		}
 	}
 	if _, diverged := was.Fork(opt.Target, opt.History); diverged && c.Reached() == opt.Target {
@@ -98,50 +117,48 @@ func (i *Instance) rewindFiles(ctx context.Context, opt RejoinOptions, s source,
 		return fmt.Errorf("%w: its latest checkpoint is on timeline %s, not %s", ErrNoCheckpoint, s.checkpoint, opt.Target)
 	}
 	// pg_rewind removes every file that the source lacks (decide_file_action in filemap.c).
-	if kept := i.keptInside(); len(kept) > 0 {
+	if kept := rw.data.KeptInside(); len(kept) > 0 {
 		return fmt.Errorf("%w: pg_rewind would remove the old data in %s", errCannotRewind, kept[0])
 	}
 	// pg_rewind needs the files of a server that was shut down cleanly. It could perform recovery
 	// itself, but does not know where the configuration is.
-	if err := i.recoverSingleUser(ctx, c); err != nil {
+	if err := rw.recoverSingleUser(ctx, c); err != nil {
 		return err
 	}
-	if err := i.saveConfigFiles(); err != nil {
+	if err := rw.conf.SaveConfigFiles(); err != nil {
 		return err
 	}
-	if err := i.setBroken(true); err != nil {
+	if err := rw.data.SetBroken(true); err != nil {
 		return err
 	}
-	said, err := i.tool(ctx, opt.Password, "pg_rewind", "--target-pgdata", i.cfg.Dir,
+	said, err := rw.tools.tool(ctx, opt.Password, "pg_rewind", "--target-pgdata", rw.data.Path(),
 		"--source-server", opt.Source, "--no-ensure-shutdown", "--progress")
 	if err != nil {
 		// Before this message pg_rewind only reads.
 		if !strings.Contains(said, "need to copy") {
-			err = errors.Join(err, i.setBroken(false))
+			err = errors.Join(err, rw.data.SetBroken(false))
 		}
-		err = errors.Join(err, i.restoreConfigFiles())
+		err = errors.Join(err, rw.conf.RestoreConfigFiles())
 		if ctx.Err() != nil {
 			return err
 		}
 		return fmt.Errorf("%w: %w", errCannotRewind, err)
 	}
-	if err := i.restoreConfigFiles(); err != nil {
+	if err := rw.conf.RestoreConfigFiles(); err != nil {
 		return err
 	}
-	for _, dir := range i.keptInside() { // pg_rewind has copied them from the source
-		if err := os.RemoveAll(dir); err != nil {
-			return err
-		}
+	if err := rw.data.DropKeptInside(); err != nil { // pg_rewind has copied them from the source
+		return err
 	}
-	if err := i.checkRewound(ctx, opt); err != nil {
+	if err := rw.checkRewound(ctx, opt); err != nil {
 		return fmt.Errorf("%w: %w", errCannotRewind, err)
 	}
 	// The files in pg_wal are from the source, or still this server's own if pg_rewind found nothing
 	// to do.
-	if err := i.moveForeignFiles(opt, LocalData{Position: wal.Position{Timeline: opt.Target}}); err != nil {
+	if err := rw.moveForeignFiles(opt, LocalData{Position: wal.Position{Timeline: opt.Target}}); err != nil {
 		return err
 	}
-	return i.setBroken(false)
+	return rw.data.SetBroken(false)
 }
 
 // recoverSingleUser starts a crashed server in single-user mode, which performs recovery. pg_rewind
@@ -151,23 +168,21 @@ func (i *Instance) rewindFiles(ctx context.Context, opt RejoinOptions, s source,
 // Up to PostgreSQL 15, pg_rewind knows only the timeline of the last checkpoint. So
 // recoverSingleUser also recovers a replica that was shut down after it had changed to a newer
 // timeline.
-func (i *Instance) recoverSingleUser(ctx context.Context, c ControlData) error {
+func (rw *rewinder) recoverSingleUser(ctx context.Context, c ControlData) error {
 	if c.State.Clean() && c.Timeline == c.Reached() {
 		return nil
 	}
 	for _, signal := range []string{"standby.signal", "recovery.signal"} {
-		if err := os.Remove(filepath.Join(i.cfg.Dir, signal)); err != nil && !gone(err) {
+		if err := os.Remove(filepath.Join(rw.data.Path(), signal)); err != nil && !disk.Gone(err) {
 			return err
 		}
 	}
-	i.mu.Lock()
-	args, err := i.argsLocked()
-	i.mu.Unlock()
+	args, err := rw.conf.Args()
 	if err != nil {
 		return err
 	}
 	args = append(append([]string{"--single", "-F"}, args...), "template1")
-	if _, err := i.tool(ctx, "", "postgres", args...); err != nil {
+	if _, err := rw.tools.tool(ctx, "", "postgres", args...); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
@@ -179,11 +194,11 @@ func (i *Instance) recoverSingleUser(ctx context.Context, c ControlData) error {
 // checkRewound checks the result of pg_rewind. If pg_rewind has wrongly found nothing to do, there
 // is no backup_label, and the WAL still continues beyond the fork. checkRewound then returns an
 // error.
-func (i *Instance) checkRewound(ctx context.Context, opt RejoinOptions) error {
-	if _, err := os.Stat(filepath.Join(i.cfg.Dir, "backup_label")); !gone(err) {
+func (rw *rewinder) checkRewound(ctx context.Context, opt RejoinOptions) error {
+	if _, err := os.Stat(filepath.Join(rw.data.Path(), "backup_label")); !disk.Gone(err) {
 		return err
 	}
-	now, err := i.localData(ctx)
+	now, err := rw.host.localData(ctx)
 	if err != nil {
 		return err
 	}
@@ -192,51 +207,3 @@ func (i *Instance) checkRewound(ctx context.Context, opt RejoinOptions) error {
 	}
 	return nil
 }
-
-// brokenFile is a file in Config.State. It identifies the data directory that a rewind has begun to
-// change.
-const brokenFile = "rewinding"
-
-// setBroken records durably whether the data directory is in an inconsistent state. The
-// record applies to this directory, not to one that replaces it.
-func (i *Instance) setBroken(broken bool) error {
-	path := filepath.Join(i.cfg.State, brokenFile)
-	if !broken {
-		if err := os.Remove(path); err != nil && !gone(err) {
-			return err
-		}
-		return syncDir(i.cfg.State)
-	}
-	identity, err := identityOf(i.cfg.Dir)
-	if err != nil {
-		return err
-	}
-	if err := i.makeState(); err != nil {
-		return err
-	}
-	return errors.Join(i.user.WriteFile(path, identity), syncDir(i.cfg.State))
-}
-
-// isBroken reports whether setBroken has marked the present data directory.
-func (i *Instance) isBroken() bool {
-	of, err := os.ReadFile(filepath.Join(i.cfg.State, brokenFile))
-	if err != nil {
-		return false
-	}
-	identity, err := identityOf(i.cfg.Dir)
-	return err == nil && string(of) == identity
-}
-
-// identityOf returns an identifier of a directory. If another directory gets the same name, it has
-// another identifier.
-func identityOf(dir string) (string, error) {
-	info, err := os.Stat(dir)
-	if err != nil {
-		return "", err
-	}
-	st := info.Sys().(*syscall.Stat_t)
-	return fmt.Sprintf("%d:%d", st.Dev, st.Ino), nil
-}
-
-// makeState creates Config.State.
-func (i *Instance) makeState() error { return i.user.Mkdir(i.cfg.State) }

@@ -8,12 +8,15 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/wal"
-
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
 )
 
 // StopMode selects how a stopping server handles its sessions.
@@ -55,10 +58,10 @@ func (i *Instance) Start(ctx context.Context) error {
 	if err := i.awaitIdle(ctx); err != nil {
 		return i.failed(err)
 	}
-	if err := errors.Join(i.finishReplacement(), i.checkPrograms()); err != nil {
+	if err := errors.Join(i.data.FinishReplacement(), i.checkPrograms()); err != nil {
 		return i.failed(err)
 	}
-	if i.cfg.Detached && !hasEntry(i.cfg.Dir, versionFile) {
+	if i.cfg.Detached && !disk.HasEntry(i.cfg.Dir, datadir.VersionFile) {
 		return i.failed(fmt.Errorf("there is no server in %s", i.cfg.Dir))
 	}
 	if err := i.requirePrimarys(ctx); err != nil {
@@ -93,7 +96,8 @@ func (i *Instance) AwaitReady(ctx context.Context) error {
 // not run.
 func (i *Instance) Status() string {
 	lock, ok, err := postmaster.ReadLockFile(i.cfg.Dir)
-	if err != nil || !ok || lock.PID == 0 || lock.PID != i.PID() {
+	readable := err == nil && ok && lock.PID != 0
+	if !readable || lock.PID != i.PID() {
 		return ""
 	}
 	return lock.Status
@@ -117,27 +121,18 @@ func (i *Instance) launch() (from int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if i.isBroken() {
+	if i.data.IsBroken() {
 		return 0, ErrBroken
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err := i.writeSettingsLocked(); err != nil {
-		return 0, err
-	}
-	args, err := i.argsLocked()
-	if err != nil {
-		return 0, err
-	}
-	held, err := i.heldArgsLocked()
-	if err != nil {
-		return 0, err
-	}
-	cmd := exec.Command(i.Binaries().Program("postgres"), append(args, held...)...) //nolint:noctx // the server outlives the call
-	i.user.Prepare(cmd)
-	cmd.Stdout, cmd.Stderr = log, log
-	i.server, err = i.startServerLocked(cmd)
-	return from, err
+	return from, i.conf.Launch(func(args []string, sockets string) (err error) {
+		cmd := exec.Command(i.Binaries().Program("postgres"), args...) //nolint:noctx // the server outlives the call
+		i.user.Prepare(cmd)
+		cmd.Stdout, cmd.Stderr = log, log
+		i.server, err = i.startServer(cmd, sockets)
+		return err
+	})
 }
 
 // protectLog makes the server's log readable for its owner only, because the log contains
@@ -150,10 +145,10 @@ func (i *Instance) protectLog() {
 	}
 }
 
-// startServerLocked starts cmd, either detached or as a child that ends with this process.
-func (i *Instance) startServerLocked(cmd *exec.Cmd) (*postmaster.Process, error) {
+// startServer starts cmd, either detached or as a child that ends with this process.
+func (i *Instance) startServer(cmd *exec.Cmd, sockets string) (*postmaster.Process, error) {
 	if i.cfg.Detached {
-		if err := i.cleanUp(i.settings["unix_socket_directories"]); err != nil {
+		if err := i.cleanUp(sockets); err != nil {
 			return nil, err
 		}
 		return postmaster.StartDetached(cmd)
@@ -308,4 +303,51 @@ func (i *Instance) runningServer() (*postmaster.Process, error) {
 		return nil, i.failed(postmaster.ErrStopped)
 	}
 	return p, nil
+}
+
+// BeforeStart makes [Instance.Start] call f when the data is complete, also after a clone or a rewind.
+// f may change the configuration files, but must not start or stop the server. Call BeforeStart before
+// the Instance is used.
+func (i *Instance) BeforeStart(f func(context.Context)) { i.beforeStart = f }
+
+// poll calls the function done every 1.5 ms until it returns true or an error, or until the server
+// or ctx ends.
+func (i *Instance) poll(ctx context.Context, done func() (bool, error)) error {
+	return i.failed(wait.Until(ctx, pollInterval, func() (bool, error) {
+		if ok, err := done(); ok || err != nil {
+			return ok, err
+		}
+		select {
+		case <-i.Done():
+			return false, postmaster.ErrStopped
+		default:
+			return false, nil
+		}
+	}))
+}
+
+// pollInterval is the interval of poll. pg_ctl and pg_promote(wait => true) poll every
+// 100 ms.
+const pollInterval = 1500 * time.Microsecond
+
+// WakeArchiver makes the archiver with that process ID look for files at once. By itself it looks
+// once a minute, and when the server finishes a segment (pgarch_MainLoop in pgarch.c).
+func (i *Instance) WakeArchiver(pid int) error {
+	return i.signalChildren(syscall.SIGUSR1, func(child int) bool { return child == pid })
+}
+
+// EndHelpers asks the remaining processes of a server that has written its shutdown checkpoint to
+// end. The archiver finishes the file that it is archiving, and begins no other
+// (pgarch_ArchiverCopyLoop in pgarch.c).
+func (i *Instance) EndHelpers() error {
+	return i.signalChildren(syscall.SIGTERM, func(int) bool { return true })
+}
+
+// signalChildren sends a signal to the chosen children of the postmaster, if it runs.
+func (i *Instance) signalChildren(sig syscall.Signal, chosen func(pid int) bool) error {
+	p := i.current()
+	if p == nil || !p.Alive() {
+		return nil
+	}
+	return i.failed(p.SignalChildren(sig, chosen))
 }

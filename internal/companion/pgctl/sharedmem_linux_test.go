@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
 
@@ -47,7 +48,7 @@ func TestTheSharedMemoryOfAKilledServerIsFreed(t *testing.T) {
 		t.Error("the System V segment of the killed server remains")
 	}
 	for _, file := range files {
-		if _, err := os.Stat(file); !gone(err) {
+		if _, err := os.Stat(file); !disk.Gone(err) {
 			t.Errorf("%s of the killed server remains: %v", file, err)
 		}
 	}

@@ -10,9 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/heliosdb/helios/wal"
-
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/wal"
 )
 
 // senderPatience is how long a fast shutdown may take to write its checkpoint before StopWriting
@@ -46,7 +45,7 @@ func (i *Instance) StopWriting(ctx context.Context, walsenders []int) (wal.Posit
 	if !c.State.Clean() {
 		return wal.Position{}, i.failed(fmt.Errorf("%w: its state is %q", ErrNotClean, c.State))
 	}
-	end, err := i.walEnd(ctx, c)
+	end, err := i.reader.walEnd(ctx, c)
 	return end, i.failed(err)
 }
 

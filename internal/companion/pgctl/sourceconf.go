@@ -10,6 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 // A sourceConfig is the configuration of a source, if it is outside the source's data directory, as
@@ -21,7 +24,7 @@ type sourceConfig struct {
 
 // notCopied are settings that a new replica must not take from its source: they name a place or
 // belong to the companion.
-var notCopied = slices.Concat(placeSettings, companionSettings, gateSettings)
+var notCopied = slices.Concat(pgconf.PlaceSettings, pgconf.CompanionSettings, pgconf.GateSettings)
 
 // configInsideQuery asks whether postgresql.conf is in the data directory. Only some roles can see
 // its path. For other roles the query looks for the file in the data directory.
@@ -38,7 +41,7 @@ func querySourceConfig(ctx context.Context, conn *pgx.Conn) (*sourceConfig, erro
 	c := &sourceConfig{settings: map[string]string{}}
 	rows, err := conn.Query(ctx, `SELECT name, current_setting(name) FROM pg_settings
 		WHERE source IN ('configuration file', 'command line') AND context <> 'internal' AND name <> ALL($1)
-		  AND coalesce(sourcefile, '') NOT LIKE '%/' || $2`, notCopied, SharedFile)
+		  AND coalesce(sourcefile, '') NOT LIKE '%/' || $2`, notCopied, pgconf.SharedFile)
 	if err != nil {
 		return nil, err
 	}
@@ -68,11 +71,12 @@ func (c *sourceConfig) text() string {
 	missing := func(name string) bool {
 		value := c.settings[name]
 		isPath := strings.HasSuffix(name, "_file") || strings.HasSuffix(name, "_directory")
-		return isPath && filepath.IsAbs(value) && !exists(value)
+		return isPath && filepath.IsAbs(value) && !disk.Exists(value)
 	}
-	for line := range strings.Lines(confText(c.settings)) {
-		name, _ := parseSetting(line)
-		if missing(name) || (name == "ssl" && (missing("ssl_cert_file") || missing("ssl_key_file") || missing("ssl_ca_file"))) {
+	lacksTLSFile := missing("ssl_cert_file") || missing("ssl_key_file") || missing("ssl_ca_file")
+	for line := range strings.Lines(pgconf.Text(c.settings)) {
+		name, _ := pgconf.ParseSetting(line)
+		if missing(name) || (name == "ssl" && lacksTLSFile) {
 			b.WriteString("# not on this machine: ")
 		}
 		b.WriteString(line)

@@ -27,7 +27,7 @@ func TestSettingsOfEarlierReleasesAreRead(t *testing.T) {
 
 		ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
 		again := detachedFrom(t, Config{Binaries: i.cfg.Binaries, Name: i.cfg.Name, Dir: i.cfg.Dir, Log: i.cfg.Log, Detached: true})
-		settings, err := again.Settings()
+		settings, err := again.conf.Settings()
 		ok(t, err)
 		for name, want := range map[string]string{
 			"work_mem": "5MB", "synchronous_standby_names": "helios", "wal_sender_timeout": "30s", "wal_receiver_timeout": "10s",

@@ -15,8 +15,8 @@ import (
 // PostgreSQL and backup programs then all take it for another cluster. The steps are those of
 // pg_createsubscriber (modify_subscriber_sysid in pg_createsubscriber.c): pg_resetwal replaces the WAL,
 // which contains the identifier too. It loses nothing after a clean shutdown, and refuses any other state.
-func (i *Instance) renewSystemID(ctx context.Context) error {
-	c, err := i.ControlData(ctx)
+func (rs *restorer) renewSystemID(ctx context.Context) error {
+	c, err := rs.host.ControlData(ctx)
 	if err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func (i *Instance) renewSystemID(ctx context.Context) error {
 	}
 	id := uint64(time.Now().Unix())<<32 | uint64(rand.Uint32()) // initdb puts the time into the upper half too
 	var invalid error
-	err = i.editFile(filepath.Join(i.cfg.Dir, "global", "pg_control"), func(text string) string {
+	err = rs.user.Edit(filepath.Join(rs.data.Path(), "global", "pg_control"), func(text string) string {
 		control := []byte(text)
 		invalid = setSystemID(control, c.SystemID, id)
 		return string(control)
@@ -33,7 +33,7 @@ func (i *Instance) renewSystemID(ctx context.Context) error {
 	if err := errors.Join(err, invalid); err != nil {
 		return err
 	}
-	_, err = i.tool(ctx, "", "pg_resetwal", "--pgdata", i.cfg.Dir)
+	_, err = rs.tools.tool(ctx, "", "pg_resetwal", "--pgdata", rs.data.Path())
 	return err
 }
 

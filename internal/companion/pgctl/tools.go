@@ -11,11 +11,21 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgctl/account"
+	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/wait"
-
-	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
+
+// A toolRunner runs the programs that change the files of a server, one at a time.
+type toolRunner struct {
+	detached bool
+	user     account.User
+	programs *programs
+	data     *datadir.Dir
+}
 
 // toolLock is a file in Config.State that is locked while a tool changes the data
 // directory. The tool and its children inherit the lock, so it lasts as long as any of
@@ -32,17 +42,17 @@ const toolPatience = 10 * time.Second
 
 // tool runs a program that changes the server's files, and returns its standard error.
 // The program ends with this process.
-func (i *Instance) tool(ctx context.Context, password, program string, args ...string) (said string, err error) {
-	return i.runTool(ctx, password, i.Binaries().Program(program), nil, args...)
+func (t *toolRunner) tool(ctx context.Context, password, program string, args ...string) (said string, err error) {
+	return t.runTool(ctx, password, t.programs.ofData().Program(program), nil, args...)
 }
 
 // runTool is like tool, for the program at a path. Its standard input may be nil.
-func (i *Instance) runTool(ctx context.Context, password, path string, input io.Reader, args ...string) (said string, err error) {
-	lock, err := i.lockTools(ctx)
+func (t *toolRunner) runTool(ctx context.Context, password, path string, input io.Reader, args ...string) (said string, err error) {
+	lock, err := t.lockTools(ctx)
 	if err != nil {
 		return "", err
 	}
-	cmd := i.user.WithPassword(password).Command(ctx, path, args...)
+	cmd := t.user.WithPassword(password).Command(ctx, path, args...)
 	cmd.Stdin = input
 	if lock != nil {
 		defer lock.Close() //nolint:errcheck // nothing was written to it
@@ -58,20 +68,20 @@ func (i *Instance) runTool(ctx context.Context, password, path string, input io.
 
 // lockTools waits until no tool of an earlier process runs, and takes the lock. For a server that
 // is not detached it returns nil: such a server is managed by only one process.
-func (i *Instance) lockTools(ctx context.Context) (*os.File, error) {
-	if !i.cfg.Detached {
+func (t *toolRunner) lockTools(ctx context.Context) (*os.File, error) {
+	if !t.detached {
 		return nil, nil
 	}
-	if err := i.makeState(); err != nil {
+	if err := t.data.MakeState(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, toolPatience, fmt.Errorf("waited for %v", toolPatience))
 	defer cancel()
 	var lock *os.File
 	err := wait.Until(ctx, postmaster.PollInterval, func() (free bool, err error) {
-		lock, err = durable.Lock(filepath.Join(i.cfg.State, toolLock), ErrToolRuns)
+		lock, err = durable.Lock(filepath.Join(t.data.State(), toolLock), ErrToolRuns)
 		if errors.Is(err, ErrToolRuns) {
-			i.endOrphans()
+			t.endOrphans()
 			return false, nil
 		}
 		return true, err
@@ -86,8 +96,8 @@ func (i *Instance) lockTools(ctx context.Context) (*os.File, error) {
 // themselves: the child of pg_basebackup that receives WAL waits for an order of its parent
 // (reached_end_position in pg_basebackup.c). The files need no orderly end, because the next attempt
 // starts anew. endOrphans does nothing while the tool itself runs.
-func (i *Instance) endOrphans() {
-	text, err := os.ReadFile(filepath.Join(i.cfg.State, toolLock))
+func (t *toolRunner) endOrphans() {
+	text, err := os.ReadFile(filepath.Join(t.data.State(), toolLock))
 	if err != nil {
 		return
 	}
@@ -104,20 +114,32 @@ func (i *Instance) awaitIdle(ctx context.Context) error {
 	if i.Running() {
 		return errRunning
 	}
-	return i.awaitTools(ctx)
+	return i.tools.awaitTools(ctx)
 }
 
 // AwaitTools waits until no tool of an earlier process is changing the data directory. It does not
 // hold a lock after it returns.
-func (i *Instance) AwaitTools(ctx context.Context) error { return i.failed(i.awaitTools(ctx)) }
+func (i *Instance) AwaitTools(ctx context.Context) error { return i.failed(i.tools.awaitTools(ctx)) }
 
-func (i *Instance) awaitTools(ctx context.Context) error {
-	if _, err := os.Stat(filepath.Join(i.cfg.State, toolLock)); err != nil {
-		return ignoreGone(err) // no tool was ever run
+func (t *toolRunner) awaitTools(ctx context.Context) error {
+	if _, err := os.Stat(filepath.Join(t.data.State(), toolLock)); err != nil {
+		return disk.IgnoreGone(err) // no tool was ever run
 	}
-	lock, err := i.lockTools(ctx)
+	lock, err := t.lockTools(ctx)
 	if err != nil || lock == nil {
 		return err
 	}
 	return lock.Close()
+}
+
+// runPlain runs a program in a directory, and returns its standard output. Unlike a tool, it does not inherit
+// toolLock: a server that it leaves running would keep the next companion from starting.
+func (t *toolRunner) runPlain(ctx context.Context, dir string, input io.Reader, path string, args ...string) (string, error) {
+	cmd := t.user.Command(ctx, path, args...)
+	cmd.Stdin = input
+	if dir != "" {
+		cmd.Dir = dir
+	}
+	printed, _, err := postmaster.RunWithParent(ctx, cmd, func(int) {})
+	return printed, err
 }

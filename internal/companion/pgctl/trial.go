@@ -12,7 +12,32 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 )
+
+// Trials finds out whether a server would start with a configuration. It is safe for concurrent use.
+type Trials struct {
+	host     trialHost
+	spare    string // Config.Spare
+	user     account.User
+	programs *programs
+	data     *datadir.Dir
+	conf     *pgconf.Files
+}
+
+// A trialHost is what Trials needs of its server.
+type trialHost interface {
+	ConnectSafely(ctx context.Context) (*pgx.Conn, error)
+	Running() bool
+	Status() string
+	failed(err error) error
+}
 
 // A trial starts the postmaster in an empty directory that has only the server's version and
 // pg_control. The postmaster checks its configuration in the usual order (PostmasterMain in
@@ -44,16 +69,16 @@ func (e *RejectedError) Error() string { return e.Reason }
 
 // TryShared returns a [RejectedError] if the server would not start with these parameters in
 // [SharedFile]. It changes nothing, and the server may be running or stopped.
-func (i *Instance) TryShared(ctx context.Context, parameters map[string]string) error {
-	next, err := i.nextSettings(parameters)
+func (t *Trials) TryShared(ctx context.Context, parameters map[string]string) error {
+	next, err := t.conf.NextSettings(parameters)
 	if err != nil {
-		return i.failed(err)
+		return t.host.failed(err)
 	}
-	if err := cmp.Or(i.checkLogDirectory(next), i.checkSlots(ctx, next)); err != nil {
+	if err := cmp.Or(t.checkLogDirectory(next), t.checkSlots(ctx, next)); err != nil {
 		return err
 	}
 	args := []string{"unix_socket_directories="}
-	if i.Running() && !i.changesBuffers(parameters) { // the running server has the memory, and there may be no more
+	if t.host.Running() && !t.conf.ChangesBuffers(parameters) { // the running server has the memory, and there may be no more
 		args = append(args, "shared_buffers=16MB", "huge_pages=off")
 	}
 	// A value that another source overrides must be valid too, because that source may go away.
@@ -64,9 +89,9 @@ func (i *Instance) TryShared(ctx context.Context, parameters map[string]string) 
 		all = append(all, next)
 	}
 	for _, settings := range all {
-		out, err := i.trial(ctx, map[string]string{"postgresql.conf": confText(i.forTrial(settings))}, args)
+		out, err := t.trial(ctx, map[string]string{"postgresql.conf": pgconf.Text(t.conf.ForTrial(settings))}, args)
 		if err != nil {
-			return i.failed(err)
+			return t.host.failed(err)
 		}
 		if err := judgeTrial(out, parametersPassed, slices.Collect(maps.Keys(parameters))); err != nil {
 			return err
@@ -76,85 +101,28 @@ func (i *Instance) TryShared(ctx context.Context, parameters map[string]string) 
 }
 
 // TryHBA returns a [RejectedError] if the server would not load these lines of pg_hba.conf.
-func (i *Instance) TryHBA(ctx context.Context, rules []string) error {
+func (t *Trials) TryHBA(ctx context.Context, rules []string) error {
 	files := map[string]string{"postgresql.conf": "", "pg_hba.conf": strings.Join(rules, "\n") + "\n"}
-	out, err := i.trial(ctx, files, []string{"unix_socket_directories=.", "shared_buffers=1MB", "max_connections=20", "ssl=off"})
+	out, err := t.trial(ctx, files, []string{"unix_socket_directories=.", "shared_buffers=1MB", "max_connections=20", "ssl=off"})
 	if err != nil {
-		return i.failed(err)
+		return t.host.failed(err)
 	}
 	return judgeTrial(out, hbaPassed, nil)
 }
 
-// nextSettings returns the settings of the next start if SharedFile had the given parameters.
-func (i *Instance) nextSettings(parameters map[string]string) (map[string]string, error) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if err := i.loadSettingsLocked(); err != nil {
-		return nil, err
-	}
-	path, err := i.configFileLocked()
-	if err != nil {
-		return nil, err
-	}
-	above, err := i.aboveOursLocked()
-	if err != nil {
-		return nil, err
-	}
-	set := map[string]string{}
-	readConfFile(path, set, SharedFile)
-	maps.Copy(set, parameters)
-	for name, ours := range i.settings {
-		switch {
-		case slices.Contains(raisedSettings, name):
-			set[name] = larger(ours, set[name])
-		case name != keepSetting:
-			set[name] = ours
-		}
-	}
-	maps.Copy(set, above)
-	return set, nil
-}
-
-// forTrial returns settings that work in the directory of a trial.
-func (i *Instance) forTrial(settings map[string]string) map[string]string {
-	set := map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
-	maps.Copy(set, settings)
-	for name, value := range set {
-		switch {
-		case slices.Contains(placeSettings, name):
-			delete(set, name)
-		case strings.HasPrefix(name, "ssl_") && (strings.HasSuffix(name, "_file") || strings.HasSuffix(name, "_dir")) && value != "":
-			set[name] = i.inData(value)
-		}
-	}
-	// Without one of these libraries the server would start, but refuse every session.
-	if session := set["session_preload_libraries"]; session != "" {
-		set["shared_preload_libraries"] = strings.TrimPrefix(set["shared_preload_libraries"]+","+session, ",")
-	}
-	return set
-}
-
-// changesBuffers reports whether the parameters ask for other shared buffers than SharedFile does.
-func (i *Instance) changesBuffers(parameters map[string]string) bool {
-	now, own, err := i.Shared()
-	return err != nil || !own || slices.ContainsFunc([]string{"shared_buffers", "huge_pages", "huge_page_size"}, func(name string) bool {
-		return now[name] != parameters[name]
-	})
-}
-
 // checkLogDirectory does what the trial cannot: the logging collector must be able to create its
 // file (SysLogger_Start in syslogger.c).
-func (i *Instance) checkLogDirectory(settings map[string]string) error {
+func (t *Trials) checkLogDirectory(settings map[string]string) error {
 	on := strings.ToLower(settings["logging_collector"])
 	if on == "" || (on != "on" && !strings.ContainsAny(on[:1], "ty1")) { // parse_bool in bool.c
 		return nil
 	}
-	dir := i.inData(cmp.Or(settings["log_directory"], "log"))
+	dir := t.conf.InData(cmp.Or(settings["log_directory"], "log"))
 	info, err := os.Stat(dir)
-	if gone(err) {
+	if disk.Gone(err) {
 		info, err = os.Stat(filepath.Dir(dir))
 	}
-	if err != nil || !info.IsDir() || !i.user.MayWrite(info) {
+	if err != nil || !info.IsDir() || !t.user.MayWrite(info) {
 		return &RejectedError{"the logging collector cannot create files in log_directory"}
 	}
 	return nil
@@ -162,18 +130,18 @@ func (i *Instance) checkLogDirectory(settings map[string]string) error {
 
 // checkSlots does what the trial cannot: the settings must permit the replication slots of the
 // server (RestoreSlotFromDisk in slot.c).
-func (i *Instance) checkSlots(ctx context.Context, settings map[string]string) error {
-	slots, err := os.ReadDir(filepath.Join(i.cfg.Dir, "pg_replslot"))
+func (t *Trials) checkSlots(ctx context.Context, settings map[string]string) error {
+	slots, err := os.ReadDir(filepath.Join(t.data.Path(), "pg_replslot"))
 	if err != nil || len(slots) == 0 {
-		return i.failed(ignoreGone(err))
+		return t.host.failed(disk.IgnoreGone(err))
 	}
 	if most, err := strconv.Atoi(settings["max_replication_slots"]); err == nil && most < len(slots) {
 		return &RejectedError{fmt.Sprintf("the server has %d replication slots, more than max_replication_slots", len(slots))}
 	}
-	if strings.EqualFold(settings["wal_level"], "logical") || i.Status() != "ready" {
+	if strings.EqualFold(settings["wal_level"], "logical") || t.host.Status() != "ready" {
 		return nil
 	}
-	conn, err := i.ConnectSafely(ctx)
+	conn, err := t.host.ConnectSafely(ctx)
 	if err != nil {
 		return nil // the new parameters may be the remedy for a server that refuses sessions
 	}
@@ -184,27 +152,27 @@ func (i *Instance) checkSlots(ctx context.Context, settings map[string]string) e
 	if err == nil && names != "" {
 		return &RejectedError{"wal_level must be logical while these logical slots exist: " + names}
 	}
-	return i.failed(err)
+	return t.host.failed(err)
 }
 
 // trial runs a trial with the given files and settings, and returns its output.
-func (i *Instance) trial(ctx context.Context, files map[string]string, settings []string) (out string, err error) {
-	dir, err := os.MkdirTemp(i.cfg.Spare, "trial")
+func (t *Trials) trial(ctx context.Context, files map[string]string, settings []string) (out string, err error) {
+	dir, err := os.MkdirTemp(t.spare, "trial")
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	err = i.user.Own(dir)
+	defer func() { err = errors.Join(err, datadir.DropScratch(dir)) }()
+	err = t.user.Own(dir)
 	for _, sub := range []string{"global", "pg_notify", "pg_dynshmem", "pg_stat_tmp", "base", "pg_tblspc"} {
-		err = errors.Join(err, i.user.Mkdir(filepath.Join(dir, sub)))
+		err = errors.Join(err, t.user.Mkdir(filepath.Join(dir, sub)))
 	}
-	files[autoConf], files["pg_ident.conf"] = "", ""
-	for _, name := range []string{versionFile, "global/pg_control"} {
-		content, readErr := os.ReadFile(filepath.Join(i.cfg.Dir, name))
+	files[pgconf.AutoConf], files["pg_ident.conf"] = "", ""
+	for _, name := range []string{datadir.VersionFile, "global/pg_control"} {
+		content, readErr := os.ReadFile(filepath.Join(t.data.Path(), name))
 		files[name], err = string(content), errors.Join(err, readErr)
 	}
 	for name, text := range files {
-		err = errors.Join(err, i.user.Replace(filepath.Join(dir, name), strings.NewReader(text), 0o600, false))
+		err = errors.Join(err, t.user.Replace(filepath.Join(dir, name), strings.NewReader(text), 0o600, false))
 	}
 	if err != nil {
 		return "", err
@@ -213,7 +181,7 @@ func (i *Instance) trial(ctx context.Context, files map[string]string, settings 
 	for _, setting := range slices.Concat(trialSettings, settings) {
 		args = append(args, "-c", setting)
 	}
-	output, err := i.user.Command(ctx, i.Binaries().Program("postgres"), args...).CombinedOutput()
+	output, err := t.user.Command(ctx, t.programs.ofData().Program("postgres"), args...).CombinedOutput()
 	if ctx.Err() != nil || len(output) == 0 {
 		return "", fmt.Errorf("PostgreSQL has not finished the check: %w", cmp.Or(context.Cause(ctx), err))
 	}
@@ -253,4 +221,37 @@ func judgeTrial(out, passed string, names []string) error {
 		return nil
 	}
 	return &RejectedError{cmp.Or(strings.Join(reasons, "; "), "PostgreSQL has ended without a reason")}
+}
+
+// CheckStart returns an error if the server would not start with the programs and the configuration
+// files that are on disk. The server may be running. The program postgres itself checks them,
+// because pg_file_settings shows the same error for a wrong value as for one that waits for a restart.
+func (t *Trials) CheckStart(ctx context.Context) error {
+	b, err := inspect(t.programs.ofData().Dir)
+	if err != nil {
+		return fmt.Errorf("the programs in %s cannot be used: %w", b.Dir, err)
+	}
+	if major := t.data.Major(); b.Major() != major {
+		return fmt.Errorf("the programs in %s are those of PostgreSQL %d, and the data needs PostgreSQL %d", b.Dir, b.Major(), major)
+	}
+	if _, err := t.conf.Configured(ctx, "max_connections"); err != nil { // a trial would skip a line that is no setting
+		return err
+	}
+	shared, _, err := t.conf.Shared()
+	if err != nil {
+		return err
+	}
+	next, err := t.conf.NextSettings(shared)
+	if err != nil {
+		return t.host.failed(err)
+	}
+	if err := cmp.Or(t.checkLogDirectory(next), t.checkSlots(ctx, next)); err != nil {
+		return err
+	}
+	// The running server has the memory for its buffers, and there may be no more.
+	out, err := t.trial(ctx, map[string]string{"postgresql.conf": pgconf.Text(t.conf.ForTrial(next))}, []string{"unix_socket_directories=", "shared_buffers=16MB", "huge_pages=off"})
+	if err != nil {
+		return t.host.failed(err)
+	}
+	return judgeTrial(out, parametersPassed, nil)
 }

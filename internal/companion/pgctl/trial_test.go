@@ -16,11 +16,11 @@ func wantVerdict(t *testing.T, what string, err error, want string) {
 
 func TestATrialFindsWhatWouldPreventAStart(t *testing.T) {
 	ctx, i := initialised(t, newDetached(t, "n1"))
-	_, err := i.WriteShared(map[string]string{"wal_level": "logical", "max_connections": "50"})
+	_, err := i.conf.WriteShared(map[string]string{"wal_level": "logical", "max_connections": "50"})
 	ok(t, err)
 	addConf(t, i, "wal_level = replica\n") // the start moves the include lines behind it
 	ok(t, i.Start(ctx))
-	wantVerdict(t, "no parameters", i.TryShared(ctx, nil), "")
+	wantVerdict(t, "no parameters", i.trials.TryShared(ctx, nil), "")
 	run(ctx, t, i, "ALTER SYSTEM SET work_mem = '5MB'")
 	for given, want := range map[string]string{
 		"work_mem=8MB log_min_messages=panic":                       "",
@@ -39,12 +39,12 @@ func TestATrialFindsWhatWouldPreventAStart(t *testing.T) {
 			name, value, _ := strings.Cut(pair, "=")
 			parameters[name] = value
 		}
-		wantVerdict(t, given, i.TryShared(ctx, parameters), want)
+		wantVerdict(t, given, i.trials.TryShared(ctx, parameters), want)
 	}
 	run(ctx, t, i, "SELECT pg_create_logical_replication_slot('kept', 'pgoutput')")
-	wantVerdict(t, "a reset of wal_level", i.TryShared(ctx, nil), "kept")
+	wantVerdict(t, "a reset of wal_level", i.trials.TryShared(ctx, nil), "kept")
 	for rule, want := range map[string]string{"hostssl a b all cert": "", "host a b 10.0.0.0/99 md5": "invalid CIDR mask", "host a b all guess": "guess"} {
-		wantVerdict(t, rule, i.TryHBA(ctx, []string{rule}), want)
+		wantVerdict(t, rule, i.trials.TryHBA(ctx, []string{rule}), want)
 	}
 }
 
@@ -52,12 +52,12 @@ func TestSharedParametersStayText(t *testing.T) {
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	const value = `it's \n # '' = \`
 	for _, want := range []bool{true, false} {
-		if changed, err := i.WriteShared(map[string]string{"app.note": value}); changed != want || err != nil {
+		if changed, err := i.conf.WriteShared(map[string]string{"app.note": value}); changed != want || err != nil {
 			t.Errorf("WriteShared = %v, %v; want %v", changed, err, want)
 		}
 	}
 	ok(t, i.Start(ctx))
-	read, own, err := i.Shared()
+	read, own, err := i.conf.Shared()
 	if got := ask(ctx, t, i, "SHOW app.note"); got != value || read["app.note"] != value || !own || err != nil {
 		t.Errorf("the server has %s, and Shared = %q, %v, %v; want %s", got, read, own, err, value)
 	}

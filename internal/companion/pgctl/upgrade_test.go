@@ -9,6 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // withNewerVersion returns a server without data that also knows the programs of a newer major version.
@@ -62,10 +65,10 @@ func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
 	}
 	ok(t, errors.Join(i.Configure(map[string]string{"archive_mode": "on", "restore_command": "false"}), i.Reload(ctx)))
 	await(ctx, t, i, "SELECT count(*)::text FROM pg_settings WHERE pending_restart", "1")
-	if f, err := i.askRunning(ctx); err != nil || len(f.Archive) != 2 {
+	if f, err := i.upgrader.askRunning(ctx); err != nil || len(f.Archive) != 2 {
 		t.Errorf("uses of an archive: %q, %v; want restore_command, and the archiving that begins at the next start", f.Archive, err)
 	}
-	if exists(filepath.Join(i.cfg.State, "upgrade-check")) {
+	if disk.Exists(filepath.Join(i.cfg.State, "upgrade-check")) {
 		t.Error("a check has left its server")
 	}
 }
@@ -77,9 +80,9 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	ctx, older := t.Context(), i.Binaries()
 	log, space, conf := i.Dir()+"-wal", i.Dir()+"-ts", i.Dir()+"-postgresql.conf"
 	ok(t, errors.Join(MakeDir(i.Dir()), MakeDir(log), MakeDir(space)))
-	_, err := i.tool(ctx, "", "initdb", "-D", i.Dir(), "-U", Superuser, "--locale=C", "-E", "LATIN1", "--data-checksums", "--wal-segsize=2", "--waldir", log, "--no-sync")
+	_, err := i.tools.tool(ctx, "", "initdb", "-D", i.Dir(), "-U", Superuser, "--locale=C", "-E", "LATIN1", "--data-checksums", "--wal-segsize=2", "--waldir", log, "--no-sync")
 	ok(t, errors.Join(err, os.Rename(filepath.Join(i.Dir(), "postgresql.conf"), conf)))
-	ok(t, WriteFile(filepath.Join(i.Dir(), optsFile), fmt.Sprintf(`postgres "-D" "%s" "-c" "config_file=%s" "-c" "work_mem=5MB"`, i.Dir(), conf)))
+	ok(t, WriteFile(filepath.Join(i.Dir(), datadir.OptsFile), fmt.Sprintf(`postgres "-D" "%s" "-c" "config_file=%s" "-c" "work_mem=5MB"`, i.Dir(), conf)))
 	// restart starts the files with a new Instance, and expects a version and a number of rows.
 	restart := func(ctx context.Context, b Binaries, rows int) {
 		t.Helper()
@@ -87,15 +90,15 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 		ok(t, errors.Join(i.AbandonUpgrade(ctx), i.Start(ctx)))
 		got := ask(ctx, t, i, `SELECT string_agg(current_setting(name), ' ') || ' ' || (SELECT count(*) FROM t)
 			FROM unnest('{server_version_num,server_encoding,data_checksums,wal_segment_size,config_file,work_mem}'::text[]) name`)
-		if want := fmt.Sprintf("%d LATIN1 on 2MB %s 5MB %d", b.Version, conf, rows); got != want || linksOf(i.Dir())[walLink] != resolved(log) {
-			t.Fatalf("the server has %q and the links %v, want %q and %s", got, linksOf(i.Dir()), want, log)
+		if want := fmt.Sprintf("%d LATIN1 on 2MB %s 5MB %d", b.Version, conf, rows); got != want || datadir.LinksOf(i.Dir())[datadir.WALLink] != disk.Resolved(log) {
+			t.Fatalf("the server has %q and the links %v, want %q and %s", got, datadir.LinksOf(i.Dir()), want, log)
 		}
 	}
 	expectOnly := func(b Binaries) {
 		t.Helper()
-		names, err := entries(space)
+		names, err := datadir.Entries(space)
 		left, _ := filepath.Glob(i.Dir() + "*.*-*")
-		if err != nil || len(names) != 1 || !isVersionDir(names[0], b.Major()) || len(left) > 0 {
+		if err != nil || len(names) != 1 || !datadir.IsVersionDir(names[0], b.Major()) || len(left) > 0 {
 			t.Fatalf("the tablespace has %q, %v, and %q are left; want only files of version %d", names, err, left, b.Major())
 		}
 	}
@@ -105,7 +108,7 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	ok(t, errors.Join(i.Kill(), i.Upgrade(ctx, newer.Major())))
 	restart(ctx, newer, 1)
 	run(ctx, t, i, "INSERT INTO t VALUES (2)")
-	if len(i.keptInside()) == 0 {
+	if len(i.data.KeptInside()) == 0 {
 		t.Error("pg_rewind may run, and would change the former data in the tablespace")
 	}
 
@@ -116,13 +119,13 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	expectOnly(older)
 
 	ok(t, errors.Join(i.Stop(ctx, Fast), i.SetAside(ctx))) // as on a replica
-	if left, err := entries(log); i.Major() != 0 || len(left) > 0 || err != nil {
+	if left, err := datadir.Entries(log); i.Major() != 0 || len(left) > 0 || err != nil {
 		t.Fatalf("after SetAside, there is data of version %d, and the WAL %q, %v", i.Major(), left, err)
 	}
 	_, err = i.RestoreFormer(ctx, false)
 	ok(t, errors.Join(err, i.Upgrade(ctx, newer.Major())))
 	restart(ctx, newer, 1)
-	ok(t, i.DropFormer())
+	ok(t, i.data.DropFormer())
 	expectOnly(newer)
 }
 

@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // upgradeFacts are what an upgrade must know about a server, besides its pg_control.
@@ -51,9 +53,9 @@ var upgradeFactsSQL = strings.ReplaceAll(`SELECT encode(convert_to(json_build_ob
 var singleAnswer = regexp.MustCompile(`answer = "([0-9a-f]*)"`)
 
 // askSingle runs a query in single-user mode, and returns its column "answer" without the hexadecimal encoding.
-func (i *Instance) askSingle(ctx context.Context, b Binaries, query string, args ...string) ([]byte, error) {
+func (u *upgrader) askSingle(ctx context.Context, b Binaries, query string, args ...string) ([]byte, error) {
 	args = append(append([]string{"--single"}, args...), "-c", "exit_on_error=on", "-c", "search_path=pg_catalog,pg_temp", "postgres")
-	printed, err := i.runPlain(ctx, "", strings.NewReader(query+"\n"), b.Program("postgres"), args...)
+	printed, err := u.tools.runPlain(ctx, "", strings.NewReader(query+"\n"), b.Program("postgres"), args...)
 	if err != nil {
 		return nil, err
 	}
@@ -64,19 +66,13 @@ func (i *Instance) askSingle(ctx context.Context, b Binaries, query string, args
 	return hex.DecodeString(m[1])
 }
 
-func (i *Instance) startArgs() ([]string, error) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	return i.argsLocked()
-}
-
 // askStopped returns the facts of a stopped primary.
-func (i *Instance) askStopped(ctx context.Context) (f upgradeFacts, err error) {
-	args, err := i.startArgs()
+func (u *upgrader) askStopped(ctx context.Context) (f upgradeFacts, err error) {
+	args, err := u.conf.Args()
 	if err != nil {
 		return f, err
 	}
-	text, err := i.askSingle(ctx, i.Binaries(), upgradeFactsSQL, args...)
+	text, err := u.askSingle(ctx, u.programs.ofData(), upgradeFactsSQL, args...)
 	if err != nil {
 		return f, err
 	}
@@ -84,8 +80,8 @@ func (i *Instance) askStopped(ctx context.Context) (f upgradeFacts, err error) {
 }
 
 // askRunning returns the facts of a running server.
-func (i *Instance) askRunning(ctx context.Context) (f upgradeFacts, err error) {
-	conn, err := i.ConnectSafely(ctx)
+func (u *upgrader) askRunning(ctx context.Context) (f upgradeFacts, err error) {
+	conn, err := u.host.ConnectSafely(ctx)
 	if err != nil {
 		return f, err
 	}
@@ -139,37 +135,37 @@ const wrongRulesSQL = `SELECT encode(convert_to(coalesce(string_agg(line_number:
 // [Instance.Upgrade], a replica by a clone. It tries the new programs on an empty server in Config.State.
 // Only one call may run at a time.
 func (i *Instance) CheckUpgrade(ctx context.Context, major int) (UpgradeOutlook, error) {
-	o, err := i.checkUpgrade(ctx, major)
+	o, err := i.upgrader.checkUpgrade(ctx, major)
 	return o, i.failed(err)
 }
 
-func (i *Instance) checkUpgrade(ctx context.Context, major int) (o UpgradeOutlook, err error) {
-	o.Programs, err = i.checkFilesFor(ctx, major)
+func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutlook, err error) {
+	o.Programs, err = u.checkFilesFor(ctx, major)
 	if err != nil {
 		return o, err
 	}
-	facts, err := i.askRunning(ctx)
+	facts, err := u.askRunning(ctx)
 	if err != nil {
 		return o, err
 	}
-	primary := !hasEntry(i.cfg.Dir, "standby.signal")
+	primary := !disk.HasEntry(u.data.Path(), "standby.signal")
 	o.Archive = facts.Archive
 	if !primary {
 		facts.Slots = "" // copies of the primary's slots are removed some time after them
 	}
-	trial := filepath.Join(i.cfg.State, "upgrade-check")
+	trial := filepath.Join(u.data.State(), "upgrade-check")
 	remove := func() error {
-		return errors.Join(i.endServerIn(context.WithoutCancel(ctx), trial), os.RemoveAll(trial))
+		return errors.Join(u.endServerIn(context.WithoutCancel(ctx), trial), datadir.DropScratch(trial))
 	}
-	if err := errors.Join(facts.check(i.cfg.Superuser), i.makeState(), remove()); err != nil {
+	if err := errors.Join(facts.check(u.superuser), u.data.MakeState(), remove()); err != nil {
 		return o, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	if err := i.createLike(ctx, o.Programs, facts, []string{trial}); err != nil {
+	if err := u.createLike(ctx, o.Programs, facts, []string{trial}); err != nil {
 		return o, err
 	}
 	// This start also loads shared_preload_libraries.
-	switch wrong, err := i.askSingle(ctx, o.Programs, wrongRulesSQL, "-F", "-D", trial, "-c", "hba_file="+facts.HBA); {
+	switch wrong, err := u.askSingle(ctx, o.Programs, wrongRulesSQL, "-F", "-D", trial, "-c", "hba_file="+facts.HBA); {
 	case err != nil:
 		return o, fmt.Errorf("PostgreSQL %d does not start: %w", major, err)
 	case len(wrong) > 0:
@@ -177,64 +173,64 @@ func (i *Instance) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 	case !primary:
 		return o, nil
 	}
-	return o, i.runUpgrade(ctx, o.Programs, trial, "--check")
+	return o, u.runUpgrade(ctx, o.Programs, trial, "--check")
 }
 
 // checkFilesFor returns the programs of another major version, if the server's files allow an upgrade to it.
-func (i *Instance) checkFilesFor(ctx context.Context, major int) (Binaries, error) {
-	if now := i.Major(); now == 0 || major <= now {
+func (u *upgrader) checkFilesFor(ctx context.Context, major int) (Binaries, error) {
+	if now := u.data.Major(); now == 0 || major <= now {
 		return Binaries{}, fmt.Errorf("its data is of PostgreSQL %d, which cannot be upgraded to %d", now, major)
 	}
-	to, err := i.programs.of(major)
+	to, err := u.programs.of(major)
 	if err != nil {
 		return to, fmt.Errorf("the programs of PostgreSQL %d were not found; install them. If pg_bin or HELIOS_PG_BIN is set, "+
-			"list both versions in pg_bin, as in %s:DIRECTORY, and restart the companion", major, i.Binaries().Dir)
+			"list both versions in pg_bin, as in %s:DIRECTORY, and restart the companion", major, u.programs.ofData().Dir)
 	}
 	for _, name := range []string{"pg_upgrade", "pg_basebackup", "pg_rewind", "pg_controldata"} {
-		if !exists(to.Program(name)) {
+		if !disk.Exists(to.Program(name)) {
 			return to, fmt.Errorf("%s is missing; install all programs of PostgreSQL %d", to.Program(name), major)
 		}
 	}
-	if err := errors.Join(i.checkPlacesFor(to), i.wholeReplacement(true).listOld()); err != nil {
+	if err := errors.Join(u.checkPlacesFor(to), u.data.WholeReplacement(true).ListOld()); err != nil {
 		return to, err
 	}
-	args, err := i.startArgs()
+	args, err := u.conf.Args()
 	if err != nil {
 		return to, err
 	}
 	// With -C, the server only reads its configuration (PostmasterMain in postmaster.c).
-	if _, err := i.runPlain(ctx, "", nil, to.Program("postgres"), append([]string{"-C", "port"}, args...)...); err != nil {
+	if _, err := u.tools.runPlain(ctx, "", nil, to.Program("postgres"), append([]string{"-C", "port"}, args...)...); err != nil {
 		return to, fmt.Errorf("PostgreSQL %d does not accept the configuration; remove or correct these parameters: %w", major, err)
 	}
 	return to, nil
 }
 
 // checkPlacesFor returns an error unless the server's volumes can take a copy of it for another version.
-func (i *Instance) checkPlacesFor(to Binaries) error {
-	dir := i.realDir()
-	for _, path := range []string{i.cfg.Dir, dir, i.cfg.State, to.Dir, i.Binaries().Dir} {
+func (u *upgrader) checkPlacesFor(to Binaries) error {
+	dir := u.data.RealDir()
+	for _, path := range []string{u.data.Path(), dir, u.data.State(), to.Dir, u.programs.ofData().Dir} {
 		if strings.ContainsAny(path, "\"$`\\\n") { // start_postmaster in server.c of pg_upgrade
 			return fmt.Errorf("pg_upgrade would pass the path %q to a shell; use a path without quotes, backslashes and dollar signs", path)
 		}
 	}
-	if kept := i.Former(); kept != "" {
+	if kept := u.data.Former(); kept != "" {
 		return fmt.Errorf("%s has the data of an earlier upgrade; remove it", kept)
 	}
-	if left := versionDirs(dir, to.Major()); len(left) > 0 {
+	if left := datadir.VersionDirs(dir, to.Major()); len(left) > 0 {
 		return fmt.Errorf("%s is in the way of a tablespace; remove it, if an earlier upgrade has left it", left[0])
 	}
-	links := linksOf(dir)
-	tablespaces, err := entries(filepath.Join(dir, "pg_tblspc"))
+	links := datadir.LinksOf(dir)
+	tablespaces, err := datadir.Entries(filepath.Join(dir, "pg_tblspc"))
 	for _, name := range tablespaces {
-		if place := links["pg_tblspc/"+name]; place == "" || isBelow(place, dir) {
+		if place := links["pg_tblspc/"+name]; place == "" || disk.IsBelow(place, dir) {
 			return fmt.Errorf("the tablespace with the OID %s is inside the data directory; move it out", name)
 		}
 	}
-	needs := []need{{dir, emptyServer}, {cmp.Or(i.walDir(), dir), emptyServer}}
-	for _, part := range append(versionDirs(dir, i.Major()), dir+"/base", dir+"/pg_xact", dir+"/pg_multixact") {
-		needs = append(needs, need{part, treeSize(part)})
+	needs := []datadir.Need{{Dir: dir, Bytes: emptyServer}, {Dir: cmp.Or(u.data.WALPlace(), dir), Bytes: emptyServer}}
+	for _, part := range append(datadir.VersionDirs(dir, u.data.Major()), dir+"/base", dir+"/pg_xact", dir+"/pg_multixact") {
+		needs = append(needs, datadir.Need{Dir: part, Bytes: treeSize(part)})
 	}
-	return errors.Join(err, checkSpace(needs))
+	return errors.Join(err, datadir.CheckSpace(needs))
 }
 
 // emptyServer is the space for the catalogs of a new server, and again for its first WAL.
@@ -242,7 +238,7 @@ const emptyServer = 64 << 20
 
 // treeSize adds up the files below a directory. It skips those that a running server removes meanwhile.
 func treeSize(dir string) (size int64) {
-	_ = filepath.WalkDir(resolved(dir), func(_ string, e fs.DirEntry, err error) error {
+	_ = filepath.WalkDir(disk.Resolved(dir), func(_ string, e fs.DirEntry, err error) error {
 		if err == nil {
 			if info, err := e.Info(); err == nil {
 				size += info.Size()

@@ -11,9 +11,15 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/wal"
 )
+
+// A walReader reads pg_wal of a data directory or of a copy. It changes nothing.
+type walReader struct {
+	dir string // the data directory
+}
 
 // WALEnd returns the end of the WAL of a stopped server: the end of the last complete
 // record after the latest checkpoint. It ignores an incomplete record and everything
@@ -31,7 +37,7 @@ func (i *Instance) WALEnd(ctx context.Context) (wal.Position, error) {
 	if err != nil {
 		return wal.Position{}, err
 	}
-	end, err := i.walEnd(ctx, c)
+	end, err := i.reader.walEnd(ctx, c)
 	return end, i.failed(err)
 }
 
@@ -42,19 +48,19 @@ func (i *Instance) ReceivedWAL(ctx context.Context) (wal.Position, error) {
 	if err != nil {
 		return wal.Position{}, err
 	}
-	end, err := i.walEnd(ctx, c)
+	end, err := i.reader.walEnd(ctx, c)
 	return end, i.failed(err)
 }
 
 // openWAL returns the server's own pg_wal.
-func (i *Instance) openWAL(c ControlData) *walfile.Dir {
-	return walfile.OpenDir(filepath.Join(i.cfg.Dir, "pg_wal"), int64(c.SegmentSize), c.SystemID)
+func (w walReader) openWAL(c ControlData) *walfile.Dir {
+	return walfile.OpenDir(filepath.Join(w.dir, "pg_wal"), int64(c.SegmentSize), c.SystemID)
 }
 
-func (i *Instance) walEnd(ctx context.Context, c ControlData) (wal.Position, error) {
-	dir := i.openWAL(c)
+func (w walReader) walEnd(ctx context.Context, c ControlData) (wal.Position, error) {
+	dir := w.openWAL(c)
 	defer dir.Close() //nolint:errcheck // only read
-	timelines, err := i.timelinesAhead(c)
+	timelines, err := w.timelinesAhead(c)
 	if err != nil {
 		return wal.Position{}, err
 	}
@@ -83,8 +89,8 @@ func (i *Instance) walEnd(ctx context.Context, c ControlData) (wal.Position, err
 // that its data files have reached. It leaves out the WAL of newer timelines. A replica may have
 // received such WAL, but no data file contains changes from it: before a replica writes a change to
 // disk, it notes the position in pg_control as the minimum recovery point.
-func (i *Instance) withoutUnreplayed(ctx context.Context, c ControlData) (LocalData, error) {
-	dir := i.openWAL(c)
+func (w walReader) withoutUnreplayed(ctx context.Context, c ControlData) (LocalData, error) {
+	dir := w.openWAL(c)
 	defer dir.Close() //nolint:errcheck // only read
 	h, err := historyOf(dir, c.Reached())
 	if err != nil {
@@ -118,12 +124,12 @@ func (c ControlData) checkEnd(end wal.Position) error {
 // timelinesAhead returns the timelines on which the WAL may end, newest first. For a
 // replica these are the timeline that its data files have reached, and all newer ones with a
 // history file.
-func (i *Instance) timelinesAhead(c ControlData) ([]wal.Timeline, error) {
+func (w walReader) timelinesAhead(c ControlData) ([]wal.Timeline, error) {
 	found := []wal.Timeline{c.Reached()}
 	if !c.State.Replica() {
 		return found, nil
 	}
-	entries, err := os.ReadDir(filepath.Join(i.cfg.Dir, "pg_wal"))
+	entries, err := os.ReadDir(filepath.Join(w.dir, "pg_wal"))
 	if err != nil {
 		return nil, err
 	}
@@ -230,4 +236,16 @@ func writerOf(h wal.History, t wal.Timeline, at wal.LSN) wal.Timeline {
 		return max(1, h[0].Timeline-1)
 	}
 	return t
+}
+
+// readHistory reads the history of a timeline from the server's own files.
+func (w walReader) readHistory(t wal.Timeline) (wal.History, error) {
+	file, err := os.ReadFile(filepath.Join(w.dir, "pg_wal", t.HistoryFile()))
+	if err != nil {
+		if disk.Gone(err) {
+			return nil, nil
+		}
+		return nil, err
+	}
+	return wal.ParseHistory(t, file)
 }

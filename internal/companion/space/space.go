@@ -16,7 +16,9 @@ type Disk struct {
 
 // Full reports whether writes fail, or are about to.
 func (d Disk) Full() bool {
-	return d.ReadOnly || (d.Total > 0 && d.Free < 1<<20) || (d.AllInodes > 0 && d.FreeInodes == 0)
+	noBytes := d.Total > 0 && d.Free < 1<<20
+	noInodes := d.AllInodes > 0 && d.FreeInodes == 0
+	return d.ReadOnly || noBytes || noInodes
 }
 
 // shortage returns what the disk lacks; "" if it has room. A disk needs a twentieth of its size, and

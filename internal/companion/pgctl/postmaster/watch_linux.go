@@ -83,6 +83,9 @@ func watchByStart(pid int) (*Process, error) {
 	}
 	return watchByPolling(pid, func() bool {
 		now, ok, err := readProc(pid)
-		return err != nil || (ok && !now.Dead() && now.start == q.start)
+		if err != nil {
+			return true
+		}
+		return ok && !now.Dead() && now.start == q.start
 	}), nil
 }

@@ -1,0 +1,151 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/heliosdb/helios/internal/companion/disk"
+)
+
+// Delete deletes the data directory, but not the WAL and the tablespaces to which its links lead.
+func (d *Dir) Delete() error { return os.RemoveAll(d.path) }
+
+// Discard is like Delete for a directory that may be a mount point or a link. It leaves lost+found.
+func (d *Dir) Discard() error {
+	all, err := os.ReadDir(d.path)
+	for _, e := range all {
+		if e.Name() != LostFound {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(d.path, e.Name())))
+		}
+	}
+	syscall.Rmdir(d.path) //nolint:errcheck // a mount point or a link stays
+	return err
+}
+
+// DropPartialCopy removes what an unfinished copy has left, and the files that a finished one has
+// replaced. It does nothing while a replacement is incomplete.
+func (d *Dir) DropPartialCopy() error {
+	if disk.Exists(filepath.Join(d.state, replacementFile)) {
+		return nil
+	}
+	err := d.dropOldData(d.DataSwap(false).New)
+	path := filepath.Join(d.state, placesFile)
+	list, readErr := os.ReadFile(path)
+	if readErr != nil {
+		return errors.Join(err, disk.IgnoreGone(readErr))
+	}
+	for place := range strings.SplitSeq(string(list), "\n") {
+		if d.isMadePlace(place) && !slices.Contains(linkedPlaces(d.path), disk.Resolved(place)) {
+			err = errors.Join(err, d.dropOldData(place))
+		}
+	}
+	return errors.Join(err, os.Remove(path), disk.SyncDir(d.state))
+}
+
+// dropOldData removes a data directory that was replaced, with its tablespaces and its WAL.
+func (d *Dir) dropOldData(dir string) error {
+	return errors.Join(d.dropPlaces(linkedPlaces(dir)), os.RemoveAll(dir))
+}
+
+// dropPlaces removes directories for tablespaces or WAL that a clone of this server has created, unless
+// the server uses them. It leaves all others, because another server on the same machine may use them:
+// a standby that replays CREATE TABLESPACE accepts a directory that its primary uses
+// (create_tablespace_directories in tablespace.c).
+func (d *Dir) dropPlaces(places []string) error {
+	used := linkedPlaces(d.path)
+	var errs error
+	for _, place := range places {
+		if d.isMadePlace(place) && !slices.ContainsFunc(used, func(dir string) bool { return disk.IsBelow(dir, disk.Resolved(place)) }) {
+			errs = errors.Join(errs, os.RemoveAll(place))
+		}
+	}
+	return errs
+}
+
+// DropKeptInside deletes the directories of [Dir.KeptInside].
+func (d *Dir) DropKeptInside() error {
+	for _, dir := range d.KeptInside() {
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// DropFormer deletes the former data, or what an interrupted call has left of it. The server may run.
+func (d *Dir) DropFormer() error {
+	f, err := d.readFormer()
+	if err != nil || len(f.Swaps) == 0 {
+		return d.failed(err)
+	}
+	if disk.Exists(filepath.Join(d.state, replacementFile)) { // it may be moving the former data
+		return d.failed(errors.New("the data directory is being replaced"))
+	}
+	var dirs []string
+	if Major(d.path) != f.Major {
+		dirs = VersionDirs(f.Swaps[0].Old, f.Major)
+	}
+	for _, s := range f.Swaps {
+		dirs = append(dirs, s.Old)
+	}
+	if err := removeAll(dirs); err != nil {
+		return d.failed(err)
+	}
+	return d.failed(errors.Join(os.Remove(filepath.Join(d.state, formerFile)), disk.SyncDir(d.state)))
+}
+
+// DropSlots deletes the replication slots in a restored backup or a new copy.
+func DropSlots(dir string) error { return emptyDir(filepath.Join(dir, "pg_replslot")) }
+
+// DropScratch deletes a working directory that the caller has made, and that has none of the server's data.
+func DropScratch(dir string) error { return os.RemoveAll(dir) }
+
+// SetWALAside copies files of pg_wal to the state directory, and then deletes them in the given order.
+func (d *Dir) SetWALAside(names []string) error {
+	if err := d.MakeState(); err != nil {
+		return err
+	}
+	root := filepath.Join(d.state, "aside")
+	dir := filepath.Join(root, time.Now().UTC().Format("20060102T150405.000"))
+	for _, path := range []string{root, dir} {
+		if err := d.user.Mkdir(path); err != nil {
+			return err
+		}
+	}
+	pgWAL := filepath.Join(d.path, "pg_wal")
+	for _, name := range names {
+		if err := d.user.Install(filepath.Join(pgWAL, name), filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(disk.SyncDir(dir), disk.SyncDir(root)); err != nil {
+		return err
+	}
+	for _, name := range names { // history files last: they show which segments are foreign
+		if err := os.Remove(filepath.Join(pgWAL, name)); err != nil {
+			return err
+		}
+	}
+	return disk.SyncDir(pgWAL)
+}
+
+func removeAll(paths []string) (errs error) {
+	for _, path := range paths {
+		errs = errors.Join(errs, os.RemoveAll(path))
+	}
+	return errs
+}
+
+// emptyDir removes the content of a directory.
+func emptyDir(dir string) error {
+	names, err := Entries(dir)
+	for _, name := range names {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+	}
+	return err
+}
