@@ -1,6 +1,6 @@
 // Package shop is the workload of a small web shop. It shows how many reads of a busy program a
 // replica answers, and how many of them are stale. helios bench offload runs it with helios, and
-// examples/rivals with other ways to use replicas. [Mix] describes the requests.
+// examples/internal/rivals with other ways to use replicas. [Mix] describes the requests.
 //
 // All clients are measured in the same way, from the rows that they return:
 //

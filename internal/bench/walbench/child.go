@@ -73,8 +73,11 @@ func serveRole(ctx context.Context, r role, in io.Reader, out io.Writer) error {
 		var a reply
 		if err != nil {
 			a.Error = err.Error()
-		} else if a.Body, err = json.Marshal(body); err != nil {
-			return errors.Join(err, r.close())
+		} else {
+			a.Body, err = json.Marshal(body)
+			if err != nil {
+				return errors.Join(err, r.close())
+			}
 		}
 		if err := answers.Encode(a); err != nil {
 			return errors.Join(err, r.close())
