@@ -19,9 +19,9 @@ func TestOverridesAreFoundAndRemoved(t *testing.T) {
 	run(ctx, t, i, "ALTER SYSTEM SET maintenance_work_mem = '7MB'")
 	run(ctx, t, i, "ALTER SYSTEM SET primary_conninfo = 'host=it''s'")
 	want := []pgconf.Override{
-		{"primary_conninfo", "host=it's", pgconf.AutoConf},
-		{"synchronous_standby_names", "someone", pgconf.CommandLineName},
-		{"work_mem", "6MB", pgconf.AutoConf},
+		{Name: "primary_conninfo", Value: "host=it's", By: pgconf.AutoConf},
+		{Name: "synchronous_standby_names", Value: "someone", By: pgconf.CommandLineName},
+		{Name: "work_mem", Value: "6MB", By: pgconf.AutoConf},
 	}
 	if got, err := i.conf.Overridden(); err != nil || !slices.Equal(got, want) {
 		t.Errorf("Overridden = %v, %v; want %v", got, err, want)
