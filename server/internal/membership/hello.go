@@ -126,6 +126,7 @@ func (k *Keeper) AskAll(ctx context.Context, h Hello, enough func(Answer) bool) 
 	return slices.DeleteFunc(answers, func(a Answer) bool { return a.Err == nil && a.Run == k.cfg.Run })
 }
 
+// Ask sends a hello to the companion at addr, and waits for its answer up to peer.CallBudget.
 func (k *Keeper) Ask(ctx context.Context, addr string, h Hello) Answer {
 	ctx, cancel := context.WithTimeoutCause(ctx, peer.CallBudget, errNoAnswer)
 	defer cancel()
