@@ -148,7 +148,9 @@ func (m *cluster) add(name string, edit ...func(*Config)) *testNode {
 	for _, e := range edit {
 		e(&n.cfg)
 	}
+	m.mu.Lock() // running agents read the nodes in state
 	m.nodes = append(m.nodes, n)
+	m.mu.Unlock()
 	m.t.Cleanup(n.end)
 	m.t.Cleanup(n.halt)
 	n.start(m)
@@ -169,11 +171,11 @@ func (l testLog) Write(p []byte) (int, error) {
 // state returns the state of the leader's log.
 func (m *cluster) state() *failover.State {
 	var s failover.State
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for _, n := range m.nodes {
 		s.Members = append(s.Members, n.member)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	s.Epoch, s.Phase, s.Timeline, s.SwitchLSN, s.History = m.assignment.Epoch, m.assignment.Phase, m.assignment.Timeline, m.assignment.SwitchLSN, slices.Clone(m.history)
 	return &s
 }
