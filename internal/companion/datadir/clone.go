@@ -17,10 +17,11 @@ const (
 	cloneSuffix = ".clone"
 	// keptName begins the name of a directory with old files that are kept.
 	keptName = "diverged-"
-	// oldSuffix and CloneDoneFile belong to the way in which earlier releases replace a data directory. The
-	// old directory has the path of the copy with oldSuffix for a moment. CloneDoneFile is a file in a
-	// complete copy, with the path to which the old directory is moved.
-	oldSuffix     = ".old"
+	// oldSuffix belongs to the way in which earlier releases replace a data directory. The old directory
+	// has the path of the copy with oldSuffix for a moment.
+	oldSuffix = ".old"
+	// CloneDoneFile is a file in a complete copy of an earlier release. It has the path to which the old
+	// directory is moved.
 	CloneDoneFile = "pgctl.clone"
 )
 
