@@ -15,6 +15,7 @@ import (
 const (
 	firstRelease  = "e5a519b"
 	secondRelease = "3af556a"
+	thirdRelease  = "06e119b8"
 )
 
 // releasedHelios returns the path of the helios program of a release.
@@ -48,13 +49,22 @@ func TestCompanionsAreUpgradedOneByOneUnderLoad(t *testing.T) {
 	k.audit(0)
 }
 
-// Companions of the second release are replaced one by one. The primary crashes while one of the
-// three companions is new, and again while two are. The second release makes some calls without the
-// token, and the new companions refuse such calls only when the upgrade is complete.
+// The second release makes some calls without the token, and the new companions refuse such calls
+// only when the upgrade is complete.
 func TestCompanionsFailOverDuringAnUpgrade(t *testing.T) {
+	failOverDuringUpgrade(t, secondRelease)
+}
+
+func TestCompanionsFailOverDuringAnUpgradeFromTheThirdRelease(t *testing.T) {
+	failOverDuringUpgrade(t, thirdRelease)
+}
+
+// failOverDuringUpgrade replaces the companions of a release one by one. The primary crashes while
+// one of the three companions is new, and again while two are.
+func failOverDuringUpgrade(t *testing.T, revision string) {
 	for name, flags := range map[string][]string{"without a token": nil, "with a token": {"--token_file=" + tokenFile(t, "secret")}} {
 		t.Run(name, func(t *testing.T) {
-			c, k, upgrade := startReleased(t, secondRelease, flags...)
+			c, k, upgrade := startReleased(t, revision, flags...)
 			for _, n := range c.Nodes[1:] {
 				upgrade(n)
 				awaitBothReplicasCount(t, c)
