@@ -95,7 +95,7 @@ campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with P
 		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*|^\|.*'
 
 .PHONY: check
-check: fmt-check tidy lint page house released pins ## check format, go.mod files, lint, the page's JavaScript, the project's own rules and released interfaces; change no file
+check: fmt-check tidy lint page house released pins systems workflows ## check format, go.mod files, lint, the page's JavaScript, the project's own rules, released interfaces, macOS, Windows and the workflow; change no file
 
 .PHONY: ci
 ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test-containers and test-package; continue after a failure
@@ -156,6 +156,14 @@ page:
 .PHONY: pins
 pins:
 	@scripts/pins-check
+
+.PHONY: systems
+systems:
+	@scripts/vet-systems
+
+.PHONY: workflows
+workflows:
+	@"$$(scripts/get-actionlint)" .github/workflows/*.yml
 
 .PHONY: house
 house:
