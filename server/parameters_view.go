@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/nodeconfig"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
@@ -56,13 +56,13 @@ func whyNotInEffect(stored failover.PostgresConfig, name string, v nodeconfig.Vi
 		return "not applied: " + v.Left[name], false
 	case s.Source == nodeconfig.SourceCommandLine && s.Value != wanted:
 		return "overridden on " + s.Source, false
-	case s.Pending && (s.Written == wanted || (s.Source == companionFile && pgctl.FollowsPrimary(name))):
+	case s.Pending && (s.Written == wanted || (s.Source == companionFile && pgconf.FollowsPrimary(name))):
 		return "waits for a restart", true
 	case s.Written == wanted && v.Failure == "", s.Source == companionFile && s.Value == wanted:
 		return "", false
 	case v.Failure != "":
 		return "perhaps not applied: " + v.Failure, false
-	case v.Revision < stored.Revision || s.Source == "" || s.Source == pgctl.SharedFile:
+	case v.Revision < stored.Revision || s.Source == "" || s.Source == pgconf.SharedFile:
 		return notAppliedYet, false
 	case s.Source == "postgresql.auto.conf":
 		return "overridden by ALTER SYSTEM", false

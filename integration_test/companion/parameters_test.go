@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
-	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/server/api"
@@ -117,7 +117,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	late, err := c.Add(ctx, "late", false)
 	pgtest.OK(t, err)
 	awaitParameter(t, "maintenance_work_mem", "70MB", late)
-	for file, text := range map[string]string{pgctl.SharedFile: secret, "pg_hba.conf": rule} {
+	for file, text := range map[string]string{pgconf.SharedFile: secret, "pg_hba.conf": rule} {
 		if content, err := os.ReadFile(filepath.Join(late.Dir, file)); err != nil || strings.Contains(string(content), text) {
 			t.Errorf("%s of a node without consent: %s, %v; want it without %q", file, content, err, text)
 		}

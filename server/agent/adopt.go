@@ -37,7 +37,7 @@ func (fo *founder) takeOver(ctx context.Context) error {
 			return err
 		}
 	}
-	if _, err := fo.pg.KeepOriginal(); err != nil {
+	if _, err := fo.pg.Conf().KeepOriginal(); err != nil {
 		return err
 	}
 	if running {
@@ -104,7 +104,7 @@ func (fo *founder) checkOptions(early bool) pgctl.CheckOptions {
 // checkSyncStandbys refuses a server whose commits wait for more standbys than the settings of the
 // new cluster require.
 func (fo *founder) checkSyncStandbys() error {
-	names, err := fo.pg.Elsewhere(gateSetting)
+	names, err := fo.pg.Conf().Elsewhere(gateSetting)
 	if err != nil {
 		return err
 	}

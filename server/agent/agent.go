@@ -222,7 +222,7 @@ func (a *Agent) adopt(ctx context.Context) error {
 	if !hasData(a.cfg.DataDir) {
 		return nil
 	}
-	if _, err := a.pg.KeepOriginal(); err != nil {
+	if _, err := a.pg.Conf().KeepOriginal(); err != nil {
 		return err
 	}
 	running, err := a.pg.Adopt(ctx)

@@ -188,7 +188,7 @@ func (c Config) settings() map[string]string {
 	set := map[string]string{
 		"max_wal_senders":              "32",
 		"max_replication_slots":        "32",
-		"wal_keep_size":                "1GB", // instead of slots, for pg_rewind and for standbys that were away; only a default, see pgctl/keep.go
+		"wal_keep_size":                "1GB", // instead of slots, for pg_rewind and for standbys that were away; only a default, see pgconf/walkeepsize.go
 		"wal_retrieve_retry_interval":  "500ms",
 		"wal_receiver_timeout":         "10s",
 		"wal_receiver_status_interval": "1s",

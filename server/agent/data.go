@@ -26,7 +26,7 @@ func (a *Agent) checkData(ctx context.Context) error {
 	a.mu.Unlock()
 	due := a.copier.status.noteData(missing, ours, a.clock())
 	if due && !missing {
-		err = errors.Join(err, a.pg.Tidy())
+		err = errors.Join(err, a.pg.Data().Tidy())
 	}
 	if due && err != nil && ctx.Err() == nil {
 		a.log.WarnContext(ctx, "could not tidy the directories of PostgreSQL", "error", err)

@@ -2,10 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
-	"os"
-	"path/filepath"
-	"syscall"
 	"time"
 )
 
@@ -37,13 +33,7 @@ func (a *Agent) Discard(ctx context.Context) error {
 	if err := a.stopIfRunning(ctx); err != nil {
 		return err
 	}
-	entries, err := os.ReadDir(a.cfg.DataDir)
-	for _, e := range entries {
-		if e.Name() != "lost+found" {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(a.cfg.DataDir, e.Name())))
-		}
-	}
-	syscall.Rmdir(a.cfg.DataDir) //nolint:errcheck // a mount point or a link stays
+	err := a.pg.Data().Discard()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.facts, a.process.known = facts{}, false

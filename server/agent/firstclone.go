@@ -56,12 +56,12 @@ func (a *Agent) cloneFirst(ctx context.Context, m failover.Member) error {
 		return pgctl.ErrCloneCancelled
 	}
 	if !a.promises.get().CloneWanted {
-		if err := a.pg.CheckUnused(); err != nil {
+		if err := a.pg.Data().CheckUnused(); err != nil {
 			return err
 		}
 	}
 	own := a.cfg.ownSettings()
-	if a.pg.Former() != "" {
+	if a.pg.Data().Former() != "" {
 		own = nil // the clone gets the configuration that the node had before a major upgrade
 	}
 	if err := errors.Join(a.pg.AwaitTools(ctx), a.pg.Configure(own)); err != nil {

@@ -52,7 +52,7 @@ func (a *Agent) setPrimaryConninfo(ctx context.Context, conninfo string) error {
 	if same {
 		return nil
 	}
-	settings, err := a.pg.Settings()
+	settings, err := a.pg.Conf().Settings()
 	if err != nil {
 		return err
 	}

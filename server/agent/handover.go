@@ -39,7 +39,7 @@ func (h *archiveHandover) closeArchive(ctx context.Context) {
 
 // leaveArchive makes sure that the WAL which the stopped server has not archived gets archived.
 func (h *archiveHandover) leaveArchive(ctx context.Context) {
-	if ctx.Err() != nil || !h.pg.HasUnarchived() || h.cfg.successorArchives() {
+	if ctx.Err() != nil || !h.pg.WAL().HasUnarchived() || h.cfg.successorArchives() {
 		return
 	}
 	ended := make(chan struct{})
@@ -70,7 +70,7 @@ func (c Config) successorArchives() bool {
 
 // finishArchiving archives the WAL that the server had not archived when it ended.
 func (h *archiveHandover) finishArchiving(ctx context.Context) {
-	if err := h.pg.FinishArchiving(ctx); err != nil {
+	if err := h.pg.WAL().FinishArchiving(ctx); err != nil {
 		h.log.WarnContext(ctx, "WAL of the old primary is missing in the archive", "error", err)
 	}
 }

@@ -27,9 +27,9 @@ func (a *Agent) RenewListenAddresses() error {
 		return nil
 	}
 	if pgctl.IsBackup(a.cfg.DataDir) { // its files must stay as they are until it is known to be a member
-		return a.pg.ReplaceOwnSettings(a.cfg.ownSettings)
+		return a.pg.Conf().ReplaceOwnSettings(a.cfg.ownSettings)
 	}
-	settings, err := a.pg.Settings()
+	settings, err := a.pg.Conf().Settings()
 	if err == nil && settings[listenSetting] == "" && a.cfg.ExactHost {
 		return errors.New("postgres_listen: does not apply to an adopted server; remove it, and set listen_addresses in postgresql.conf")
 	}
@@ -108,7 +108,7 @@ func (mv *mover) hasMoved(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	settings, err := mv.pg.Settings()
+	settings, err := mv.pg.Conf().Settings()
 	otherPort := mv.cfg.Port != 0 && port != mv.cfg.Port
 	otherHost := settings[listenSetting] != "" && !mv.cfg.isListed(addresses)
 	return otherPort || otherHost, err

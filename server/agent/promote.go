@@ -122,7 +122,7 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	a.mu.Lock()
 	own := max(a.facts.Timeline, p.Until.Timeline)
 	a.mu.Unlock()
-	return a.pg.SkipTimelines(own, p.Timeline, p.Skipped)
+	return a.pg.WAL().SkipTimelines(own, p.Timeline, p.Skipped)
 }
 
 // prepareStandbyStart makes a stopped server start as a standby, so that it can be promoted. A

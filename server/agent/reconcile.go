@@ -132,7 +132,7 @@ func (a *Agent) view() view {
 	as := a.assignment // read once: the checks below are about this assignment
 	a.mu.Unlock()
 	unproven, behind := a.copier.unproven(as)
-	pinned := a.pg.PinnedTimeline()
+	pinned := a.pg.Conf().PinnedTimeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	v := view{

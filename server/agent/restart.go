@@ -38,7 +38,7 @@ func (a *Agent) readNextStart(ctx context.Context) error {
 // CheckRestart returns an error if the server would not come back after a stop. It reads the
 // configuration files, so the next report has their newest state.
 func (a *Agent) CheckRestart(ctx context.Context) error {
-	if err := a.pg.CheckStart(ctx); err != nil {
+	if err := a.pg.Trials().CheckStart(ctx); err != nil {
 		return errors.New(failover.ReasonConfig + pglog.OneLine(err.Error()))
 	}
 	if err := a.readNextStart(ctx); err != nil {

@@ -211,7 +211,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 	if !a.cfg.isReplica() {
 		return nil
 	}
-	if delayed, _ := a.pg.StartsDelayed(ctx); delayed { // with an error in its configuration, the server will not start
+	if delayed, _ := a.pg.Conf().StartsDelayed(ctx); delayed { // with an error in its configuration, the server will not start
 		return errDelayed
 	}
 	return nil

@@ -34,7 +34,7 @@ type settingsKeeper struct {
 // ensureSettings writes the required settings if those of the server differ. The commit gate is
 // then in place from a promotion on. Some settings take effect only after a restart.
 func (k *settingsKeeper) ensureSettings(ctx context.Context) error {
-	settings, err := k.pg.Settings()
+	settings, err := k.pg.Conf().Settings()
 	if err != nil {
 		return err
 	}
@@ -48,14 +48,14 @@ func (k *settingsKeeper) ensureSettings(ctx context.Context) error {
 	gated := !node.process.known || node.facts.Gate == gateName // false: another source, such as ALTER SYSTEM, overrides our setting
 	reloaded := node.process.known && !node.facts.Loaded.Equal(k.compared)
 	if same && reloaded { // an operator may have raised a setting, and our value must not be lower
-		outdated, err := k.pg.Outdated()
+		outdated, err := k.pg.Conf().Outdated()
 		if err != nil {
 			return err
 		}
 		same = !outdated
 		k.compared = node.facts.Loaded
 	}
-	if k.pg.ChangedByOthers() { // the guard did so, while this process was frozen or had no lease
+	if k.pg.Conf().ChangedByOthers() { // the guard did so, while this process was frozen or had no lease
 		same = false
 	}
 	if same && gated {
@@ -125,7 +125,7 @@ func (k *settingsKeeper) reloadCertificates(ctx context.Context) error {
 // exist, for example because the data directory was moved. PostgreSQL does not start without these
 // files.
 func (k *settingsKeeper) replaceMissing() error {
-	settings, err := k.pg.Settings()
+	settings, err := k.pg.Conf().Settings()
 	if err != nil {
 		return err
 	}
@@ -143,14 +143,14 @@ func (k *settingsKeeper) dropDelay(ctx context.Context) error {
 	if k.cfg.ApplyDelay > 0 {
 		return nil
 	}
-	if had, err := k.pg.Unconfigure(delaySetting); err != nil || !had || !k.pg.Running() {
+	if had, err := k.pg.Conf().Unconfigure(delaySetting); err != nil || !had || !k.pg.Running() {
 		return err
 	}
 	return k.pg.Reload(ctx)
 }
 
 func (k *settingsKeeper) clearStandbyNames(ctx context.Context) error {
-	settings, err := k.pg.Settings()
+	settings, err := k.pg.Conf().Settings()
 	if err != nil {
 		return err
 	}

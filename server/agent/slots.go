@@ -372,7 +372,7 @@ func (k *slotKeeper) askPrimary(ctx context.Context, primary failover.Member) (s
 
 // configure changes settings of the server if they differ from wanted.
 func (k *slotKeeper) configure(ctx context.Context, wanted map[string]string) error {
-	settings, err := k.pg.Settings()
+	settings, err := k.pg.Conf().Settings()
 	if err != nil {
 		return err
 	}
@@ -392,6 +392,6 @@ func (k *slotKeeper) configure(ctx context.Context, wanted map[string]string) er
 
 // synchronizesSlots reports whether the server, as a standby, copies logical slots of the primary.
 func (k *slotKeeper) synchronizesSlots() bool {
-	settings, err := k.pg.Settings()
+	settings, err := k.pg.Conf().Settings()
 	return err == nil && settings["sync_replication_slots"] == "on"
 }

@@ -171,7 +171,7 @@ const fileGrace = 3 * time.Second
 // endStopped ends a server that has written its last record, and still waits for its archiver or for
 // clients.
 func (a *Agent) endStopped(ctx context.Context) {
-	if !a.pg.HasUnarchived() || a.pg.EndHelpers() != nil || !a.awaitEnd(ctx, fileGrace) {
+	if !a.pg.WAL().HasUnarchived() || a.pg.EndHelpers() != nil || !a.awaitEnd(ctx, fileGrace) {
 		a.log.InfoContext(ctx, "the server has written all WAL, but still waits for its archiver or for clients: stopping it immediately")
 		if err := a.pg.HardStop(ctx, time.Second); err != nil {
 			a.log.WarnContext(ctx, "could not end PostgreSQL after a switchover", "error", err)

@@ -7,7 +7,7 @@ func TestTheServerTracksActivities(t *testing.T) {
 	m := newCluster(t, "n1")
 	m.found(async)
 	n := m.nodes[0]
-	if _, err := n.pg.WriteShared(map[string]string{"track_activities": "off", "work_mem": "7MB"}); err != nil {
+	if _, err := n.pg.Conf().WriteShared(map[string]string{"track_activities": "off", "work_mem": "7MB"}); err != nil {
 		t.Fatal(err)
 	}
 	n.exec("SELECT pg_reload_conf()")

@@ -391,7 +391,7 @@ func TestASealedStandbyForgetsTheOldPrimary(t *testing.T) {
 	m, n1, n2 := foundTwo(t, async)
 	way := fmt.Sprintf("port=%s,%s ", portOf(t, n2.member.Companion), portOf(t, n1.member.Postgres))
 	knows := func() bool {
-		settings, err := n2.pg.Settings()
+		settings, err := n2.pg.Conf().Settings()
 		pgtest.OK(t, err)
 		return strings.Contains(settings["primary_conninfo"], way)
 	}

@@ -138,7 +138,7 @@ func (k *settingsKeeper) allSettings(unconfirmed bool) map[string]string {
 
 // isUnconfirmed reports whether unconfirmedSetting is on. It may be from an earlier run of the companion.
 func (k *settingsKeeper) isUnconfirmed() bool {
-	settings, err := k.pg.Settings()
+	settings, err := k.pg.Conf().Settings()
 	return err == nil && settings[unconfirmedSetting] == "on"
 }
 

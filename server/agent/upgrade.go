@@ -116,13 +116,13 @@ func (w *upgrader) check(ctx context.Context, major int) (from int, programs str
 }
 
 // HasFormerData reports whether the node has kept its data from before a major upgrade.
-func (a *Agent) HasFormerData() bool { return a.pg.Former() != "" }
+func (a *Agent) HasFormerData() bool { return a.pg.Data().Former() != "" }
 
 // awaitUpgrade waits until an upgrade allows a clone, and returns the primary of that time. Without an
 // upgrade it returns m. The log may name a ready primary before the assignment does. After the restart that
 // follows setAside, it even names those of earlier epochs.
 func (w *upgrader) awaitUpgrade(ctx context.Context, m failover.Member) (failover.Member, error) {
-	upgrading := w.pg.Former() != ""
+	upgrading := w.pg.Data().Former() != ""
 	err := wait.Until(ctx, 20*time.Millisecond, func() (bool, error) {
 		as := w.host.current().assignment
 		held := w.holds(as.Upgrade)
@@ -190,7 +190,7 @@ func (w *upgrader) doUpgradePart(ctx context.Context, u failover.Upgrade) error 
 	case failover.UpgradeRolledBack:
 		return w.rollBack(ctx, u)
 	case failover.UpgradeFinished:
-		return w.pg.DropFormer()
+		return w.pg.Data().DropFormer()
 	}
 	return fmt.Errorf("agent: this release does not know the stage %q of an upgrade", u.Stage)
 }
@@ -204,7 +204,7 @@ func (w *upgrader) convert(ctx context.Context, u failover.Upgrade) error {
 		return err
 	}
 	defer w.host.unlockServer()
-	if err := w.stopForUpgrade(ctx); err != nil || (w.pg.Major() == u.To && w.pg.Former() != "") {
+	if err := w.stopForUpgrade(ctx); err != nil || (w.pg.Major() == u.To && w.pg.Data().Former() != "") {
 		return err
 	}
 	if lacks := w.host.current().standing.lacks; lacks != "" {
@@ -217,7 +217,7 @@ func (w *upgrader) convert(ctx context.Context, u failover.Upgrade) error {
 	if err := w.pg.Upgrade(ctx, u.To); err != nil {
 		return err
 	}
-	w.log.InfoContext(ctx, "upgraded the data", "to", u.To, "former", w.pg.Former())
+	w.log.InfoContext(ctx, "upgraded the data", "to", u.To, "former", w.pg.Data().Former())
 	return ErrDataExchanged
 }
 
@@ -285,7 +285,7 @@ func (w *upgrader) setAside(ctx context.Context, u failover.Upgrade) error {
 	}
 	defer w.host.unlockServer()
 	hasConverted := u.Node == w.cfg.Name && u.Offline()
-	if hasConverted && (w.pg.Major() != u.To || w.pg.Former() == "") {
+	if hasConverted && (w.pg.Major() != u.To || w.pg.Data().Former() == "") {
 		return errors.New("its upgraded data is gone; run helios upgrade rollback")
 	}
 	if system != u.OldSystemID {
@@ -297,7 +297,7 @@ func (w *upgrader) setAside(ctx context.Context, u failover.Upgrade) error {
 	if err := w.pg.SetAside(ctx); err != nil {
 		return err
 	}
-	w.log.InfoContext(ctx, "moved the data of the old major version aside", "former", w.pg.Former())
+	w.log.InfoContext(ctx, "moved the data of the old major version aside", "former", w.pg.Data().Former())
 	if err := w.promises.change(func(p *promise) { p.WALEpoch = 0 }); err != nil { // the new system's history lacks that epoch
 		return err
 	}
@@ -322,9 +322,9 @@ func (w *upgrader) rollBack(ctx context.Context, u failover.Upgrade) error {
 	}
 	defer w.host.unlockServer()
 	if system == u.OldSystemID {
-		return w.pg.DropFormer() // the record of an exchange that has not begun, or was undone
+		return w.pg.Data().DropFormer() // the record of an exchange that has not begun, or was undone
 	}
-	if w.pg.Former() == "" && (system == 0 || system != u.NewSystemID) {
+	if w.pg.Data().Former() == "" && (system == 0 || system != u.NewSystemID) {
 		return w.checkRelayed(system, u.NewSystemID)
 	}
 	if err := w.stopForUpgrade(ctx); err != nil {

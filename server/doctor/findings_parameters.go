@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgconf"
 )
 
 // parameters finds nodes that override parameters of the cluster, and other parameters that differ
@@ -29,7 +29,7 @@ func parameters(p *picture) []Finding {
 		}
 	}
 	for _, d := range p.Parameters.Differences {
-		if pgctl.FollowsPrimary(d.Name) {
+		if pgconf.FollowsPrimary(d.Name) {
 			continue
 		}
 		var values []string

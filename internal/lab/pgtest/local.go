@@ -245,7 +245,7 @@ func (s *LocalServer) Rejoin(ctx context.Context, upstream Server) error {
 	}
 	err := s.Rewind(ctx, upstream.Conninfo(""))
 	if err != nil {
-		if err := errors.Join(pgctl.FreeSharedMemory(s.Dir()), os.RemoveAll(s.Dir()), s.CloneFrom(ctx, upstream.Conninfo(""))); err != nil {
+		if err := errors.Join(pgctl.FreeSharedMemory(s.Dir()), s.Data().Delete(), s.CloneFrom(ctx, upstream.Conninfo(""))); err != nil {
 			return err
 		}
 	}

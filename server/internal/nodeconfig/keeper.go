@@ -131,11 +131,11 @@ func (k *Keeper) BeforeStart(ctx context.Context) {
 // dropUnallowed removes from the files what the node does not allow. A clone may have copied it from
 // another node before the log has arrived here.
 func (k *Keeper) dropUnallowed() error {
-	parameters, _, err := k.cfg.Server.Shared()
+	parameters, _, err := k.cfg.Server.Conf().Shared()
 	all := len(parameters)
 	maps.DeleteFunc(parameters, func(name, value string) bool { return k.allows(name, value) != nil })
 	if err == nil && len(parameters) < all {
-		_, err = k.cfg.Server.WriteShared(parameters)
+		_, err = k.cfg.Server.Conf().WriteShared(parameters)
 	}
 	if err == nil && !k.cfg.Policy.HBA {
 		_, _ = k.writeRules(&plan{}, false) // the server reports a file that cannot be read
@@ -170,7 +170,7 @@ func (k *Keeper) write(ctx context.Context, starting bool) {
 	if skip {
 		return
 	}
-	parameters, err := k.cfg.Server.WriteShared(p.parameters)
+	parameters, err := k.cfg.Server.Conf().WriteShared(p.parameters)
 	rules, hbaErr := k.writeRules(p, routine)
 	if parameters || rules {
 		k.cfg.Log.InfoContext(ctx, "wrote the configuration of the cluster for PostgreSQL", "revision", p.wanted.Revision, "parameters", parameters, "hba", rules)
@@ -205,7 +205,7 @@ var errHBAOff = errors.New("allow_hba is off")
 // writeRules writes the cluster's rules to pg_hba.conf: all or none, because a rule may admit more
 // without those above it. If they are not safe here, the previous rules stay.
 func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
-	text, editedAt, err := k.cfg.Server.ReadHBA()
+	text, editedAt, err := k.cfg.Server.Conf().ReadHBA()
 	if err != nil {
 		return false, err
 	}
@@ -223,7 +223,7 @@ func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
 	if slices.Equal(old, file.Rules) || (routine && time.Since(editedAt).Abs() < lookInterval) { // an editor may still be writing
 		return false, err
 	}
-	if err := k.cfg.Server.WriteHBA(file.String()); err != nil {
+	if err := k.cfg.Server.Conf().WriteHBA(file.String()); err != nil {
 		return false, err
 	}
 	return true, err

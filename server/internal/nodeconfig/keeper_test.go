@@ -57,7 +57,7 @@ func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
 	}
 
 	// These are now the files of a clone, on a node without consent whose log is still empty.
-	if _, err := server.WriteShared(map[string]string{"jit": "off", "archive_command": "s3cret"}); err != nil {
+	if _, err := server.Conf().WriteShared(map[string]string{"jit": "off", "archive_command": "s3cret"}); err != nil {
 		t.Fatal(err)
 	}
 	wanted = failover.PostgresConfig{}

@@ -45,7 +45,7 @@ func (k *Keeper) makePlan(ctx context.Context, wanted failover.PostgresConfig) *
 		}
 	}
 	allowed := p.parameters
-	previous, own, err := k.cfg.Server.Shared()
+	previous, own, err := k.cfg.Server.Conf().Shared()
 	if err == nil && (!own || !maps.Equal(previous, allowed)) {
 		err = k.choose(ctx, p, previous, own)
 	}
@@ -117,7 +117,7 @@ func isRejected(err error) bool {
 
 // tryParameters has PostgreSQL check parameters.
 func (k *Keeper) tryParameters(ctx context.Context, parameters map[string]string) error {
-	err := k.cfg.Server.TryShared(ctx, parameters)
+	err := k.cfg.Server.Trials().TryShared(ctx, parameters)
 	if isRejected(err) {
 		return &pgctl.RejectedError{Reason: pgconfig.Scrub(err.Error(), parameters)}
 	}
@@ -129,7 +129,7 @@ func (k *Keeper) tryRules(ctx context.Context, rules []string) error {
 	if len(rules) == 0 {
 		return nil
 	}
-	err := k.cfg.Server.TryHBA(ctx, rules)
+	err := k.cfg.Server.Trials().TryHBA(ctx, rules)
 	if !isRejected(err) {
 		return err
 	}

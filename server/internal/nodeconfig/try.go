@@ -83,7 +83,7 @@ func (k *Keeper) tryFile(ctx context.Context, rules []string) error {
 	if err := k.tryRules(ctx, rules); err != nil {
 		return err
 	}
-	text, _, err := k.cfg.Server.ReadHBA()
+	text, _, err := k.cfg.Server.Conf().ReadHBA()
 	if err != nil {
 		return err
 	}
@@ -98,11 +98,11 @@ func (k *Keeper) tryFile(ctx context.Context, rules []string) error {
 // Written returns the parameters and rules in the node's files. A server that was restored from a
 // backup, or taken over from another cluster, may have some although its cluster has stored none.
 func (k *Keeper) Written() (failover.PostgresConfig, error) {
-	parameters, _, err := k.cfg.Server.Shared()
+	parameters, _, err := k.cfg.Server.Conf().Shared()
 	if err != nil {
 		return failover.PostgresConfig{}, err
 	}
-	text, _, err := k.cfg.Server.ReadHBA()
+	text, _, err := k.cfg.Server.Conf().ReadHBA()
 	if err != nil {
 		return failover.PostgresConfig{}, err
 	}

@@ -3,7 +3,7 @@ package walarchive
 import (
 	"time"
 
-	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgwal"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -89,7 +89,7 @@ func (b *backlog) needsSuccess() bool {
 
 // next notes what the archiver has done with an inherited file, and returns what to do with it. The
 // parameter first is true if the archiver has no older inherited file.
-func (b *backlog) next(name string, f pgctl.WALFile, first bool, s *server) action {
+func (b *backlog) next(name string, f pgwal.File, first bool, s *server) action {
 	h := b.of(name)
 	switch {
 	case h.stage == finished:

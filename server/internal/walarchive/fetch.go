@@ -90,7 +90,7 @@ func (k *Keeper) fetchFrom(ctx context.Context, r *round, n topology.Reported, f
 // uses, which the companions' role may call.
 func (k *Keeper) copyFile(ctx context.Context, conn *pgx.Conn, f file) error {
 	var offset int64
-	return k.cfg.Server.AddWAL(f.name, &chunks{next: func() (chunk []byte, err error) {
+	return k.cfg.Server.WAL().Add(f.name, &chunks{next: func() (chunk []byte, err error) {
 		ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 		defer cancel()
 		// A server that recycles the file renames it first. So the query at the end of the file also

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgwal"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -82,7 +83,7 @@ func (k *Keeper) State() *wal.Archive {
 // Demote records how far a stopped server has archived as the primary. Call it before the server
 // becomes a standby: a rewind and a standby mark files as done that are not archived.
 func (k *Keeper) Demote() error {
-	files, _ := k.cfg.Server.WALFiles() // without pg_wal there is no evidence
+	files, _ := k.cfg.Server.WAL().Files() // without pg_wal there is no evidence
 	return k.stored.change(func(r *record) {
 		if r.Demoted || r.Archived.Timeline == 0 {
 			return
@@ -94,7 +95,7 @@ func (k *Keeper) Demote() error {
 
 // archivedUpTo returns how far a primary has archived its timeline, if it had archived it up to from.
 // A primary removes only archived segments, and its shutdown checkpoint may have removed the newest ones.
-func archivedUpTo(from wal.Position, size wal.SegmentSize, files map[string]pgctl.WALFile) wal.Position {
+func archivedUpTo(from wal.Position, size wal.SegmentSize, files map[string]pgwal.File) wal.Position {
 	var newest wal.LSN
 	for name := range files {
 		if t, start, err := size.Parse(name); err == nil && t == from.Timeline {
@@ -169,7 +170,7 @@ type round struct {
 	node     Node
 	server   server
 	chain    chain
-	dir      map[string]pgctl.WALFile
+	dir      map[string]pgwal.File
 	bulletin *topology.Bulletin
 	others   []topology.Reported // the other members that have a server
 	complete wal.Position        // zero if unknown
@@ -177,7 +178,7 @@ type round struct {
 }
 
 // received is the state of a file that came from another server.
-var received = pgctl.WALFile{Exists: true, Done: true}
+var received = pgwal.File{Exists: true, Done: true}
 
 // step performs one round.
 func (k *Keeper) step(ctx context.Context) (err error) {
@@ -222,11 +223,11 @@ func (k *Keeper) step(ctx context.Context) (err error) {
 // look reads the files, and finds the furthest position up to which any node knows the archive to be
 // complete.
 func (k *Keeper) look(r *round) (err error) {
-	r.chain, err = readChain(k.cfg.Server.WALDir(), r.node.Timeline, r.server.segmentSize)
+	r.chain, err = readChain(k.cfg.Server.WAL().Path(), r.node.Timeline, r.server.segmentSize)
 	if err != nil {
 		return err
 	}
-	r.dir, err = k.cfg.Server.WALFiles()
+	r.dir, err = k.cfg.Server.WAL().Files()
 	if err != nil {
 		return err
 	}
@@ -291,7 +292,7 @@ func (k *Keeper) publish(r *round) error {
 		}
 	}
 	if len(r.result.Missing)+len(r.result.Unverified) > 0 {
-		r.result.Dir = k.cfg.Server.ArchiveDir()
+		r.result.Dir = k.cfg.Server.WAL().ArchiveDir()
 	}
 	k.state.Store(&r.result)
 	return err

@@ -3,24 +3,24 @@ package walarchive
 import (
 	"testing"
 
-	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pgwal"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestAStoppedPrimaryHasArchivedTheSegmentsThatItHasRemoved(t *testing.T) {
 	const size = wal.SegmentSize(16 << 20)
-	done, ready, open := pgctl.WALFile{Exists: true, Done: true}, pgctl.WALFile{Exists: true, Ready: true}, pgctl.WALFile{Exists: true}
+	done, ready, open := pgwal.File{Exists: true, Done: true}, pgwal.File{Exists: true, Ready: true}, pgwal.File{Exists: true}
 	for name, tt := range map[string]struct {
-		segments map[int]pgctl.WALFile
+		segments map[int]pgwal.File
 		want     int
 	}{
-		"all are done":                {map[int]pgctl.WALFile{5: done, 6: done, 7: open}, 7},
-		"one waits":                   {map[int]pgctl.WALFile{5: done, 6: ready, 7: done, 8: open}, 6},
-		"the checkpoint recycled two": {map[int]pgctl.WALFile{7: done, 8: open, 9: open, 10: open}, 8},
+		"all are done":                {map[int]pgwal.File{5: done, 6: done, 7: open}, 7},
+		"one waits":                   {map[int]pgwal.File{5: done, 6: ready, 7: done, 8: open}, 6},
+		"the checkpoint recycled two": {map[int]pgwal.File{7: done, 8: open, 9: open, 10: open}, 8},
 		"pg_wal is empty":             {nil, 5},
-		"pg_wal is of an older state": {map[int]pgctl.WALFile{2: done, 3: open}, 5},
+		"pg_wal is of an older state": {map[int]pgwal.File{2: done, 3: open}, 5},
 	} {
-		files := map[string]pgctl.WALFile{size.Name(3, 20*wal.LSN(size)): open} // of another timeline
+		files := map[string]pgwal.File{size.Name(3, 20*wal.LSN(size)): open} // of another timeline
 		for n, f := range tt.segments {
 			files[size.Name(1, wal.LSN(n)*wal.LSN(size))] = f
 		}

@@ -11,14 +11,14 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
-// notes are the files in [pgctl.Instance.ArchiveDir]: the list of gaps, and copies of WAL files that
+// notes are the files in [pgwal.Dir.ArchiveDir]: the list of gaps, and copies of WAL files that
 // the archive has refused. An operator removes them when the matter is settled.
 type notes struct{ pg *pgctl.Instance }
 
 // gapsFile lists the gaps in the archive, one in each line.
 const gapsFile = "missing"
 
-func (n notes) path(name string) string { return filepath.Join(n.pg.ArchiveDir(), name) }
+func (n notes) path(name string) string { return filepath.Join(n.pg.WAL().ArchiveDir(), name) }
 
 func ignoreGone(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,7 +41,7 @@ func (n notes) setGaps(gaps []string) error {
 	case len(gaps) == 0:
 		return ignoreGone(os.Remove(n.path(gapsFile)))
 	}
-	return n.pg.WriteArchiveDir(gapsFile, strings.NewReader(strings.Join(gaps, "\n")+"\n"))
+	return n.pg.WAL().WriteArchiveDir(gapsFile, strings.NewReader(strings.Join(gaps, "\n")+"\n"))
 }
 
 // addGap adds a gap to the list.
@@ -55,7 +55,7 @@ func (n notes) addGap(gap string) error {
 
 // copies returns the names of the copied WAL files.
 func (n notes) copies() ([]string, error) {
-	entries, err := os.ReadDir(n.pg.ArchiveDir())
+	entries, err := os.ReadDir(n.pg.WAL().ArchiveDir())
 	var names []string
 	for _, e := range entries {
 		if isWAL(e.Name()) {
@@ -67,12 +67,12 @@ func (n notes) copies() ([]string, error) {
 
 // keepCopy copies a file from pg_wal.
 func (n notes) keepCopy(name string) error {
-	f, err := os.Open(filepath.Join(n.pg.WALDir(), name))
+	f, err := os.Open(filepath.Join(n.pg.WAL().Path(), name))
 	if err != nil {
 		return err
 	}
 	defer f.Close() //nolint:errcheck // only read
-	return n.pg.WriteArchiveDir(name, f)
+	return n.pg.WAL().WriteArchiveDir(name, f)
 }
 
 // dropCopy removes the copy of a file that is known to be archived.

@@ -128,12 +128,12 @@ func (k *Keeper) perform(ctx context.Context, r *round, name string, a action) e
 		if h.stage == fresh {
 			k.cfg.Log.InfoContext(ctx, "archiving WAL of an earlier primary", "file", name)
 		}
-		if err := k.cfg.Server.MarkReady(name); err != nil {
+		if err := k.cfg.Server.WAL().SetReady(name); err != nil {
 			return err
 		}
 		h.stage, h.at = offered, r.server.now
 	case park:
-		if withheld, err := k.cfg.Server.Withhold(name); !withheld {
+		if withheld, err := k.cfg.Server.WAL().Withhold(name); !withheld {
 			return err
 		}
 		h.stage, h.at = parked, r.server.now
@@ -155,7 +155,7 @@ func (k *Keeper) verify(ctx context.Context, r *round, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
-	found, err := k.cfg.Server.InArchive(ctx, r.server.restoreCommand, name)
+	found, err := k.cfg.Server.WAL().InArchive(ctx, r.server.restoreCommand, name)
 	if found {
 		k.backlog.of(name).stage = finished
 	}
@@ -237,10 +237,10 @@ func (k *Keeper) tidy(r *round, files []file) (err error) {
 		case f.Ready && name == t.HistoryFile() && name != r.server.failed.name:
 			// The number was skipped. A restore needs the file to find the timelines after it.
 		case f.Ready && (isWAL(name) || name == r.server.failed.name): // recovery needs no .partial or .backup file
-			_, withheld := k.cfg.Server.Withhold(name)
+			_, withheld := k.cfg.Server.WAL().Withhold(name)
 			err = errors.Join(err, withheld, k.cfg.Server.WakeArchiver(r.server.archiver))
 		case isWAL(name):
-			err = errors.Join(err, k.cfg.Server.MarkUnmarked(name, false))
+			err = errors.Join(err, k.cfg.Server.WAL().SetFirstStatus(name, false))
 		}
 	}
 	return err
@@ -259,7 +259,7 @@ func (k *Keeper) advance(r *round, files []file) (err error) {
 		if !r.isOwn(f) {
 			done = b.of(f.name).stage == finished
 		} else if !done && !state.Ready && nextDone {
-			err = errors.Join(err, k.cfg.Server.MarkUnmarked(f.name, true)) // a crash has lost the status
+			err = errors.Join(err, k.cfg.Server.WAL().SetFirstStatus(f.name, true)) // a crash has lost the status
 		}
 		if f.timeline == r.node.Timeline {
 			if ownWaits = ownWaits || !done; !ownWaits {
@@ -302,7 +302,7 @@ func (k *Keeper) describe(r *round, waiting []file) {
 	switch h := b.files[first]; {
 	case r.result.Problem != "":
 	case h != nil && h.refusals >= refusalLimit:
-		r.result.Problem = fmt.Sprintf("the archive refuses %s, and no copy of it can be kept in %s", first, k.cfg.Server.ArchiveDir())
+		r.result.Problem = fmt.Sprintf("the archive refuses %s, and no copy of it can be kept in %s", first, k.cfg.Server.WAL().ArchiveDir())
 	case s.failed.at.After(s.archived.at) && slices.ContainsFunc(waiting, func(f file) bool { return f.name == s.failed.name }):
 		r.result.Problem = "the WAL file " + s.failed.name + " cannot be archived"
 	case min(s.now.Sub(b.waitingSince), s.now.Sub(s.archived.at)) >= stallLimit:

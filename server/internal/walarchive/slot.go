@@ -64,7 +64,7 @@ func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil || !needed {
 		return err
 	}
-	files, err := k.cfg.Server.WALFiles()
+	files, err := k.cfg.Server.WAL().Files()
 	var oldest wal.LSN
 	for name := range files {
 		if _, start, err := size.Parse(name); err == nil && (oldest == 0 || start < oldest) {

@@ -60,7 +60,7 @@ func (k *Keeper) keepWAL(ctx context.Context, r *round) error {
 	// the archiver would fail on files that another node has archived since.
 	for name, f := range r.dir {
 		if t := timelineOfName(name); f.Ready && t != 0 && t <= r.node.Timeline {
-			if _, err := k.cfg.Server.Withhold(name); err != nil {
+			if _, err := k.cfg.Server.WAL().Withhold(name); err != nil {
 				return err
 			}
 		}
@@ -73,7 +73,7 @@ func (k *Keeper) keepWAL(ctx context.Context, r *round) error {
 // disk of the primary. The standbys must then still be able to take over.
 func (k *Keeper) room(r *round) uint64 {
 	room := int64(math.MaxInt64)
-	if disk, err := space.Of(k.cfg.Server.WALDir()); err == nil {
+	if disk, err := space.Of(k.cfg.Server.WAL().Path()); err == nil {
 		room = int64(disk.Free) - min(int64(disk.Total/4), r.server.maxWAL)
 		for name := range r.dir {
 			if _, _, err := r.chain.size.Parse(name); err == nil {
