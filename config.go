@@ -41,7 +41,7 @@ type Config struct {
 	Zones               []string       // zone of each of Hosts, "" for none; nil if no host has a zone
 	Weights             []int          // share of the reads for each of Hosts; nil means equal shares
 	MaxLag              time.Duration  // replicas with a greater lag are skipped; 0 accepts any lag
-	CatchUp             time.Duration  // how long a read waits for a replica that is behind; 0 does not wait
+	CatchUp             time.Duration  // how long a read waits for a replica that is behind; 0 does not wait, except 10 ms at the level Global
 	ReplicaFallback     Fallback       // what happens to a read that no replica may answer
 	FailoverWait        time.Duration  // how long a write waits for a primary before it is sent; 0 does not wait
 	ProbeInterval       time.Duration  // time between two probes of a node while the cluster has a primary
@@ -91,6 +91,16 @@ type Config struct {
 	// does not verify certificates, the driver trusts these nodes because it trusts the
 	// companions.
 	CompanionMembers MembersMode
+
+	noCatchUp bool // whether the DSN has catch_up=0, which also holds at the level Global
+}
+
+// globalCatchUp returns how long reads with the level Global wait for a replica.
+func (c *Config) globalCatchUp() time.Duration {
+	if c.CatchUp == 0 && !c.noCatchUp {
+		return 10 * time.Millisecond
+	}
+	return c.CatchUp
 }
 
 // Host is the address of one node.
@@ -142,7 +152,7 @@ func DefaultConfig() *Config {
 // formatting and the table in the documentation use these declarations.
 func (c *Config) keys() *flag.FlagSet {
 	fs := flag.NewFlagSet("dsn", flag.ContinueOnError)
-	fs.TextVar(&c.Consistency, "consistency", c.Consistency, "which commits a read must see: `eventual | bounded:200ms | session | strong`")
+	fs.TextVar(&c.Consistency, "consistency", c.Consistency, "which commits a read must see: `eventual | bounded:200ms | session | global | strong`")
 	fs.TextVar(&c.LSN, "lsn", c.LSN, "when the driver learns the WAL position of a write: with the write, with the session's next read, or never: `eager | lazy | off`")
 	fs.TextVar(&c.Track, "track", c.Track, "which writes a replica must have for a read without a session: those that can affect its tables, or all: `tables | all`")
 	fs.TextVar(&c.Balance, "balance", c.Balance, "how reads are distributed over replicas: `round_robin | least_conns | latency | random`")
@@ -150,7 +160,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.Var((*nameList)(&c.Zones), "zones", "zone of each host, in the order of the hosts: `eu1a,eu1b,`")
 	fs.Var((*weightList)(&c.Weights), "weights", "share of the reads for each host, in the order of the hosts, 1 if not given: `1,1,2`")
 	fs.DurationVar(&c.MaxLag, "max_lag", c.MaxLag, "skip replicas with a greater lag; 0 accepts any lag")
-	fs.DurationVar(&c.CatchUp, "catch_up", c.CatchUp, "how long a read waits for a replica that is behind, before the primary answers it; 0 does not wait")
+	fs.DurationVar(&c.CatchUp, "catch_up", c.CatchUp, "how long a read waits for a replica that is behind, before the primary answers it; 0 does not wait; if not given, reads with consistency=global wait 10ms")
 	fs.TextVar(&c.ReplicaFallback, "replica_fallback", c.ReplicaFallback, "what happens to a read that no replica may answer: the primary answers it, or it fails: `primary | error`")
 	fs.DurationVar(&c.FailoverWait, "failover_wait", c.FailoverWait, "how long a write waits for a primary before it is sent, if the cluster was reachable before; 0 does not wait")
 	fs.DurationVar(&c.ProbeInterval, "probe_interval", c.ProbeInterval, "time between two probes of a node while the cluster has a primary")

@@ -46,7 +46,8 @@ type ClusterOption func(*extras)
 
 // WithLogger makes the driver report events of the cluster to log. At level DEBUG it also reports
 // each statement, with its node and the reason for this node, but without the arguments. Without a
-// logger, or if log is nil, the driver logs nothing.
+// logger, or if log is nil, the driver logs nothing, unless the environment variable HELIOS_DRIVER_LOG
+// names a level for standard error.
 func WithLogger(log *slog.Logger) ClusterOption {
 	return func(s *extras) { s.log = cmp.Or(log, s.log) }
 }
@@ -124,7 +125,11 @@ func NewConnector(cfg *Config, options ...ClusterOption) (*Connector, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
-	s := extras{log: slog.New(slog.DiscardHandler)}
+	log, err := loggerOfEnvironment()
+	if err != nil {
+		return nil, err
+	}
+	s := extras{log: log}
 	for _, option := range options {
 		option(&s)
 	}
@@ -187,7 +192,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 				TLS: map[string][]*tls.Config{}, TokenFile: cfg.CompanionTokenFile, Dial: s.dial, Members: cfg.CompanionMembers == MembersOn,
 			},
 		},
-		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, SessionTimeout: cfg.SessionTimeout,
+		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, GlobalCatchUp: cfg.globalCatchUp(), SessionTimeout: cfg.SessionTimeout,
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
 		Target: cfg.TargetSessionAttrs.String(), NoFallback: cfg.ReplicaFallback == FallbackError, TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,

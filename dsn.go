@@ -23,7 +23,8 @@ import (
 // each. A Unix socket is given as an absolute directory, percent-encoded in a URL. If
 // a key occurs several times, the last value wins. The schemes postgres, postgresql and
 // postgres-helios mean the same as helios. Settings that dsn leaves out come from PG* environment
-// variables, the service file and the password file, as with pgx. White space and
+// variables, the service file and the password file, as with pgx. The variable
+// HELIOS_DRIVER_DEFAULTS has defaults for [Keys], such as "consistency=global catch_up=20ms". White space and
 // plain quotes around dsn are ignored. Typographic quotes, and prefixes such as psql, jdbc:
 // and DATABASE_URL=, cause an error that names them.
 //
@@ -87,7 +88,12 @@ func parseDSN(text string) (*Config, error) {
 	if err != nil {
 		return nil, publicError(err)
 	}
-	c, err := newConfig(pairs)
+	defaults, err := defaultsOfEnvironment()
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(defaults, pairs)
+	c, err := newConfig(defaults)
 	if err != nil && dsn.MisplacedAt(text) {
 		return nil, dsn.ErrMisplacedAt
 	}
@@ -142,6 +148,7 @@ func (c *Config) fill(pairs dsn.Pairs) error {
 			c.Params[key] = value
 		}
 	}
+	c.noCatchUp = pairs["catch_up"] != "" && c.CatchUp == 0
 	return nil
 }
 
@@ -188,9 +195,13 @@ func setFlag(f *flag.Flag, value string) error {
 // DSN returns c as a URL. If Check accepts c, ParseDSN(c.DSN()) equals c. The URL
 // contains the password: use [Config.String] for logs.
 func (c *Config) DSN() string {
-	params := c.changed()
-	if c.TargetSessionAttrs == TargetAny { // the default must be written too, because the environment may have another value
-		params = append(params, dsn.Pair{Key: sessionAttrsKey, Value: TargetAny.String()})
+	// Defaults must be written too where the environment may have another value.
+	params, own := c.changed(), c.keys()
+	defaults, _ := defaultsOfEnvironment() // ParseDSN returns the error
+	for _, key := range append(slices.Sorted(maps.Keys(defaults)), sessionAttrsKey) {
+		if !slices.ContainsFunc(params, func(p dsn.Pair) bool { return p.Key == key }) {
+			params = append(params, dsn.Pair{Key: key, Value: own.Lookup(key).Value.String()})
+		}
 	}
 	return c.url(params)
 }
@@ -231,7 +242,7 @@ func (c *Config) changed() []dsn.Pair {
 	var all []dsn.Pair
 	usual := DefaultConfig().keys()
 	c.keys().VisitAll(func(f *flag.Flag) {
-		if f.DefValue != usual.Lookup(f.Name).DefValue {
+		if f.DefValue != usual.Lookup(f.Name).DefValue || (f.Name == "catch_up" && c.noCatchUp) {
 			all = append(all, dsn.Pair{Key: f.Name, Value: f.Value.String()})
 		}
 	})

@@ -9,19 +9,23 @@ import (
 	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
-// Consistency determines which commits a read must see. It is [Eventual], [PerSession],
+// Consistency determines which commits a read must see. It is [Eventual], [PerSession], [Global],
 // [Strong], or a value that [Bounded] returns. The zero Consistency is PerSession. Values
 // can be compared with ==.
 type Consistency struct{ level engine.Level }
 
 // levelNames has the name of each engine.LevelKind.
-var levelNames = []string{"session", "eventual", "bounded", "strong"}
+var levelNames = []string{"session", "eventual", "bounded", "strong", "global"}
 
 var (
 	// Eventual lets any replica answer a read, no matter how old its data is.
 	Eventual = Consistency{engine.Level{Kind: engine.LevelEventual}}
 	// PerSession makes reads see the earlier writes of their session. It is the default.
 	PerSession = Consistency{engine.Level{Kind: engine.LevelSession}}
+	// Global makes reads see every commit that was acknowledged to any program before the read began, as on one
+	// server. Replicas answer them, after a question to the primary that concurrent reads share. Use it if
+	// several instances of a program use the database.
+	Global = Consistency{engine.Level{Kind: engine.LevelGlobal}}
 	// Strong makes reads linearizable: they see all acknowledged commits of all programs. The primary
 	// answers them. Replicas do so with catch_up, or if the connections to the primary run out.
 	Strong = Consistency{engine.Level{Kind: engine.LevelStrong}}
@@ -57,7 +61,7 @@ func (c *Consistency) UnmarshalText(text []byte) error {
 	}
 	kind := slices.Index(levelNames, s)
 	if kind < 0 || engine.LevelKind(kind) == engine.LevelBounded {
-		return fmt.Errorf("%q is not one of eventual | bounded:200ms | session | strong", s)
+		return fmt.Errorf("%q is not one of eventual | bounded:200ms | session | global | strong", s)
 	}
 	*c = Consistency{engine.Level{Kind: engine.LevelKind(kind)}}
 	return nil

@@ -64,6 +64,9 @@ const (
 	helperWarns
 	// helperPrimary fails on a standby. Behind a pooler, a connection outlives the role of its server.
 	helperPrimary
+	// helperOfOthers is like HelperCommitted, but also asks whether synchronous_commit has a default for this database or
+	// for a role. The setting of this session then does not show that of others.
+	helperOfOthers
 	// helperEnd ends the transaction of sendApart. It is not HelperCommit, whose answer is that of the call.
 	helperEnd
 
@@ -78,6 +81,9 @@ var helperSQL = [helperCount]string{
 		` pg_catalog.pg_last_xact_replay_timestamp(), pg_catalog.current_setting('transaction_isolation')`,
 	HelperCommitted: committedSQL,
 	HelperShown:     committedSQL + `, pg_catalog.pg_current_snapshot()::pg_catalog.text`,
+	helperOfOthers: committedSQL + `, EXISTS (SELECT FROM pg_catalog.pg_db_role_setting` +
+		` WHERE pg_catalog.strpos(setconfig::pg_catalog.text, 'synchronous_commit=') > 0 AND (setdatabase = 0` +
+		` OR setdatabase = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())))`,
 	HelperDurability: `SELECT pg_catalog.current_setting('synchronous_commit'),` +
 		` CASE WHEN ` + warningsOff + ` THEN pg_catalog.set_config('client_min_messages', 'warning', true) END`,
 	helperWarns: `SELECT ` + warningsOff + `, pg_catalog.current_setting('synchronous_standby_names'), pg_catalog.current_setting('synchronous_commit')`,

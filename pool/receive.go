@@ -353,6 +353,11 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		if len(row) == 4 {
 			c.readCommitPosition(row)
 		}
+	case helperOfOthers:
+		if len(row) == 5 && len(row[4]) == 1 {
+			c.call.Relaxed = c.call.Relaxed || row[4][0] != 0
+			c.readCommitPosition(row)
+		}
 	case HelperShown:
 		if len(row) == 5 {
 			c.readCommitPosition(row)

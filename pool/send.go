@@ -174,8 +174,11 @@ func (c *Conn) sendStep(r *Call, h Helper) {
 // sendCommitted sends HelperCommitted or HelperShown.
 func (c *Conn) sendCommitted(r *Call) {
 	helper := HelperCommitted
-	if r.Shown {
+	switch {
+	case r.Shown:
 		helper = HelperShown
+	case r.OfOthers:
+		helper = helperOfOthers
 	}
 	c.sendStep(r, helper)
 }

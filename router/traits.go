@@ -61,6 +61,8 @@ const (
 	NeedsSession
 	// ChangesRows means that the first statement is INSERT, UPDATE, DELETE or MERGE.
 	ChangesRows
+	// UsesTransactionTime means that the text may ask when its transaction began, as now() does.
+	UsesTransactionTime
 
 	traitsKnown Trait = 1 << 31
 )
@@ -103,6 +105,7 @@ func (s *Statement) findTraits() uint32 {
 	set(MayNotify, all&Opaque != 0 || (s.Class >= Write && s.hasName("notify", "pg_notify")))
 	set(NeedsSession, s.needsSession())
 	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
+	set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }

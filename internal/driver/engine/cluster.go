@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -29,6 +30,7 @@ type Config struct {
 	Level                         Level
 	LSN                           ledger.Mode
 	CatchUp, SessionTimeout       time.Duration
+	GlobalCatchUp                 time.Duration // CatchUp for reads with LevelGlobal
 	MinReplicas                   int
 	ReadFunctions, WriteFunctions []string
 
@@ -98,9 +100,10 @@ func New(cfg *Config) *Cluster {
 	if !cfg.PrimaryOnly && !cfg.ReplicasOnly {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
 	}
-	tables := !cfg.TrackAll && cfg.LSN != ledger.Off
+	tables := !cfg.TrackAll && cfg.LSN != ledger.Off && cfg.Level.Kind != LevelGlobal
 	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Tables: tables, Log: cfg.Log})
 	book := ledger.Config{Mode: cfg.LSN, Tables: tables, PrimaryReads: cfg.fallsBack(), SessionTimeout: cfg.SessionTimeout}
+	book.HidesCommitMode = setsCommitMode(conn.RuntimeParams)
 	if cfg.BeforeConnect == nil { // this function can choose another database
 		book.Database = c.database
 	}
@@ -114,6 +117,17 @@ func New(cfg *Config) *Cluster {
 	c.lost = outcome.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
 	c.tally = offload.NewTally(cfg.Log, func() bool { return c.nodes.Routes().Healthy(cfg.MaxLag) > 0 })
 	return c
+}
+
+// setsCommitMode reports whether the startup parameters set synchronous_commit, also in "options". There, a
+// name may have - for _ (ParseLongOption in guc.c).
+func setsCommitMode(params map[string]string) bool {
+	for key, value := range params {
+		if strings.Contains(strings.ReplaceAll(strings.ToLower(key+"="+value), "-", "_"), "synchronous_commit=") {
+			return true
+		}
+	}
+	return false
 }
 
 // OnClose makes the first Close call f. It must not be called while the cluster is in use.

@@ -226,8 +226,9 @@ func (r *run) inOpenTx() bool {
 func (r *run) recordPartialCommit(call *pool.Call) {
 	c, q := r.dc.cluster, &r.q
 	switch {
-	case !q.writes() || !mayCommitEarly(q.stmt, call) || c.config.LSN == ledger.Off:
-	case r.inOpenTx():
+	case !q.writes() || !mayCommitEarly(q.stmt, call) || r.inOpenTx():
+	case c.config.LSN == ledger.Off:
+		c.ledger.LostOutside(r.place.node, q.session)
 	case r.prepared == nil && q.stmt.Count == 1, call.ErrAt == pool.StageBefore, call.ErrAtBind: // it was not executed
 	case call.CommitLSN == 0 || c.ledger.Committed(r.place.node, q.session, call, r.asked) != nil:
 		c.ledger.MayHaveWritten(r.place.node, q.session)

@@ -18,6 +18,7 @@ const (
 	LevelEventual
 	LevelBounded
 	LevelStrong
+	LevelGlobal
 )
 
 // A Level determines which commits a read must see.
@@ -27,7 +28,10 @@ type Level struct {
 }
 
 // keepsSession reports whether reads at this level see all that their session has written and read.
-func (l Level) keepsSession() bool { return l.Kind == LevelSession || l.Kind == LevelStrong }
+func (l Level) keepsSession() bool { return l.Kind == LevelSession || l.seesAllPrograms() }
+
+// seesAllPrograms reports whether reads at this level see the commits of all programs. They need a primary.
+func (l Level) seesAllPrograms() bool { return l.Kind == LevelStrong || l.Kind == LevelGlobal }
 
 // Options are the routing options that a context or an argument sets for a statement. Later options
 // replace earlier ones.

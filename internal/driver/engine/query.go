@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
 )
@@ -32,6 +33,8 @@ type query struct {
 	catchUp      time.Duration // how long a read waits for a replica that is behind
 	seed         *uint64       // state of the balancer's random numbers
 
+	txOnPrimary offload.Reason // why the level global begins the read-only transaction on the primary; offload.None if it does not
+
 	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
 	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
 	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica
@@ -48,12 +51,19 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	c := dc.cluster
 	q.args = args
 	q.mode, q.level, q.session, q.seed = c.execMode, c.config.Level, c.ledger.Shared(), &dc.seed
-	q.catchUp = c.config.CatchUp
 	if w := OptionsOf(ctx); w != nil || (dc.tx != nil && dc.tx.options != nil) || !plainArguments(args) {
 		var err error
 		if sql, err = dc.applyOptions(ctx, q, w, sql); err != nil {
 			return err
 		}
+	}
+	switch {
+	case q.options.CatchUp != nil:
+		q.catchUp = *q.options.CatchUp
+	case q.level.Kind == LevelGlobal:
+		q.catchUp = c.config.GlobalCatchUp
+	default:
+		q.catchUp = c.config.CatchUp
 	}
 	heldPath := dc.ownPath && dc.held != nil
 	ownPath := heldPath || c.config.PrepareConn != nil // the function may set search_path for each caller
@@ -109,9 +119,6 @@ func (dc *Conn) applyOptions(ctx context.Context, q *query, w *Options, sql stri
 	q.session = dc.cluster.sessionOf(&q.options)
 	if q.options.Level != nil {
 		q.level = *q.options.Level
-	}
-	if q.options.CatchUp != nil {
-		q.catchUp = *q.options.CatchUp
 	}
 	return q.takePgxOptions(ctx, sql)
 }
@@ -236,11 +243,11 @@ func (q *query) setsLocal() bool { return q.stmt.SetsLocal || q.hidesSet }
 // true for their reads.
 func (q *query) mayBeginWrite(onHold bool) bool { return q.writes() || (onHold && q.writingTx) }
 
-// needsNoWritableNode reports whether a primary that accepts no writes may execute q. A strong read must not
-// use it, because another node may have been promoted. onHold is as for mayBeginWrite.
+// needsNoWritableNode reports whether a primary that accepts no writes may execute q. A strong or global read must
+// not use it, because another node may have been promoted. onHold is as for mayBeginWrite.
 func (q *query) needsNoWritableNode(onHold bool) bool {
 	onlyReads := !q.mayBeginWrite(onHold) && !q.stmt.ByCatalog
-	return (onlyReads || q.isShow()) && q.level.Kind != LevelStrong
+	return (onlyReads || q.isShow()) && !q.level.seesAllPrograms()
 }
 
 // repeatable reports whether the statement may be sent again although it may have been executed.

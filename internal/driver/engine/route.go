@@ -55,11 +55,13 @@ type tries struct {
 	alone            bool          // whether the read has tried to join a group
 	resent           int           // how often the statement was repeated after a part of it had been sent
 	hidden           int           // number of waits until the primary shows what the session has read on replicas
-	sees             wal.Position  // position that the statement must see, fixed when it begins to wait for a replica
+	sees             wal.Position  // position that the statement must see, fixed by the answer of the primary, or when it begins to wait for a replica
 	located          bool          // whether the positions of all writes before the statement are known
 	catchUpBy        time.Time     // end of the wait for a replica to catch up; zero before the first wait
 	catchUp          time.Duration // length of this wait, rounded down to catch_up/2ⁿ, so that reads with similar deadlines learn from each other
 	impatient        bool          // whether the statement does not wait any more for a replica to catch up
+	onlyReached      bool          // whether only a replica that has told the position is asked for a proof
+	unanswered       bool          // whether the primary has not told the position for a global read
 
 	strong *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
 }
@@ -90,7 +92,7 @@ func whyPrimary(err error) (string, offload.Reason) {
 		return ledger.ErrUnknownPosition.Error(), offload.UnknownLSN
 	case errors.Is(err, errNoneSuitable):
 		return other, offload.NoReplica
-	case errors.Is(err, errNoBound):
+	case errors.Is(err, errNoBound), errors.Is(err, errUnanswered):
 		return other, offload.UnknownLSN
 	default: // errOffTimeline, or a switch point is not known
 		return other, offload.Timeline
@@ -129,7 +131,7 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 	why, cause := c.needsPrimary(r, q, t)
 	if cause == offload.None {
 		err := c.decideReplica(r, q, t, p)
-		if err == nil || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
+		if err == nil || errors.Is(err, errMustAsk) || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
 			return err
 		}
 		if t.canWait(q, err) || c.config.ReplicasOnly || c.config.NoFallback {
@@ -170,6 +172,8 @@ func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, off
 		return "a replica could not execute it", offload.Statement
 	case q.beginsOnReplica() && q.level.Kind == LevelStrong:
 		return reasonStrong, offload.Requested
+	case q.txOnPrimary != offload.None:
+		return "consistency global, in a transaction that cannot use a replica", q.txOnPrimary
 	case q.beginsOnReplica():
 		return "", offload.None
 	case q.hint() == router.HintReplica && q.stmt.Class <= router.Write:
@@ -271,6 +275,11 @@ func (c *chooser) decideReplica(r *nodes.Routes, q *query, t *tries, p *place) (
 		if !known {
 			lsn, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx, Located: t.located})
 		}
+	case LevelGlobal:
+		p.reason = "global read"
+		if !known {
+			return c.decideGlobal(r, q, t, p)
+		}
 	}
 	if err != nil {
 		return err
@@ -303,7 +312,7 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 		return errOffTimeline
 	case c.pickSame(r, p, q, t):
 	case t.behind < maxBehind:
-		p.mustProve, need.Prove = true, true
+		p.mustProve, need.Prove, need.Reached = true, true, t.onlyReached
 		p.node = c.nodes.Pick(r, &need, q.seed)
 	}
 	if p.node == nil {

@@ -159,11 +159,11 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if err != nil {
 		return pool.EventEnd, err
 	}
-	if r.writesOnHold() {
+	if err := r.choiceOutdated(); err != nil {
 		n.End(0)
 		n.GiveBack(conn, &r.dc.hints)
 		r.conn = nil
-		return pool.EventEnd, fault.Unsent(n.Name(), errHeldWrite)
+		return pool.EventEnd, fault.Unsent(n.Name(), err)
 	}
 	r.conn, r.released, r.sentAt = conn, false, 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
@@ -216,13 +216,28 @@ func (r *run) acquireForStrongRead(ctx context.Context) (*pool.Conn, error) {
 	return conn, nil
 }
 
-// errHeldWrite is the error of an attempt that writesOnHold has stopped.
-var errHeldWrite = fmt.Errorf("%w: %w", fault.ErrNoPrimary, errWritesOnHold)
+// Errors of choiceOutdated.
+var (
+	errHeldWrite  = fmt.Errorf("%w: %w", fault.ErrNoPrimary, errWritesOnHold)
+	errNotPrimary = fmt.Errorf("%w: the node is not the primary any more", fault.ErrNoPrimary)
+)
 
-// writesOnHold reports whether q must wait because companions have put writes on hold. This may
-// have happened after decide, while q waited for a connection.
-func (r *run) writesOnHold() bool {
-	return r.dc.cluster.nodes.View().Told.Hold && r.q.mayBeginWrite(true) && r.q.options.Node == ""
+// choiceOutdated returns an error if the statement must not run on the node any more, because the cluster has changed
+// while it waited for a connection. A former primary refuses writes itself, but would answer reads with old rows.
+func (r *run) choiceOutdated() error {
+	routes, n := r.dc.cluster.nodes.Routes(), r.place.node
+	switch {
+	case r.q.options.Node != "":
+		return nil
+	case routes.View.Told.Hold && r.q.mayBeginWrite(true):
+		return errHeldWrite
+	case r.place.replica, n == routes.Primary:
+		return nil
+	case n == routes.ReadablePrimary && r.q.needsNoWritableNode(routes.View.Told.Hold):
+		return nil
+	default:
+		return errNotPrimary
+	}
 }
 
 // release gives the connection back to the pool, unless dc keeps it.

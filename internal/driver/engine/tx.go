@@ -7,16 +7,19 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 // A tx is a transaction of database/sql. Its BEGIN is sent with the first statement, and COMMIT is
@@ -36,8 +39,11 @@ type tx struct {
 	mayUseReplica    bool      // whether it is read-only and not serializable
 	namesLevel       bool      // whether mayUseReplica is true and its BEGIN has an isolation level
 	onReplica        bool      // whether the driver has chosen a replica for it
-	settings         []setting // statements such as SET LOCAL, before the first read
+	settings         []setting // statements such as SET LOCAL, as long as the transaction may begin again
 	reads            int       // number of statements that are not settings
+	bound            bool      // whether a statement has bound it to its node, see query.bindsToNode
+	oneSnapshot      bool      // whether it is known to use one snapshot for all statements
+	replayed         wal.LSN   // position that its replica is known to have replayed
 
 	// What its statements may have done.
 	wrote          bool // changed data
@@ -105,6 +111,7 @@ func (dc *Conn) newTx() *tx {
 // because standbys refuse that level. t.begin must have no other option than the isolation level.
 func (t *tx) declareReadOnly(serializable bool) {
 	t.namesLevel = !serializable && t.begin != "BEGIN"
+	t.oneSnapshot = strings.Contains(strings.ToUpper(t.begin), "REPEATABLE READ")
 	t.begin += " READ ONLY"
 	t.declaredReadOnly = true
 	t.mayUseReplica = !serializable
@@ -169,13 +176,13 @@ func (t *tx) add(ctx context.Context, q *query) error {
 	dc := t.dc
 	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
 	if t.onReplica && dc.held != nil && !dc.busy && dc.held.TxStatus() == 'T' {
-		switch {
-		case t.reads > 0 || q.beginsOnReplica() || q.options.Node != "" || dc.cluster.config.ReplicasOnly:
-		default:
-			if err := t.restartOnPrimary(ctx); err != nil {
-				return err
-			}
+		if err := t.chooseNodeAgain(ctx, q); err != nil {
+			return err
 		}
+	}
+	mayHaveToMove := q.level.Kind == LevelGlobal && t.mayUseReplica && !t.oneSnapshot
+	if mayHaveToMove && !t.begun && q.bindsToNode() {
+		q.txOnPrimary = offload.Transaction
 	}
 	q.onReplica = t.mayUseReplica && (dc.held == nil || t.runsOnReplica(dc.heldNode))
 	if t.onReplica && dc.held != nil && q.wrongOnReplica(dc.cluster) {
@@ -190,25 +197,44 @@ func (t *tx) add(ctx context.Context, q *query) error {
 	return nil
 }
 
+// chooseNodeAgain moves the transaction from its replica to the primary if q needs that, and that is possible.
+func (t *tx) chooseNodeAgain(ctx context.Context, q *query) (err error) {
+	leave := false
+	switch {
+	case q.options.Node != "" || t.dc.cluster.config.ReplicasOnly:
+	case t.reads == 0 && !q.beginsOnReplica():
+		leave = true
+	case q.level.Kind == LevelGlobal:
+		leave, err = t.mustLeaveForGlobal(ctx, q)
+		if leave {
+			q.txOnPrimary = offload.Behind
+		}
+	}
+	if !leave {
+		return err
+	}
+	return t.restartOnPrimary(ctx)
+}
+
 // A setting is a statement such as SET LOCAL or SAVEPOINT. It reads no data.
 type setting struct {
 	sql  string
 	args []any
 }
 
-// record counts q if it reads data. If q is a setting before the first read, record keeps it for
-// restartOnPrimary.
+// record counts q if it reads data. If q is a setting, record keeps it for restartOnPrimary.
 func (t *tx) record(q *query) {
+	t.bound = t.bound || q.bindsToNode()
 	switch {
 	case !q.stmt.Is(router.OnlySets|router.Savepoint) || q.batch != nil:
 		t.reads++
-	case t.reads == 0:
+	case t.reads == 0 || !t.bound:
 		t.settings = append(t.settings, setting{q.stmt.SQL, slices.Clone(q.args)})
 	}
 }
 
 // restartOnPrimary moves the transaction to the primary and repeats its settings there. The
-// transaction must not have read anything yet.
+// transaction must not have read anything yet, or be read committed and not bound to its node.
 func (t *tx) restartOnPrimary(ctx context.Context) error {
 	dc, settings := t.dc, t.settings
 	t.rollback()
@@ -243,7 +269,7 @@ func (t *tx) runsOnReplica(n *nodes.Node) bool {
 // the first query after the BEGIN. A replica must therefore prove its position before the BEGIN,
 // with a separate Sync.
 func (t *tx) openingFrame(r *run) frame {
-	t.onReplica = r.place.replica
+	t.onReplica, t.replayed = r.place.replica, r.place.minLSN
 	r.q.onReplica = t.mayUseReplica && t.runsOnReplica(r.place.node)
 	locates := t.mayUseReplica && r.place.unlocated != 0 // otherwise all later transactions would stay on the primary too
 	return frame{check: r.place.mustProve, checkApart: true, primaryLSN: r.place.checkVisible || locates, begin: t.begin, identify: t.asksIdentity(&r.q), snapshotLSN: r.q.tracked}

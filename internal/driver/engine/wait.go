@@ -27,6 +27,10 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		if err == nil {
 			return nil
 		}
+		if errors.Is(err, errMustAsk) {
+			c.askPrimary(ctx, r, t, p.minLSN)
+			continue
+		}
 		if t.canWait(q, err) {
 			c.catchUp(ctx, r, q, t, p.minLSN, err)
 			continue
@@ -50,7 +54,7 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		if err := c.nodes.Wait(ctx, &t.Patience, news, err); err != nil {
 			return withNodes(err, r)
 		}
-		t.behind, t.tried = 0, t.tried[:0]
+		t.behind, t.tried, t.onlyReached, t.unanswered = 0, t.tried[:0], false, false
 	}
 }
 
@@ -76,7 +80,8 @@ func (c *chooser) worthWaiting(q *query, err error) bool {
 
 // canWait reports whether q may wait for a replica after decideReplica has returned err.
 func (t *tries) canWait(q *query, err error) bool {
-	return q.catchUp > 0 && !t.impatient && (errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition))
+	waits := q.catchUp > 0 || q.level.Kind == LevelGlobal // a global read at least starts a measurement of the delay
+	return waits && !t.impatient && (errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition))
 }
 
 // awaited returns the position that t has waited for. It returns false if t has not waited, or if
@@ -113,9 +118,7 @@ func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tri
 		return
 	}
 	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
-	if !now.Before(t.catchUpBy) || !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp) {
-		t.impatient = true
-	}
-	// Use only a replica that is known to have the position, and ask no replica for a proof.
-	t.behind, t.tried = maxBehind, t.tried[:0]
+	t.impatient = !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp)
+	// Use only a replica that has told the position. Behind a pooler, it must still prove it.
+	t.onlyReached, t.behind, t.tried = true, min(t.behind, maxBehind-1), t.tried[:0]
 }

@@ -24,6 +24,7 @@ const (
 	CodeCanceled        = "57014" // query_canceled; also for statement_timeout
 	CodeAdminShutdown   = "57P01" // admin_shutdown
 	CodeProtocol        = "08P01" // protocol_violation
+	CodeDenied          = "42501" // insufficient_privilege
 	CodeNoDatabase      = "3D000" // invalid_catalog_name
 )
 

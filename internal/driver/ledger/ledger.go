@@ -27,6 +27,8 @@ type Config struct {
 	Tables         bool   // whether a read without a session needs only the writes to its tables
 	Database       string // "" if each connection may choose another one
 	SessionTimeout time.Duration
+
+	HidesCommitMode bool // whether the DSN sets synchronous_commit, so that the driver does not see the default
 }
 
 // A Ledger has the sessions of one cluster. It is safe for concurrent use.
@@ -39,6 +41,7 @@ type Ledger struct {
 	baseline session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
 	start    session.State // the state at the start; baseline leaves it out if all replicas had it
 	verdict  verdict
+	global   global
 	lost     atomic.Uint64 // number of returned ErrWriteLost
 
 	_       [64]byte      // writes change the next fields, so they get their own cache lines
@@ -52,6 +55,7 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout), asking: make(chan struct{}, 1)}
 	l.pending.due = time.NewTimer(settleAfter)
 	l.pending.due.Stop()
+	l.global.question.Ask = l.askForCommits
 	if cfg.Tables {
 		l.shared.TrackTables()
 	}

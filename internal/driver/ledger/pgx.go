@@ -15,7 +15,7 @@ func (l *Ledger) WroteOutside(n *nodes.Node, s *session.State) {
 	if l.cfg.Mode != Off {
 		l.WroteAtUnknownLSN(n, s, pool.CommitUnknown)
 	} else if s == &l.shared { // other handles may have another lsn
-		l.doubtCatalogs(n)
+		l.ranUnknownCode(n)
 		l.tellWrite(n, session.Token{}, true, router.Tables{})
 	}
 }
@@ -24,6 +24,8 @@ func (l *Ledger) WroteOutside(n *nodes.Node, s *session.State) {
 func (l *Ledger) LostOutside(n *nodes.Node, s *session.State) {
 	if l.cfg.Mode != Off {
 		l.MayHaveWritten(n, s)
+	} else {
+		l.noteUnflushed(n)
 	}
 }
 

@@ -28,6 +28,9 @@ type Write struct {
 
 // Acknowledged records the position of a write in its session, and returns the result for the application.
 func (l *Ledger) Acknowledged(w *Write) error {
+	if mayBeUnflushed(w.Commit) || w.Call.Relaxed {
+		l.noteUnflushed(w.Node)
+	}
 	tables := w.Footprint.Writes
 	if tables.Generation == 0 {
 		l.doubtCatalogs(w.Node)
@@ -40,6 +43,12 @@ func (l *Ledger) Acknowledged(w *Write) error {
 		l.forgetTables()
 	}
 	return err
+}
+
+// ranUnknownCode is called after a write on n of which neither the tables nor the kind of commit is known.
+func (l *Ledger) ranUnknownCode(n *nodes.Node) {
+	l.doubtCatalogs(n)
+	l.noteUnflushed(n)
 }
 
 // doubtCatalogs is called after code of unknown effect on n, which may have changed the schema.
@@ -107,7 +116,7 @@ func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
 // Committed adds the position of a commit of unknown effect to what the session must see. It returns ErrWriteLost if the
 // commit is on a timeline that the cluster has left.
 func (l *Ledger) Committed(n *nodes.Node, s *session.State, call *pool.Call, asked Question) error {
-	l.doubtCatalogs(n)
+	l.ranUnknownCode(n)
 	return l.position(n, s, call, 0, asked, router.Tables{})
 }
 
@@ -198,7 +207,7 @@ func recordRead(view *topology.View, node string, tenure uint64, s *session.Stat
 // WroteAtUnknownLSN records a successful write on n whose position is not known. Reads without a
 // session of their own learn of it only if the write had none either.
 func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode) {
-	l.doubtCatalogs(n)
+	l.ranUnknownCode(n)
 	l.wroteAtUnknownLSN(n, s, mode, router.Tables{})
 }
 
@@ -214,7 +223,7 @@ func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.Co
 // MayHaveWritten records a write on n with an unknown outcome. Before the application repeats the
 // write, it may look for it without the session, or through another handle.
 func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
-	l.doubtCatalogs(n)
+	l.ranUnknownCode(n)
 	s.MayHaveWritten(true)
 	if s != &l.shared {
 		l.shared.ReadAtUnknownLSN()

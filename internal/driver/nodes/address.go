@@ -107,10 +107,25 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 		n.Blame(err)
 		return nil, err
 	}
+	n.noticeDemotion(ctx, conn)
 	n.fitness.connected(time.Now())
 	s.accepted(n.login.Load())
 	s.snapshot.Forget()
 	return conn, nil
+}
+
+// noticeDemotion checks the role on a new connection to the primary. A primary becomes a standby only by a restart,
+// which ends all connections. Until the next probe, reads for the primary would get its old rows.
+func (n *Node) noticeDemotion(ctx context.Context, conn *pool.Conn) {
+	if r := n.set.Routes(); conn.Pooled() || (r.Primary != n && r.ReadablePrimary != n) {
+		return
+	}
+	if p := conn.Path(); p != nil && p.Pooler.Found && conn.AskRole(ctx) != nil { // a pooler may report the role of an earlier server
+		return
+	}
+	if conn.InRecovery() || conn.Peek().PgConn().CustomData()[standbyKey] != nil {
+		n.Doubt(errors.New("the server reports that it is a standby"))
+	}
 }
 
 // keepStateless keeps pgx from leaving state behind a pooler. path may be nil.

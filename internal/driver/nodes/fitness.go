@@ -56,6 +56,7 @@ type fitness struct {
 	listed  atomic.Pointer[listedLag] // nil unless a directory has told the lag
 
 	pooled    atomic.Bool   // whether each answer may come from another server, so that no position is kept
+	lastTold  atomic.Uint64 // wal.LSN; behind a pooler: the position in the last answer, see Node.Reached
 	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
 	missedAt  atomic.Int64  // Unix time in ns of the first failed proof since the last successful one; 0 if there is none
 	restUntil atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
@@ -106,6 +107,7 @@ func newFitness(load *router.Backend, clock *ruleClock) *fitness {
 func (f *fitness) forgetLocked() {
 	f.tenure.Store(tenures.Add(1))
 	f.load.ResetReplay(0)
+	f.lastTold.Store(0)
 }
 
 // viewed weighs a new view of the node. The parameter before is the node in the previous view, or
@@ -277,7 +279,7 @@ func (f *fitness) proved(had, needed wal.LSN, now time.Time) bool {
 // points to the Unix time in ns, or to 0 if the caller has not read the clock. If it points to 0,
 // rests reads the clock if necessary, and stores the time there for the next call.
 func (f *fitness) rests(lsn wal.LSN, now *int64) bool {
-	if uint64(lsn) < f.restFrom.Load() {
+	if uint64(lsn) < f.restFrom.Load() || uint64(lsn) <= f.lastTold.Load() {
 		return false
 	}
 	until := f.restUntil.Load()

@@ -64,6 +64,10 @@ func (n *Node) Running() int { return n.load.Inflight() }
 // Replayed returns the position that the node is known to have replayed. A new connection voids it.
 func (n *Node) Replayed() wal.LSN { return n.load.Replay() }
 
+// Reached is like Replayed. Behind a pooler it is the last position that one of the servers has told, which
+// proves nothing for the next read.
+func (n *Node) Reached() wal.LSN { return max(n.load.Replay(), wal.LSN(n.fitness.lastTold.Load())) }
+
 // Tenure identifies the node, and the time since its last new connection or new timeline. It is unique in
 // the process, and never 0. A restart of the server ends all connections. So if the tenure is the same before
 // one statement is sent, and after a later statement has got its connection, the server was not restarted
@@ -164,5 +168,5 @@ func (n *Node) mayAnswer() bool {
 	lag, known := n.load.Lag()
 	lagsTooMuch := known && n.set.cfg.MaxLag != 0 && lag > n.set.cfg.MaxLag
 	avoided := n.load.Blocked() || n.fitness.refusing(n.set.clock.now())
-	return !lagsTooMuch && !avoided && !n.fitness.pooled.Load()
+	return !lagsTooMuch && !avoided
 }

@@ -218,8 +218,10 @@ func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
 			n.askedAt.Store(now)
 			n.Probe()
 		}
+		n.fitness.lastTold.Store(0)
 		return false
 	}
+	n.fitness.lastTold.Store(uint64(call.Position))
 	return true
 }
 

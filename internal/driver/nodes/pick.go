@@ -16,6 +16,7 @@ type Need struct {
 	OnTimeline bool    // whether the replica must be known to be on the cluster's timeline
 	MinLSN     wal.LSN // position that the read must see; 0 for any
 	Prove      bool    // whether the replica will be asked for its position; otherwise it must be known to have MinLSN
+	Reached    bool    // with Prove: whether the replica must have told MinLSN, see [Node.Reached]
 	FallsBack  bool    // whether the primary answers if there is no replica; otherwise the read should get the error of a refusal
 	Tried      []*Node // replicas to avoid
 	Tenure     uint64  // the tenure that the replica must have, see [Node.Tenure]; 0 for any
@@ -46,10 +47,10 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 func (want *Need) exclude(nodes []*Node, need *router.Need) {
 	now := int64(0)
 	for i, n := range nodes {
-		resting := want.Prove && n.fitness.rests(want.MinLSN, &now)
+		unlikely := want.Prove && (n.fitness.rests(want.MinLSN, &now) || (want.Reached && n.Reached() < want.MinLSN))
 		otherTenure := want.Tenure != 0 && want.Tenure != n.Tenure()
 		refusing := want.FallsBack && n.fitness.refusing(need.Now)
-		if resting || otherTenure || refusing || slices.Contains(want.Tried, n) {
+		if unlikely || otherTenure || refusing || slices.Contains(want.Tried, n) {
 			need.Tried.Add(i)
 		}
 	}

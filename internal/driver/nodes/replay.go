@@ -3,81 +3,152 @@ package nodes
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/front"
-	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
 
 // ReplayWaiters holds the reads that wait until a replica has replayed the position that they need. No
 // read waits longer than its catch_up. Meanwhile the driver polls each replica, once for all waiting
-// reads.
+// reads. The polls also measure how long the replicas need, so that reads do not wait in vain.
 type ReplayWaiters struct {
 	set *Set
 
-	mu      sync.Mutex
-	waiting map[chan struct{}]wal.LSN // guarded by mu; the position that each read needs, by the channel that ends its wait
-	polled  map[*Node]bool            // guarded by mu; replicas for which pollReplay is running
-	missed  int                       // guarded by mu; number of failed waits since the last successful one
-	last    time.Time                 // guarded by mu; end of the last failed wait
-	longest time.Duration             // guarded by mu; catch_up of the read whose wait has failed last
+	mu     sync.Mutex
+	waits  []*replayWait           // guarded by mu
+	polled map[*Node]chan struct{} // guarded by mu; replicas for which pollReplay is running, and what ends its pause
+	delay  replayDelay             // guarded by mu
+}
+
+// A replayWait is the wait of all reads that need the same position.
+type replayWait struct {
+	lsn   wal.LSN
+	reads int           // guarded by ReplayWaiters.mu
+	ready chan struct{} // closed when a replica has reached lsn
 }
 
 // NewReplayWaiters returns waiters for the replicas of s.
-func NewReplayWaiters(s *Set) *ReplayWaiters { return &ReplayWaiters{set: s} }
+func NewReplayWaiters(s *Set) *ReplayWaiters {
+	return &ReplayWaiters{set: s, polled: map[*Node]chan struct{}{}}
+}
 
-// pollPause is the time between two questions to a replica, and failedPollPause the time after an
-// error.
+// Times between two questions to a replica.
 const (
-	pollPause       = 500 * time.Microsecond
-	failedPollPause = 50 * time.Millisecond
+	PollPause        = 500 * time.Microsecond // while reads wait
+	longestPollPause = 25 * time.Millisecond  // while only the delay is measured
+	failedPollPause  = 50 * time.Millisecond  // after an error
 )
 
-// For some time after a failed wait, reads do not wait for a replica, see missedBy.
-// longestWaitersRest is the maximum of this time, in multiples of catch_up.
-const longestWaitersRest = 10
+// An Outlook says what a read with a new position can expect of the replicas.
+type Outlook uint8
 
-// Await waits until a replica is known to have replayed lsn. It returns false if this takes
-// too long. It returns false at once if reads avoid all replicas, or if reads with the same catch_up
-// have just waited in vain.
+// The outlooks, from the best to the worst.
+const (
+	InTime    Outlook = iota // a replica is likely to replay the position within catch_up
+	Slow                     // replicas usually need longer, but one may have the position already
+	FarBehind                // no replica has the position, and none is likely to get it within catch_up
+)
+
+// Outlook returns the outlook for a position that the primary has not told yet.
+func (p *ReplayWaiters) Outlook(r *Routes, catchUp time.Duration) Outlook {
+	if !slices.ContainsFunc(r.Current, (*Node).mayAnswer) {
+		return FarBehind
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	outlook := p.delay.outlook(r.View.Timeline, p.set.Elapsed(), catchUp)
+	if outlook == FarBehind {
+		p.pollLocked(r) // a replica may have joined
+	}
+	return outlook
+}
+
+// Await waits until a replica has reached lsn, see [Node.Reached]. It returns false if this takes too
+// long. It returns false at once if reads avoid all replicas, or if the replicas need more than catchUp.
 func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until time.Time, catchUp time.Duration) bool {
-	s := p.set
-	ready := make(chan struct{})
-	if !slices.ContainsFunc(r.Current, (*Node).mayAnswer) || !p.join(ready, lsn, time.Now(), catchUp) {
+	if !slices.ContainsFunc(r.Current, (*Node).mayAnswer) {
 		return false
 	}
-	for _, n := range r.Current {
-		if n.mayAnswer() && p.claim(n) && !s.Go(func() { p.pollReplay(n) }) {
-			return false
-		}
+	left := time.Until(until)
+	w := p.join(r, lsn, left > 0, catchUp)
+	if w == nil {
+		return false
 	}
-	timer := time.NewTimer(time.Until(until))
+	timer := time.NewTimer(left)
 	defer timer.Stop()
 	select {
-	case <-ready:
+	case <-w.ready:
 		return true
 	case <-timer.C:
-		p.missedBy(ready, time.Now(), catchUp)
 	case <-ctx.Done():
-		p.leave(ready)
-	case <-s.ended.Done():
+	case <-p.set.ended.Done():
 	}
+	p.leave(w)
 	return false
 }
 
-// pollReplay asks n for its replay position again and again, as long as reads wait.
-func (p *ReplayWaiters) pollReplay(n *Node) {
-	for pause := time.Duration(0); wait.For(p.set.ended, pause) == nil; {
-		pause = pollPause
-		if !p.askReplay(n) {
-			pause = failedPollPause
+// join adds a read that needs lsn. It returns nil if the read is not to wait. The delay is measured in any case.
+func (p *ReplayWaiters) join(r *Routes, lsn wal.LSN, mayWait bool, catchUp time.Duration) *replayWait {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	inTime := p.delay.expects(wal.Position{Timeline: r.View.Timeline, LSN: lsn}, p.set.Elapsed(), catchUp)
+	p.pollLocked(r)
+	if !inTime || !mayWait {
+		return nil
+	}
+	if len(p.waits) == 0 {
+		for _, wake := range p.polled {
+			select {
+			case wake <- struct{}{}:
+			default:
+			}
 		}
-		if !p.told(n) {
+	}
+	i := slices.IndexFunc(p.waits, func(w *replayWait) bool { return w.lsn == lsn })
+	if i < 0 {
+		i, p.waits = len(p.waits), append(p.waits, &replayWait{lsn: lsn, ready: make(chan struct{})})
+	}
+	p.waits[i].reads++
+	return p.waits[i]
+}
+
+// leave removes a read that does not wait any more.
+func (p *ReplayWaiters) leave(w *replayWait) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	w.reads--
+	p.waits = slices.DeleteFunc(p.waits, func(w *replayWait) bool { return w.reads == 0 })
+}
+
+// pollLocked starts pollReplay for each replica that may answer and has none.
+func (p *ReplayWaiters) pollLocked(r *Routes) {
+	for _, n := range r.Current {
+		if p.polled[n] == nil && n.mayAnswer() {
+			wake := make(chan struct{}, 1)
+			p.polled[n] = wake
+			p.set.Go(func() { p.pollReplay(n, wake) })
+		}
+	}
+}
+
+// pollReplay asks n for its replay position again and again, as long as reads wait or the delay is measured.
+func (p *ReplayWaiters) pollReplay(n *Node, wake <-chan struct{}) {
+	for {
+		answered := p.askReplay(n)
+		pause, needed := p.told(n)
+		if !needed {
+			return
+		}
+		changed := wake
+		if !answered {
+			pause, changed = failedPollPause, nil
+		}
+		if p.set.Pause(p.set.ended, pause, changed, fault.ErrClosed) != nil {
 			return
 		}
 	}
@@ -100,8 +171,10 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot
 	var next wal.LSN
-	if v := In(p.set.View(), n.name); v != nil && v.Version >= 190000 && p.set.Proof() == front.ByWAL {
+	if v := In(p.set.View(), n.name); v != nil && v.Version >= 190000 && p.set.Proof() == front.ByWAL && !conn.Pooled() {
 		next = p.next()
+	}
+	if next != 0 {
 		call.Main = pool.OneShot("WAIT FOR LSN '" + next.String() + "' WITH (MODE 'standby_replay', TIMEOUT '5ms', NO_THROW)")
 		if conn.Bind(call.Main, nil, nil) != nil {
 			return false
@@ -115,91 +188,61 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	if event != pool.EventEnd {
 		err = errors.Join(err, conn.Drain(ctx))
 	}
+	if err == nil && call.HasPosition && !call.Recovering {
+		n.Probe() // it was promoted
+	}
 	replays := err == nil && call.HasPosition && call.Recovering && call.Position != 0
-	if !replays || !n.Vouches(conn, call) || conn.Pooled() {
+	if !replays || !n.Vouches(conn, call) {
 		return false
 	}
 	if reached {
 		n.load.SawReplay(next)
 	}
+	if next != 0 && call.Position < next {
+		p.lacked()
+	}
 	return true
 }
 
-// next returns the lowest position that a read waits for.
-func (p *ReplayWaiters) next() wal.LSN {
+// next returns the lowest position that a read waits for; 0 if none waits.
+func (p *ReplayWaiters) next() (lowest wal.LSN) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	lowest := wal.LSN(math.MaxUint64)
-	for _, lsn := range p.waiting {
-		lowest = min(lowest, lsn)
+	for _, w := range p.waits {
+		if lowest == 0 || w.lsn < lowest {
+			lowest = w.lsn
+		}
 	}
 	return lowest
 }
 
-// join adds a read that needs lsn. It returns false if reads with this catch_up do not wait at present.
-func (p *ReplayWaiters) join(ready chan struct{}, lsn wal.LSN, now time.Time, catchUp time.Duration) bool {
+// lacked notes that a replica has not had a position before the server waited for it.
+func (p *ReplayWaiters) lacked() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.restsLocked(now, catchUp) {
-		return false
-	}
-	if p.waiting == nil {
-		p.waiting, p.polled = map[chan struct{}]wal.LSN{}, map[*Node]bool{}
-	}
-	p.waiting[ready] = lsn
-	return true
+	p.delay.lacked = true
 }
 
-// claim reports whether the caller must start pollReplay for n.
-func (p *ReplayWaiters) claim(n *Node) bool {
+// told ends the wait of all reads that n can answer. It returns whether n is to be asked again, and when.
+func (p *ReplayWaiters) told(n *Node) (pause time.Duration, needed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.polled[n] {
-		return false
-	}
-	p.polled[n] = true
-	return true
-}
-
-// told ends the wait of all reads that n can answer. It returns false if no other read waits.
-func (p *ReplayWaiters) told(n *Node) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	replayed := n.load.Replay()
-	for ready, lsn := range p.waiting {
-		if lsn <= replayed {
-			delete(p.waiting, ready)
-			close(ready)
-			p.missed = 0
+	reached := n.Reached()
+	p.waits = slices.DeleteFunc(p.waits, func(w *replayWait) bool {
+		if w.lsn > reached {
+			return false
 		}
-	}
-	if len(p.waiting) > 0 {
+		close(w.ready)
 		return true
+	})
+	age, measuring := p.delay.saw(reached, p.set.Elapsed(), len(p.waits) > 0)
+	switch {
+	case len(p.waits) > 0:
+		return PollPause, true
+	case measuring:
+		return min(max(age/8, PollPause), longestPollPause), true
+	default:
+		delete(p.polled, n)
+		return 0, false
 	}
-	delete(p.polled, n)
-	return false
-}
-
-// leave removes a read that does not wait any more.
-func (p *ReplayWaiters) leave(ready chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.waiting, ready)
-}
-
-// missedBy removes a read that has waited in vain. After that, reads with the same or a shorter
-// catch_up do not wait at all for some time. This time grows with each failure. Reads that waited
-// together count as one failure.
-func (p *ReplayWaiters) missedBy(ready chan struct{}, now time.Time, catchUp time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.waiting, ready)
-	if !p.restsLocked(now, catchUp) {
-		p.missed, p.last, p.longest = min(p.missed+1, longestWaitersRest), now, catchUp
-	}
-}
-
-// restsLocked reports whether reads with this catch_up do not wait, because others have waited in vain.
-func (p *ReplayWaiters) restsLocked(now time.Time, catchUp time.Duration) bool {
-	return catchUp <= p.longest && now.Before(p.last.Add(time.Duration(p.missed)*catchUp))
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/pool"
 )
 
@@ -17,7 +18,7 @@ func (n *Node) Denied(err *pgconn.PgError) bool {
 	switch {
 	case err == nil:
 		return false
-	case err.Code == "42501", err.Routine == "GetUserNameFromId": // insufficient_privilege; current_user and the like (miscinit.c)
+	case err.Code == fault.CodeDenied, err.Routine == "GetUserNameFromId": // the second is for current_user and the like (miscinit.c)
 		return true
 	default:
 		// search_path skips schemas without USAGE (namespace.c), so tables, functions and schemas seem to be missing.

@@ -10,8 +10,12 @@ import (
 )
 
 // unconfirmedSQL asks for the two settings with which a companion marks a primary that has recovered WAL
-// that too few standbys have (server/agent/unconfirmed.go).
-const unconfirmedSQL = `SELECT pg_catalog.current_setting('helios.unconfirmed', true), pg_catalog.current_setting('default_transaction_read_only')`
+// that too few standbys have (server/agent/unconfirmed.go). It also asks for the role, which PostgreSQL 13 does not report.
+const unconfirmedSQL = `SELECT pg_catalog.current_setting('helios.unconfirmed', true), pg_catalog.current_setting('default_transaction_read_only'),` +
+	` pg_catalog.pg_is_in_recovery()`
+
+// standbyKey is in the custom data of a connection whose server has answered unconfirmedSQL as a standby.
+const standbyKey = "helios_standby"
 
 // refuseUnconfirmed changes config, so that no connection is made to such a primary. It may show commits
 // that a failover would lose. Its start has ended all earlier connections.
@@ -41,7 +45,11 @@ func checkConfirmed(ctx context.Context, conn *pgconn.PgConn) error {
 	if err != nil || len(results) != 1 || len(results[0].Rows) != 1 {
 		return err
 	}
-	if row := results[0].Rows[0]; len(row) != 2 || string(row[0]) != "on" || string(row[1]) != "on" {
+	row := results[0].Rows[0]
+	if len(row) == 3 && string(row[2]) == "t" {
+		conn.CustomData()[standbyKey] = true
+	}
+	if len(row) != 3 || string(row[0]) != "on" || string(row[1]) != "on" {
 		return nil
 	}
 	return &pgconn.PgError{

@@ -58,9 +58,13 @@ func (g *group) lead(ctx context.Context) {
 		return
 	}
 	g.limit, g.tenure = pace.limit(), g.line.node.Tenure() // after acquire, because a new connection ends the tenure
+	isPrimary := g.line.sharer.nodes.Routes().Primary == g.line.node
 	for _, r := range g.reads {
 		if r.ShownBy == g.tenure {
 			r.MinLSN--
+		}
+		if r.OnPrimary && !isPrimary {
+			return // the cluster has changed while the group waited
 		}
 	}
 	if err = g.prepare(ctx); err == nil {

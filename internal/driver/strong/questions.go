@@ -14,9 +14,9 @@ import (
 
 // questions holds the questions that strong reads ask one node.
 type questions struct {
-	state     sharedQuestion[*State]    // to a primary, see askState
-	visible   sharedQuestion[time.Time] // to a replica, see awaitVisible
-	connected sharedQuestion[struct{}]  // to a replica, see connectTwice
+	state     nodes.SharedQuestion[*State]    // to a primary, see askState
+	visible   nodes.SharedQuestion[time.Time] // to a replica, see awaitVisible
+	connected nodes.SharedQuestion[struct{}]  // to a replica, see connectTwice
 
 	// slots has an element for each strong read that may hold a connection while it waits for
 	// awaitVisible. There is one slot less than connections, because awaitVisible needs a connection too.
@@ -26,9 +26,9 @@ type questions struct {
 // newQuestions returns the questions to n.
 func (c *Checker) newQuestions(n *nodes.Node) *questions {
 	s := &questions{slots: make(chan struct{}, max(c.poolSize-1, 0))}
-	s.state.ask = func(ctx context.Context) (*State, error) { return c.askState(ctx, n) }
-	s.visible.ask = func(ctx context.Context) (time.Time, error) { return c.awaitVisible(ctx, n) }
-	s.connected.ask = func(ctx context.Context) (struct{}, error) { return struct{}{}, connectTwice(ctx, n) }
+	s.state.Ask = func(ctx context.Context) (*State, error) { return c.askState(ctx, n) }
+	s.visible.Ask = func(ctx context.Context) (time.Time, error) { return c.awaitVisible(ctx, n) }
+	s.connected.Ask = func(ctx context.Context) (struct{}, error) { return struct{}{}, connectTwice(ctx, n) }
 	return s
 }
 
@@ -53,7 +53,7 @@ func (c *Checker) CurrentState(ctx context.Context) *State {
 	if n == nil {
 		return nil
 	}
-	state, err := c.of(n).state.answer(ctx, c.nodes)
+	state, err := c.of(n).state.Answer(ctx, c.nodes)
 	if err != nil {
 		return nil
 	}
@@ -151,7 +151,7 @@ func acquireSoon(ctx context.Context, n *nodes.Node) (*pool.Conn, error) {
 // ends or the cluster changes meanwhile.
 func (c *Checker) takeSlot(ctx context.Context, n *nodes.Node, q *questions) bool {
 	if len(q.slots) == 0 && n.Conns().Open < 2 {
-		if _, err := q.connected.answer(ctx, c.nodes); err != nil {
+		if _, err := q.connected.Answer(ctx, c.nodes); err != nil {
 			return false
 		}
 	}

@@ -22,6 +22,8 @@ type Cluster struct {
 	SyncCommit   string        // synchronous_commit of new connections; default "on"
 	SyncStandbys string        // synchronous_standby_names of new connections
 
+	RoleSetsSyncCommit bool // whether another role has its own default for synchronous_commit
+
 	running sync.WaitGroup // every goroutine that serves a connection
 
 	mu       sync.Mutex

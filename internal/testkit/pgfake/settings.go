@@ -66,7 +66,9 @@ func (s *session) setting(name string) (string, bool) {
 	case "transaction_read_only":
 		return onOff(s.readOnly()), true
 	case "transaction_isolation":
-		name = "default_transaction_isolation"
+		if s.settings.local[name] == "" {
+			name = "default_transaction_isolation"
+		}
 	}
 	for _, values := range []map[string]string{s.settings.local, s.settings.session} {
 		if value, ok := values[name]; ok {

@@ -1,17 +1,15 @@
-package strong
+package nodes
 
 import (
 	"context"
 	"runtime"
 	"sync"
-
-	"github.com/heliosdb/helios/internal/driver/nodes"
 )
 
-// A sharedQuestion asks a node once for all callers that are waiting, as a group commit flushes once for
+// A SharedQuestion asks a node once for all callers that are waiting, as a group commit flushes once for
 // all transactions. A caller never gets the answer to a question that was begun before its call.
-type sharedQuestion[A any] struct {
-	ask func(context.Context) (A, error) // its context ends after probe_timeout
+type SharedQuestion[A any] struct {
+	Ask func(context.Context) (A, error) // its context ends after probe_timeout
 
 	mu      sync.Mutex
 	next    *sharedAnswer[A] // guarded by mu; for callers whose question is not begun yet; nil if there are none
@@ -25,8 +23,8 @@ type sharedAnswer[A any] struct {
 	err   error
 }
 
-// answer waits for the answer to the next question.
-func (s *sharedQuestion[A]) answer(ctx context.Context, set *nodes.Set) (none A, err error) {
+// Answer waits for the answer to the next question.
+func (s *SharedQuestion[A]) Answer(ctx context.Context, set *Set) (none A, err error) {
 	a, start := s.join()
 	if start && !set.Go(func() { s.serve(set) }) {
 		s.serve(set) // the cluster is closed, so all questions fail at once
@@ -40,7 +38,7 @@ func (s *sharedQuestion[A]) answer(ctx context.Context, set *nodes.Set) (none A,
 }
 
 // join returns the next answer, and whether the caller must start serve.
-func (s *sharedQuestion[A]) join() (a *sharedAnswer[A], start bool) {
+func (s *SharedQuestion[A]) join() (a *sharedAnswer[A], start bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil {
@@ -51,7 +49,7 @@ func (s *sharedQuestion[A]) join() (a *sharedAnswer[A], start bool) {
 }
 
 // serve asks one question after the other, as long as callers wait.
-func (s *sharedQuestion[A]) serve(set *nodes.Set) {
+func (s *SharedQuestion[A]) serve(set *Set) {
 	for {
 		runtime.Gosched() // lets callers that are ready to run join this question
 		s.mu.Lock()
@@ -62,7 +60,7 @@ func (s *sharedQuestion[A]) serve(set *nodes.Set) {
 			return
 		}
 		ctx, cancel := set.ProbeContext()
-		a.value, a.err = s.ask(ctx)
+		a.value, a.err = s.Ask(ctx)
 		cancel()
 		close(a.ready)
 	}

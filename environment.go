@@ -1,0 +1,48 @@
+package helios
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"unicode"
+
+	"github.com/heliosdb/helios/internal/dsn"
+)
+
+// Environment variables for programs whose connection string or logger cannot be changed.
+const (
+	defaultsVariable = "HELIOS_DRIVER_DEFAULTS"
+	logVariable      = "HELIOS_DRIVER_LOG"
+)
+
+// defaultsOfEnvironment returns the defaults for the keys of [Keys]. They are separated by white space or &.
+func defaultsOfEnvironment() (dsn.Pairs, error) {
+	pairs, own := dsn.Pairs{}, DefaultConfig().keys()
+	for i, field := range strings.FieldsFunc(os.Getenv(defaultsVariable), func(r rune) bool { return r == '&' || unicode.IsSpace(r) }) {
+		key, value, found := strings.Cut(field, "=")
+		f := own.Lookup(key)
+		if !found || f == nil { // the text is not quoted, because it may be a connection string with a password
+			return nil, fmt.Errorf("%s: entry %d is not key=value with a key that helios defines; write for example consistency=global catch_up=20ms", defaultsVariable, i+1)
+		}
+		if err := setFlag(f, value); err != nil {
+			return nil, fmt.Errorf("%s: %w", defaultsVariable, err)
+		}
+		pairs[key] = value
+	}
+	return pairs, nil
+}
+
+// loggerOfEnvironment returns the logger for a program that has given none.
+func loggerOfEnvironment() (*slog.Logger, error) {
+	text := strings.TrimSpace(os.Getenv(logVariable))
+	if text == "" || text == "off" {
+		return slog.New(slog.DiscardHandler), nil
+	}
+	var level slog.Level
+	if level.UnmarshalText([]byte(text)) != nil {
+		return nil, errors.New("helios: " + logVariable + " must be one of debug | info | warn | error | off")
+	}
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("driver", driverName), nil
+}
