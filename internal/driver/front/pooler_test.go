@@ -55,12 +55,12 @@ func TestGuardChoosesAModeThatThePoolerSupports(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			config := configFor(t, server{})
 			config.DefaultQueryExecMode = tt.mode
-			tt.pooler.Guard(config)
+			tt.pooler.KeepStateless(config)
 			if config.DefaultQueryExecMode != tt.want {
 				t.Errorf("the mode is %v, want %v", config.DefaultQueryExecMode, tt.want)
 			}
-			if got := front.Guarding(connect(t, config)); got != tt.guarding {
-				t.Errorf("Guarding() = %#v, want %#v", got, tt.guarding)
+			if got := front.PoolerOf(connect(t, config)); got != tt.guarding {
+				t.Errorf("PoolerOf() = %#v, want %#v", got, tt.guarding)
 			}
 		})
 	}
