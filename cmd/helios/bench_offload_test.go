@@ -17,6 +17,14 @@ func TestBenchOffloadFindsNoStaleRead(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &r); err != nil || code != cli.ExitOK || len(r.Results) != 9 {
 		t.Fatalf("bench offload = %d, %q, want nine cells: %v in %s", code, stderr, err, out)
 	}
+	if len(r.Global) != 3 {
+		t.Errorf("global = %+v, want a row for each lag", r.Global)
+	}
+	for _, row := range r.Global {
+		if row.Processes != 4 || row.Helios.Stale != 0 || row.Pgx.OnReplica != 0 {
+			t.Errorf("%+v, want four processes, no stale read, and pgx on the primary", row)
+		}
+	}
 	reads := 0
 	for _, cell := range r.Results {
 		if reads += cell.Reads; cell.Stale != 0 {
@@ -25,6 +33,14 @@ func TestBenchOffloadFindsNoStaleRead(t *testing.T) {
 	}
 	if reads == 0 {
 		t.Errorf("no reads in %s", out)
+	}
+}
+
+func TestBenchOffloadRunsOnlyTheInstances(t *testing.T) {
+	needPostgres(t)
+	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "offload", "--workload", "global", "--duration", "100ms")
+	if code != cli.ExitOK || strings.Contains(out, "SESSIONS") || !strings.Contains(out, "4 processes") || !strings.Contains(out, "\n50 ms ") {
+		t.Errorf("bench offload = %d, %q, want only the table of the processes:\n%s", code, stderr, out)
 	}
 }
 

@@ -47,6 +47,8 @@ type Operations struct {
 	ReadLocked  Operation // the row of the second table
 
 	Sleep func(time.Duration) Operation // like Read, but the server sleeps first
+
+	Row func(ctx context.Context, sql string, args ...any) pgx.Row // any query that returns one row
 }
 
 // withSlow adds the reads that may be slow. The function row executes a query.
@@ -59,6 +61,7 @@ func (o Operations) withSlow(row func(context.Context, string, ...any) pgx.Row, 
 		}
 		return checkRow(asked, id, name)
 	}
+	o.Row = row
 	o.ReadLocked = func(ctx context.Context, i int) error { return check(rows.of(i), row(ctx, lockedSQL, rows.of(i))) }
 	o.Sleep = func(d time.Duration) Operation {
 		return func(ctx context.Context, i int) error {

@@ -9,4 +9,7 @@
 //     acknowledged before the read began: any write, or with sessions one of the same user.
 //
 // The requests of one user follow each other, so the user's own rows are known exactly.
+//
+// [Compare] runs the shop as several processes. The calling process keeps the acknowledged writes,
+// and sends them with each request, so the checks are the same.
 package shop

@@ -37,6 +37,7 @@ type action struct {
 	writes bool
 	steps  []step
 	item   int64 // a product, chosen by schedule
+	index  int   // in actions, set by schedule
 }
 
 // actions is the mix. Keep it equal to Mix.
@@ -73,7 +74,8 @@ type page struct {
 // mix, so that a short run has it too. With the rate 0, all pages are due at once.
 func schedule(random *rand.Rand, rate, round int) (pages []page) {
 	var deck []action
-	for _, a := range actions {
+	for i, a := range actions {
+		a.index = i
 		for range a.weight {
 			a.item = 1 + random.Int64N(products)
 			deck = append(deck, a)

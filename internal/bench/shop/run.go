@@ -77,11 +77,11 @@ func (l Load) Run(ctx context.Context, c *pgtest.Cluster, client Client) (Result
 		return Result{}, err
 	}
 	r := newRun(l, client, port)
-	if _, err := r.measure(ctx, l.Duration/5); err != nil {
+	if _, err := r.measure(ctx, l.Duration/5, r.serve); err != nil {
 		return Result{}, err
 	}
 	r.result = Result{Stale: r.result.Stale, StaleAfterWrite: r.result.StaleAfterWrite}
-	took, err := r.measure(ctx, l.Duration)
+	took, err := r.measure(ctx, l.Duration, r.serve)
 	r.result.PerSec = float64(r.result.Requests) / took.Seconds()
 	return r.result, err
 }
@@ -110,14 +110,14 @@ func newRun(l Load, client Client, primary int) *run {
 	return r
 }
 
-// measure sends requests for the duration d. It returns the time until the last one has ended.
-func (r *run) measure(ctx context.Context, d time.Duration) (time.Duration, error) {
+// measure gives pages to serve for the duration d. It returns the time until the last one has ended.
+func (r *run) measure(ctx context.Context, d time.Duration, serve func(context.Context, page) error) (time.Duration, error) {
 	pages := make(chan page)
 	workers, ctx := errgroup.WithContext(ctx)
 	for range Workers {
 		workers.Go(func() error {
 			for p := range pages {
-				if err := r.serve(ctx, p); err != nil {
+				if err := serve(ctx, p); err != nil {
 					return err
 				}
 			}

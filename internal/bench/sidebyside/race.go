@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/pprof"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,9 @@ type Contestant struct {
 	Before func(ctx context.Context, i int) error
 	// Untimed reports whether the latency of an operation is left out. It may be nil.
 	Untimed func(i int) bool
+	// Around wraps each turn after the warm-up, unless it is nil. It must call turn once. Its own time
+	// counts for no figure.
+	Around func(ctx context.Context, turn func() error) error
 }
 
 // A Race is a comparison of contestants, for example of drivers.
@@ -55,7 +59,7 @@ func (r *Race) Run(ctx context.Context) ([]Result, error) {
 	now := runners[0].meter.Now
 	for begun, round := now(), 0; round < minSlices || now().Sub(begun) < r.Duration; round++ {
 		for _, i := range Order(len(runners), round) {
-			s, err := runners[i].slice(ctx, runners[i].perSlice)
+			s, err := runners[i].turn(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -123,11 +127,27 @@ func (r *runner) resize(done []Slice, slice time.Duration) {
 	}
 }
 
-// slice runs n operations.
+// turn runs a slice that is measured.
+func (r *runner) turn(ctx context.Context) (s Slice, err error) {
+	run := func() (err error) {
+		s, err = r.slice(ctx, r.perSlice)
+		return err
+	}
+	if r.Around == nil {
+		err = run()
+	} else {
+		err = r.Around(ctx, run)
+	}
+	return s, err
+}
+
+// slice runs n operations. In a CPU profile, their label "driver" is the name of the contestant.
 func (r *runner) slice(ctx context.Context, n int) (Slice, error) {
 	if err := ctx.Err(); err != nil {
 		return Slice{}, context.Cause(ctx)
 	}
+	pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels("driver", r.Name)))
+	defer pprof.SetGoroutineLabels(ctx)
 	r.took = r.took[:0]
 	if r.latency {
 		r.took = append(r.took, make([]int64, n)...)

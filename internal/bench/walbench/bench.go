@@ -217,7 +217,7 @@ func senders(ctx context.Context, n *pgtest.Node, name string) ([]int, error) {
 func metered(m measure, units float64, parts map[string][]int, do func() error) error {
 	before := map[string]time.Duration{}
 	for unit, pids := range parts {
-		used, err := cpuOf(pids...)
+		used, err := CPUOf(pids...)
 		if err != nil {
 			return do() // CPU times are not available on this system
 		}
@@ -227,7 +227,7 @@ func metered(m measure, units float64, parts map[string][]int, do func() error) 
 		return err
 	}
 	for unit, pids := range parts {
-		used, err := cpuOf(pids...)
+		used, err := CPUOf(pids...)
 		if err != nil {
 			return err
 		}

@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// cpuOf returns the CPU time that the processes have used. It uses the scheduler's
+// CPUOf returns the CPU time that the processes have used. It uses the scheduler's
 // statistics in nanoseconds if the kernel provides them. /proc/PID/stat has steps of 10 ms,
 // which is too coarse for a hundred processes that do little.
-func cpuOf(pids ...int) (time.Duration, error) {
+func CPUOf(pids ...int) (time.Duration, error) {
 	var total time.Duration
 	for _, pid := range pids {
 		used, err := schedulerTime(pid)

@@ -11,7 +11,8 @@ import (
 // need it are left out.
 var errNoProc = errors.New("the CPU time of other processes is available on Linux only")
 
-func cpuOf(...int) (time.Duration, error) { return 0, errNoProc }
+// CPUOf always fails on this system.
+func CPUOf(...int) (time.Duration, error) { return 0, errNoProc }
 
 func memoryOf(int) (int64, error) { return 0, errNoProc }
 

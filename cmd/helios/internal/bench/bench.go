@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime/pprof"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,6 +55,8 @@ more clients than connections, as in --concurrency 64,512:
   sleep-alike  the same, but all reads have one text and differ in an argument
   lock         the same, but that read uses a table that is locked for 10ms of 50ms
 
+` + aboutGlobal + `
+
 The figures are the cost on an idle machine (the lower decile of all turns). They
 are followed by the ratio to the first driver in the same round (the median of all
 rounds). A ratio below 1 is better; for OPS/S, one above 1.
@@ -74,26 +77,31 @@ the time of database/sql itself.
 			fs.Var(&b.concurrency, "concurrency", "`LIST` of numbers of concurrent goroutines")
 			fs.DurationVar(&b.duration, "duration", 5*time.Second, "`DURATION` of each measurement, for all its drivers together")
 			fs.DurationVar(&b.link, "link", 0, "add `DURATION` to each round trip, with a proxy in this process (driver --local)")
+			fs.DurationVar(&b.lag, "lag", 0, "the replica replays each commit after `DURATION` (driver --local)")
+			fs.StringVar(&b.profile, "cpuprofile", "", "write a CPU profile with the label \"driver\" to `FILE` (driver)")
 			fs.IntVar(&b.conns, "conns", 20, "at most `N` connections to a node, for each driver")
 			fs.IntVar(&b.goroutines, "goroutines", 10_000, "`N` goroutines for crowd")
 			fs.Var(&b.subscribers, "subscribers", "`LIST` of numbers of concurrent subscribers (wal)")
 			fs.BoolVar(&b.short, "short", false, "a short test with little WAL and one round (wal)")
 			fs.BoolVar(&b.asJSON, "json", false, "print a JSON object")
 			fs.StringVar(&b.laps, "benchstat", "", "also write a `FILE` for benchstat, with ten lines per result")
-			return b.run
+			return func(ctx context.Context, s cli.Streams, args []string) error {
+				fs.Visit(func(f *flag.Flag) { b.concurrencySet = b.concurrencySet || f.Name == "concurrency" })
+				return b.run(ctx, s, args)
+			}
 		},
 	}
 }
 
 // bench is one run of the command.
 type bench struct {
-	canned, local, asJSON bool
-	short                 bool
-	workload, laps        string
-	concurrency           numbers
-	subscribers           numbers
-	duration, link        time.Duration
-	conns, goroutines     int
+	canned, local, asJSON   bool
+	short, concurrencySet   bool
+	workload, laps, profile string
+	concurrency             numbers
+	subscribers             numbers
+	duration, link, lag     time.Duration
+	conns, goroutines       int
 
 	workloads []workload
 	target    *benchTarget
@@ -134,7 +142,18 @@ func (b *bench) run(ctx context.Context, s cli.Streams, args []string) error {
 			return b.failed(err)
 		}
 	}
-	return r.write(s.Out, b.asJSON)
+	if err := r.write(s.Out, b.asJSON); err != nil {
+		return err
+	}
+	return failIfStale(r.stale())
+}
+
+// failIfStale returns the error of a run that has found n stale reads, or nil if n is 0.
+func failIfStale(n int) error {
+	if n == 0 {
+		return nil
+	}
+	return cli.Failed(fmt.Errorf("bench: %s", cli.Count(n, "stale read")), "")
 }
 
 // failed() adds a hint to the error of a failed run.
@@ -172,6 +191,8 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 		return nil, refuse("--duration must be more than 0")
 	case b.link < 0 || (b.link > 0 && !b.local):
 		return nil, refuse("--link needs --local, and must not be negative")
+	case b.lag < 0 || (b.lag > 0 && !b.local):
+		return nil, refuse("--lag needs --local, and must not be negative")
 	case b.conns < 1 || b.conns > maxConns:
 		return nil, refuse("--conns must be from 1 to %d", maxConns)
 	case b.goroutines < 1 || b.goroutines > maxGoroutines:
@@ -181,6 +202,9 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 	b.workloads, err = chosen(b.workload, b.canned)
 	if err != nil {
 		return nil, refuse("%v", err)
+	}
+	if i := slices.IndexFunc(b.workloads, func(w workload) bool { return w.local }); i >= 0 && !b.local {
+		return nil, refuse("--workload %s needs --local", b.workloads[i].name)
 	}
 	if want == 1 {
 		return nil, nil
@@ -198,6 +222,14 @@ func (b *bench) measure(ctx context.Context, s cli.Streams, cfg *helios.Config) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, b.target.close(ctx)) }()
+	if err := b.target.delayReplay(ctx, b.lag); err != nil {
+		return nil, err
+	}
+	stopProfile, err := startProfile(b.profile)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, stopProfile()) }()
 	r = newBenchReport(b)
 	for _, w := range b.workloads {
 		if w.alone && !b.canned && len(b.target.replicas) == 0 {
@@ -206,14 +238,30 @@ func (b *bench) measure(ctx context.Context, s cli.Streams, cfg *helios.Config) 
 		}
 		for _, clients := range w.clients(b) {
 			fmt.Fprintf(s.Err, "bench: %s, %s\n", w.name, cli.Count(clients, "client"))
-			results, err := b.race(ctx, w, clients)
-			if err != nil {
+			if err := b.race(ctx, r, w, clients); err != nil {
 				return nil, fmt.Errorf("%s with %s: %w", w.name, cli.Count(clients, "client"), err)
 			}
-			r.add(w, clients, results)
 		}
 	}
 	return r, nil
+}
+
+// startProfile starts a CPU profile of this process, unless path is empty.
+func startProfile(path string) (stop func() error, err error) {
+	if path == "" {
+		return func() error { return nil }, nil
+	}
+	f, err := os.Create(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := pprof.StartCPUProfile(f); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return func() error {
+		pprof.StopCPUProfile()
+		return f.Close()
+	}, nil
 }
 
 // openTarget prepares the cluster for the benchmark.
@@ -229,12 +277,12 @@ func (b *bench) openTarget(ctx context.Context, s cli.Streams, cfg *helios.Confi
 	return err
 }
 
-// race compares the drivers in one workload, with the given number of clients.
-func (b *bench) race(ctx context.Context, w workload, clients int) (results []sidebyside.Result, err error) {
+// race compares the drivers in one workload, with the given number of clients. It adds the results to r.
+func (b *bench) race(ctx context.Context, r *Report, w workload, clients int) (err error) {
 	field, err := w.open(ctx, b.target, clients)
 	defer func() { err = errors.Join(err, field.close()) }()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	race := sidebyside.Race{
 		Contestants: field.contestants, Clients: clients, Duration: b.duration,
@@ -243,7 +291,13 @@ func (b *bench) race(ctx context.Context, w workload, clients int) (results []si
 	if b.canned {
 		withoutCancellation(race.Contestants)
 	}
-	return race.Run(ctx)
+	results, err := race.Run(ctx)
+	if err != nil {
+		return err
+	}
+	r.add(w, clients, results)
+	r.addTallies(field.tallies)
+	return nil
 }
 
 // withoutCancellation runs all operations with a context that cannot end. With other contexts,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"os"
 	"runtime"
 	"slices"
 	"strconv"
@@ -27,13 +28,15 @@ each cell of the table. Arguments such as catch_up=10ms are added to the DSN.
   calm         no sessions, 500 requests/s
   busy         no sessions, 2000 requests/s
   sessions     a session for each user, 500 requests/s
+  global       four processes take the requests of each user in turn, with
+               consistency=global, 500 requests/s; next to pgx on the primary
 
 ` + shop.Mix + `
 
 The table also has the share that is possible without waiting: the other reads must see
 a write that is younger than the added lag.
 
-Each read is compared with the acknowledged writes of the process, or of its session.
+Each read is compared with the acknowledged writes of all users, or of its session.
 If one is stale, the command fails.`
 
 // offloadColumn is a column of the table of bench offload.
@@ -51,14 +54,16 @@ var (
 
 // OffloadReport is the result of bench offload.
 type OffloadReport struct {
-	Server  string        `json:"server"`
-	Go      string        `json:"go"`
-	System  string        `json:"system"`
-	CPUs    int           `json:"cpus"`
-	Params  []string      `json:"dsn_parameters,omitempty"`
-	Results []offloadCell `json:"results"` // row by row
+	Server  string         `json:"server"`
+	Go      string         `json:"go"`
+	System  string         `json:"system"`
+	CPUs    int            `json:"cpus"`
+	Params  []string       `json:"dsn_parameters,omitempty"`
+	Results []offloadCell  `json:"results"`          // row by row
+	Global  []instancesRow `json:"global,omitempty"` // one for each lag
 
 	columns []offloadColumn
+	global  bool // whether the workload "global" runs
 }
 
 // offloadCell is the result of one run of the shop.
@@ -73,13 +78,16 @@ type offloadCell struct {
 
 // runOffload checks the flags, runs the shop and prints the report.
 func (b *bench) runOffload(ctx context.Context, s cli.Streams, params []string) error {
-	columns, err := b.offloadColumns(params)
+	if dsns := os.Getenv(instanceVariable); dsns != "" {
+		return serveInstance(ctx, s, dsns)
+	}
+	columns, global, err := b.offloadColumns(params)
 	if err != nil {
 		return cli.UsageError("bench: "+err.Error(), "helios help bench")
 	}
 	r := OffloadReport{
 		Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0),
-		Params: params, columns: columns,
+		Params: params, Results: []offloadCell{}, columns: columns, global: global,
 	}
 	err = r.measure(ctx, b.duration, s.Err)
 	switch {
@@ -91,34 +99,35 @@ func (b *bench) runOffload(ctx context.Context, s cli.Streams, params []string) 
 	if err := r.write(s.Out, b.asJSON); err != nil {
 		return err
 	}
-	if stale, _ := r.stale(); stale > 0 {
-		return cli.Failed(fmt.Errorf("bench: %s", cli.Count(stale, "stale read")), "")
-	}
-	return nil
+	stale, _ := r.stale()
+	return failIfStale(stale)
 }
 
 // offloadColumns checks the command line and returns what to measure.
-func (b *bench) offloadColumns(params []string) ([]offloadColumn, error) {
+func (b *bench) offloadColumns(params []string) (columns []offloadColumn, global bool, err error) {
 	switch {
 	case b.canned || b.local:
-		return nil, errors.New("--canned and --local are for bench driver")
+		return nil, false, errors.New("--canned and --local are for bench driver")
 	case b.laps != "":
-		return nil, errors.New("--benchstat is for bench driver; use --json")
+		return nil, false, errors.New("--benchstat is for bench driver; use --json")
 	case b.duration <= 0:
-		return nil, errors.New("--duration must be more than 0")
+		return nil, false, errors.New("--duration must be more than 0")
 	}
 	if err := checkParams(params); err != nil || b.workload == "all" {
-		return offloadColumns, err
+		return offloadColumns, true, err
 	}
-	var columns []offloadColumn
 	for name := range strings.SplitSeq(b.workload, ",") {
+		if strings.TrimSpace(name) == "global" {
+			global = true
+			continue
+		}
 		i := slices.IndexFunc(offloadColumns, func(c offloadColumn) bool { return c.name == strings.TrimSpace(name) })
 		if i < 0 {
-			return nil, fmt.Errorf("unknown --workload %q: want some of calm, busy, sessions, or all", name)
+			return nil, false, fmt.Errorf("unknown --workload %q: want some of calm, busy, sessions, global, or all", name)
 		}
 		columns = append(columns, offloadColumns[i])
 	}
-	return columns, nil
+	return columns, global, nil
 }
 
 // checkParams finds wrong DSN parameters before the servers start.
@@ -159,6 +168,14 @@ func (r *OffloadReport) measure(ctx context.Context, d time.Duration, says io.Wr
 			}
 			r.Results = append(r.Results, offloadCell{column.name, lag, column.sessions, column.rate, result.Share(), result})
 		}
+		if r.global {
+			fmt.Fprintf(says, "bench: global, %v added\n", lag)
+			row, err := runInstances(ctx, c, lag, d, r.Params)
+			if err != nil {
+				return err
+			}
+			r.Global = append(r.Global, row)
+		}
 	}
 	return nil
 }
@@ -188,6 +205,9 @@ func (r *OffloadReport) stale() (stale, reads int) {
 	for _, cell := range r.Results {
 		stale, reads = stale+cell.Stale, reads+cell.Reads
 	}
+	for _, row := range r.Global {
+		stale, reads = stale+row.Helios.Stale+row.Pgx.Stale, reads+row.Helios.Reads+row.Pgx.Reads
+	}
 	return stale, reads
 }
 
@@ -198,6 +218,19 @@ func (r *OffloadReport) write(out io.Writer, asJSON bool) error {
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "%s, 1 replica; %s, %s, %d CPUs", r.Server, r.Go, r.System, r.CPUs)
+	if len(r.columns) > 0 {
+		r.writeShares(w)
+	}
+	if r.global {
+		writeInstances(w, r.Global)
+	}
+	stale, reads := r.stale()
+	fmt.Fprintf(w, "\n%d of %d reads were stale\n", stale, reads)
+	return w.Flush()
+}
+
+// writeShares prints the table of the workloads that have one process.
+func (r *OffloadReport) writeShares(w io.Writer) {
 	fmt.Fprint(w, "\nShare of the reads that the replica answered, of the possible share (and requests/s that were reached)\n\nLAG ADDED")
 	for _, c := range r.columns {
 		sessions := "NO SESSIONS"
@@ -212,7 +245,5 @@ func (r *OffloadReport) write(out io.Writer, asJSON bool) error {
 			fmt.Fprintf(w, "\t%5.1f %% of %5.1f %% (%.0f)", cell.Percent, cell.PossibleShare(), cell.PerSec)
 		}
 	}
-	stale, reads := r.stale()
-	fmt.Fprintf(w, "\n\n%d of %d reads were stale\n", stale, reads)
-	return w.Flush()
+	fmt.Fprintln(w)
 }

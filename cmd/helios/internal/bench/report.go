@@ -40,6 +40,8 @@ type benchLine struct {
 	P99     *benchFigure `json:"p99_ns,omitempty"`
 	PerSec  *benchFigure `json:"ops_per_second,omitempty"`
 	Objects *benchFigure `json:"allocs_per_op,omitempty"`
+
+	Global *globalFigures `json:"global,omitempty"` // only for the workloads with a writer
 }
 
 // benchFigure is a value and its ratio to the baseline's value.
@@ -124,7 +126,10 @@ func (r *Report) writeTable(w io.Writer) error {
 		return err
 	}
 	_, err := fmt.Fprint(w, "\nCPU/OP counts this process only. ×: ratio to the first driver of the workload.\n")
-	return err
+	if err != nil {
+		return err
+	}
+	return r.writeGlobal(w)
 }
 
 // row returns a line of the table.

@@ -96,6 +96,20 @@ func localTarget(ctx context.Context, conns int, link time.Duration, says io.Wri
 	return a, nil
 }
 
+// delayReplay makes the replicas of a local cluster replay each commit after lag.
+func (a *benchTarget) delayReplay(ctx context.Context, lag time.Duration) error {
+	if lag == 0 {
+		return nil
+	}
+	a.server += fmt.Sprintf(", %v of lag", lag)
+	for _, n := range a.local.Replicas() {
+		if err := a.local.Lag(ctx, n, lag); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Objects that are created on a real cluster.
 const (
 	Schema    = rivals.Schema

@@ -16,10 +16,12 @@ import (
 // workload is an operation and the drivers that are compared.
 type workload struct {
 	name    string
-	crowded bool // the number of clients is --goroutines, not --concurrency
-	alone   bool // with a server, only one client runs, because preparing the reads of other clients would disturb it
-	apart   bool // with a server, only the latencies are reported, because the other figures include the preparation
-	named   bool // it needs a server, and runs only if --workload names it
+	crowded bool  // the number of clients is --goroutines, not --concurrency
+	alone   bool  // with a server, only one client runs, because preparing the reads of other clients would disturb it
+	apart   bool  // with a server, only the latencies are reported, because the other figures include the preparation
+	named   bool  // it needs a server, and runs only if --workload names it
+	local   bool  // it needs --local
+	usual   []int // the numbers of clients without --concurrency; nil for the default of that flag
 	open    func(ctx context.Context, a *benchTarget, clients int) (*driverSet, error)
 }
 
@@ -40,6 +42,8 @@ func workloads() []workload {
 		{name: "sleep", named: true, open: withSlowReads(sleeping)},
 		{name: "sleep-alike", named: true, open: withSlowReads(sleepingAlike)},
 		{name: "lock", named: true, open: locking},
+		{name: "global", named: true, local: true, usual: []int{64, 512}, open: besideWriter(helios.Global, 0)},
+		{name: "global-paused", named: true, local: true, usual: []int{16}, open: besideWriter(helios.Global, longestPause)},
 	}
 }
 
@@ -75,6 +79,8 @@ func (w *workload) clients(b *bench) []int {
 		return []int{b.goroutines}
 	case w.alone && !b.canned:
 		return []int{1}
+	case w.usual != nil && !b.concurrencySet:
+		return w.usual
 	default:
 		return b.concurrency
 	}
@@ -85,6 +91,7 @@ type driverSet struct {
 	contestants []sidebyside.Contestant
 	open        []*rivals.Driver
 	stop        func() error // ends the background work of the workload; nil if there is none
+	tallies     []*tally     // one for each contestant; nil unless the workload has a writer
 }
 
 // add adds a driver, unless it could not be opened.
