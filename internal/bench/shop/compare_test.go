@@ -54,7 +54,8 @@ func TestInstancesNoticeAWriteOfAnotherProcess(t *testing.T) {
 	// Each action writes in one instance, and reads in the other one.
 	var writeAndRead []action
 	for i, a := range actions {
-		if a.index, a.item = i, 1; len(a.steps) == 2 {
+		a.index, a.item = i, 1
+		if len(a.steps) == 2 {
 			writeAndRead = append(writeAndRead, a)
 		}
 	}

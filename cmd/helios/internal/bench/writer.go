@@ -50,7 +50,8 @@ func startWriter(ctx context.Context, a *benchTarget) (_ *writer, err error) {
 		return nil, err
 	}
 	w := &writer{}
-	if w.port, err = pgtest.Value[int](ctx, primary, "SELECT inet_server_port()"); err != nil {
+	w.port, err = pgtest.Value[int](ctx, primary, "SELECT inet_server_port()")
+	if err != nil {
 		return nil, err
 	}
 	conn, err := primary.Connect(ctx)
@@ -58,7 +59,8 @@ func startWriter(ctx context.Context, a *benchTarget) (_ *writer, err error) {
 		return nil, err
 	}
 	if _, local := primary.Server().(*pgtest.LocalServer); local {
-		if w.observer, err = primary.Connect(ctx); err != nil {
+		w.observer, err = primary.Connect(ctx)
+		if err != nil {
 			return nil, errors.Join(err, conn.Close(ctx))
 		}
 	}
