@@ -8,10 +8,14 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/guard"
 )
 
 // TestMain runs the tests, unless a test has started this binary as a companion.
 func TestMain(m *testing.M) {
+	if code, is := guard.Child(); is { // a companion starts no guard unless its program has called this
+		os.Exit(code)
+	}
 	if flags := os.Getenv(companionFlags); flags != "" {
 		os.Exit(runCompanion(flags))
 	}
