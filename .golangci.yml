@@ -115,7 +115,7 @@ linters:
   exclusions:
     generated: strict
     rules:
-      - path: ^driver\.go$ # registers the driver with database/sql
+      - path: ^(heliospq/)?driver\.go$ # registers the driver with database/sql
         linters: [gochecknoinits]
       - path: ^cmd/helios/main\.go$
         linters: [forbidigo]

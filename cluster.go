@@ -23,6 +23,9 @@ func ClusterOf(db *sql.DB) (*Cluster, error) {
 	if d, ok := db.Driver().(Driver); ok && d.connector != nil {
 		return d.connector.cluster, nil
 	}
+	if d, ok := db.Driver().(interface{ Cluster() *Cluster }); ok && d.Cluster() != nil { // that of heliospq
+		return d.Cluster(), nil
+	}
 	conn, err := db.Conn(context.Background())
 	if err != nil {
 		return nil, fmt.Errorf("helios: cluster of this *sql.DB: %w", err)

@@ -15,7 +15,8 @@ import (
 //
 // A Conn keeps a physical connection during a transaction, and while it holds advisory locks. If it
 // has other state on the server, such as settings, temporary tables, LISTEN or PREPARE, it keeps
-// the connection until the application releases the Conn.
+// the connection until the application releases the Conn. Advisory locks that a call of the *sql.DB has
+// taken stay until they are released, or database/sql closes the Conn.
 //
 // database/sql uses a Conn from one goroutine at a time.
 type Conn engine.Conn
@@ -97,7 +98,7 @@ func (dc *Conn) Ping(ctx context.Context) error { return dc.inner().Ping(ctx) }
 func (dc *Conn) ResetSession(ctx context.Context) error { return dc.inner().ResetSession(ctx) }
 
 // IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
-// so IsValid releases what the Conn holds.
+// so IsValid releases what the Conn holds, except for such locks.
 func (dc *Conn) IsValid() bool { return dc.inner().IsValid() }
 
 // Close implements driver.Conn.

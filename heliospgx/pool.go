@@ -93,7 +93,7 @@ func (p *Pool) take(ctx context.Context) (*engine.Conn, error) {
 // giveBack releases everything that dc holds after a single call. If the call has left session
 // state, this is logged, as with a *sql.DB.
 func (p *Pool) giveBack(dc *engine.Conn) {
-	if dc.IsValid() {
+	if dc.Release() {
 		p.idle.Put(dc)
 	}
 }

@@ -16,7 +16,12 @@ type Bound struct {
 }
 
 // Encode is like [Conn.Encode], but reuses the memory of b.
-func (b *Bound) Encode(c *Conn, p *Prepared, args []any, formats []int16) (err error) {
+func (b *Bound) Encode(c *Conn, p *Prepared, args []any, formats []int16) error {
+	return b.EncodeWith(nil, c, p, args, formats)
+}
+
+// EncodeWith is like Encode, with an encoder as for [Conn.BindWith].
+func (b *Bound) EncodeWith(e Encoder, c *Conn, p *Prepared, args []any, formats []int16) (err error) {
 	if formats == nil {
 		formats = p.formats
 	}
@@ -25,7 +30,7 @@ func (b *Bound) Encode(c *Conn, p *Prepared, args []any, formats []int16) (err e
 	if p.text != "" {
 		out.parse("", p.text)
 	}
-	b.messages, err = c.appendBound(out.buf, p, args, formats)
+	b.messages, err = c.appendBound(out.buf, e, p, args, formats)
 	return cmp.Or(err, out.err)
 }
 

@@ -61,6 +61,9 @@ type Conn struct {
 	// the holder uses this field.
 	Schema uint64
 
+	// Writer identifies the holder that has last executed a write on the connection. Only holders use this field.
+	Writer uint64
+
 	// AvoidSerializable makes the connection use read committed for Parse, for a check with its own Sync
 	// and for Restore, outside a transaction. A standby refuses them if sessions are serializable by default.
 	AvoidSerializable bool

@@ -245,16 +245,25 @@ func (c *Conn) sendBegin(sql string) {
 // the application's formats for the result columns. If it is nil, the driver chooses them. An error
 // means that the arguments are invalid, and that nothing was sent.
 func (c *Conn) Bind(p *Prepared, args []any, formats []int16) error {
+	return c.BindWith(nil, p, args, formats)
+}
+
+// An Encoder appends the part of a Bind message with the formats and the values of args. types has the types of
+// the parameters, and is empty for a OneShot.
+type Encoder func(b []byte, types []uint32, args []any) ([]byte, error)
+
+// BindWith is like Bind, but e encodes the arguments instead of pgx, unless it is nil.
+func (c *Conn) BindWith(e Encoder, p *Prepared, args []any, formats []int16) error {
 	if cap(c.bound) > keptOutbox {
 		c.bound = nil
 	}
 	var err error
-	c.bound, err = c.appendBound(c.bound[:0], p, args, formats)
+	c.bound, err = c.appendBound(c.bound[:0], e, p, args, formats)
 	return err
 }
 
 // appendBound appends the messages that execute p with args.
-func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) ([]byte, error) {
+func (c *Conn) appendBound(b []byte, e Encoder, p *Prepared, args []any, formats []int16) ([]byte, error) {
 	switch {
 	case len(args) > maxParams:
 		return b, fmt.Errorf("%d arguments: PostgreSQL takes %d at most", len(args), maxParams)
@@ -276,12 +285,9 @@ func (c *Conn) appendBound(b []byte, p *Prepared, args []any, formats []int16) (
 	}
 	start := len(b)
 	b = append(b, p.head...)
-	withArgs, simple := appendSimple(b, p.params, args)
-	if !simple {
-		var err error
-		if withArgs, err = c.appendEncoded(b, p, args); err != nil {
-			return b, err
-		}
+	withArgs, err := c.appendArguments(b, e, p, args)
+	if err != nil {
+		return b, err
 	}
 	if formats == nil {
 		formats = p.formats
@@ -306,8 +312,23 @@ func (c *Conn) planBind(p *Prepared) {
 	p.params = paramKinds(c.TypeMap(), p.desc.ParamOIDs)
 }
 
+// appendArguments appends the formats and the values of args.
+func (c *Conn) appendArguments(b []byte, e Encoder, p *Prepared, args []any) ([]byte, error) {
+	if e != nil {
+		return e(b, p.desc.ParamOIDs, args)
+	}
+	if withArgs, simple := appendSimple(b, p.params, args); simple {
+		return withArgs, nil
+	}
+	return c.appendEncoded(b, p, args)
+}
+
 // appendEncoded lets pgx encode the arguments, and appends them.
 func (c *Conn) appendEncoded(b []byte, p *Prepared, args []any) ([]byte, error) {
+	args, err := withValuerTexts(c.TypeMap(), p.desc.ParamOIDs, args)
+	if err != nil {
+		return b, err
+	}
 	desc := &p.desc
 	if p.text != "" {
 		desc = nil // the server has not described the parameters

@@ -47,6 +47,8 @@ type Footprint struct {
 	Derived bool
 	// Sets is set if code that the text does not show, such as a trigger, may change a setting.
 	Sets bool
+	// Locks is set if such code names a function that takes or releases an advisory lock.
+	Locks bool
 }
 
 // A Fact is what the objects with one name do, together with all objects that they use.
@@ -130,10 +132,11 @@ func (c *classifier) applyFacts() {
 		}
 		all.Reads, all.Writes = all.Reads.Union(f.Use.Reads), all.Writes.Union(f.Use.Writes)
 		all.Derived, all.Sets = all.Derived || f.Use.Derived, all.Sets || f.Use.Sets
+		all.Locks = all.Locks || f.Use.Locks
 		all.Reveals = all.Reveals || (r.returning && (f.Use.Reveals || (!use.Target && f.Use.Derived)))
 	}
 	if r.other || r.opaque != "" {
-		all = Footprint{Sets: all.Sets}
+		all = Footprint{Sets: all.Sets, Locks: all.Locks}
 	}
 	c.s.Footprint = all
 }

@@ -63,6 +63,8 @@ const (
 	ChangesRows
 	// UsesTransactionTime means that the text may ask when its transaction began, as now() does.
 	UsesTransactionTime
+	// ReadsLastValue means that the text calls lastval or currval, whose results belong to the server session.
+	ReadsLastValue
 
 	traitsKnown Trait = 1 << 31
 )
@@ -106,6 +108,7 @@ func (s *Statement) findTraits() uint32 {
 	set(NeedsSession, s.needsSession())
 	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
 	set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
+	set(ReadsLastValue, s.UsesState && s.hasName("lastval", "currval"))
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }

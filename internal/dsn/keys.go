@@ -83,7 +83,7 @@ var unsupportedKeys = strings.Fields(`
 // otherDriversKeys are parameters of other drivers and of older versions of
 // libpq. The value says what to do instead.
 var otherDriversKeys = map[string]string{
-	"binary_parameters": "leave it out",
+	"binary_parameters": "leave it out, or use the driver helios-pq",
 	"connection_limit":  "use pool_max_conns",
 	"currentSchema":     "use search_path",
 	"hostaddr":          "use host, which may be an IP address",

@@ -47,6 +47,7 @@ type Config struct {
 
 	Tracer    func(context.Context, Execution) // may be nil
 	PgxTracer pgx.QueryTracer                  // may be nil
+	Dialect   *Dialect                         // nil for the behaviour of pgx
 }
 
 // fallsBack reports whether reads may use the primary while no replica is fresh enough.
@@ -74,6 +75,7 @@ type Cluster struct {
 
 	conns           atomic.Uint64 // source of Conn.number and of the seeds for the balancer
 	warnedLostState atomic.Bool   // whether warnOfLostState has logged its warning
+	readsSequences  atomic.Bool   // whether the application has used lastval or currval on a connection that was not held
 	usage           usage
 	counts          struct{ retries, behind, learned, conflicts atomic.Uint64 }
 }

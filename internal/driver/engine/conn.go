@@ -47,6 +47,9 @@ type Conn struct {
 	ownPath          bool   // whether names may mean other objects than on a new connection
 	denied           bool   // whether a statement has failed as if the role of the connection had ended
 	lost             bool   // whether the connection has failed, so that its state is lost
+
+	keeping keeping
+	writes  lastWrites
 }
 
 // Cluster returns the cluster of dc.
@@ -112,19 +115,30 @@ func (dc *Conn) Ping(ctx context.Context) error {
 const pingText = "-- ping"
 
 // ResetSession implements driver.SessionResetter. database/sql calls it before it uses the Conn
-// again. IsValid has already released everything. Only ResetSession returns driver.ErrBadConn: if
+// again. IsValid has released everything that is not kept. Only ResetSession returns driver.ErrBadConn: if
 // another method returned it, database/sql would repeat the call.
 func (dc *Conn) ResetSession(ctx context.Context) error {
-	dc.lost, dc.taken = false, ctx
-	if dc.cluster.nodes.Closed() || !dc.enter() {
+	dc.lost, dc.taken, dc.writes.recent = false, ctx, false
+	if dc.cluster.nodes.Closed() || (dc.keeping.active && dc.keptIsLost()) || !dc.enter() {
 		return driver.ErrBadConn
 	}
 	return nil
 }
 
 // IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
-// so IsValid releases what the Conn holds.
+// so IsValid releases what the Conn holds, unless it must be kept.
 func (dc *Conn) IsValid() bool {
+	if !dc.keep() {
+		return dc.Release()
+	}
+	dc.taken = nil
+	dc.forgetArguments()
+	dc.leave()
+	return !dc.cluster.nodes.Closed()
+}
+
+// Release is like IsValid, but keeps nothing.
+func (dc *Conn) Release() bool {
 	if dc.sessionStatement != "" {
 		dc.warnOfLostState()
 	}

@@ -13,10 +13,11 @@ import (
 // columns decodes the rows of one statement on one connection. The values are those that
 // pgx/stdlib would return. The reader of each column is chosen once per statement.
 type columns struct {
-	fields []pgconn.FieldDescription
-	names  []string
-	read   []reader
-	types  []*pgtype.Type // nil for a type that the connection does not know
+	fields  []pgconn.FieldDescription
+	formats []int16 // in which the columns must be requested; nil for the choice of package pool
+	names   []string
+	read    []reader
+	types   []*pgtype.Type // nil for a type that the connection does not know
 }
 
 // A reader decodes a column that is not NULL. The value must not refer to src, which is

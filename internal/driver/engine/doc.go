@@ -17,6 +17,7 @@
 //	finish.go  the WAL position of the commit or the read is recorded in package ledger
 //
 // hold.go and tx.go take the place of the chooser and of retry.go while the Conn keeps a physical connection.
+// keep.go and sequences.go decide about state on the server that a later call needs.
 // lend.go lends that connection to pgx, and observer.go records in the ledger what pgx does with it.
 //
 // Cluster and Conn must export no field, because package helios declares its types with them.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -37,6 +36,9 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 	}
 	r.conn, r.place = dc.held, place{node: dc.heldNode, reason: "the session keeps its connection", cause: dc.heldCause()}
 	r.q.placed(r.q.onReplica)
+	if dc.keeping.active || dc.cluster.config.Dialect != nil {
+		r.conn.UseSchema(dc.cluster.catalog.Version())
+	}
 	if err := r.awaitVisibleHeld(ctx); err != nil {
 		return pool.EventEnd, err
 	}
@@ -129,12 +131,16 @@ func (dc *Conn) sendRollback(ctx context.Context) error {
 // hold makes dc keep the connection of r if it is in a transaction, or if the statement may leave
 // state on the server.
 func (dc *Conn) hold(r *run) {
-	if dc.tx == nil && !r.q.stmt.Is(router.TouchesState) {
+	forSequences := r.keepsForSequences()
+	if dc.tx == nil && !forSequences && !r.q.stmt.Is(router.TouchesState) {
 		return
 	}
 	if dc.held == nil {
 		dc.held, dc.heldNode, dc.heldFor, dc.busy = r.conn, r.place.node, r.place.cause, true
 		dc.ownBlock = dc.tx == nil && r.conn.Result().Begin != ""
+	}
+	if forSequences {
+		dc.pinned, dc.hasState = true, true
 	}
 	dc.pin(r.q.stmt)
 }
@@ -145,6 +151,7 @@ func (dc *Conn) pin(stmt *router.Statement) {
 		return
 	}
 	dc.pinned = true
+	dc.noteState(stmt)
 	switch {
 	case stmt.Is(router.OnlyLocks):
 		dc.hasLocks = true
@@ -188,13 +195,15 @@ func (dc *Conn) giveBackHeld() {
 		dc.endLoan()
 	}
 	conn, n := dc.held, dc.heldNode
-	dc.held, dc.heldNode = nil, nil
-	if dc.denied {
-		dc.denied = false
+	closed, denied := dc.endKeeping(), dc.denied
+	dc.held, dc.heldNode, dc.denied = nil, nil, false
+	switch {
+	case closed:
+	case denied:
 		n.GiveBackDenied(conn, &dc.hints)
-		return
+	default:
+		n.GiveBack(conn, &dc.hints)
 	}
-	n.GiveBack(conn, &dc.hints)
 }
 
 // releaseAll releases everything that dc holds, and resets it.
@@ -205,7 +214,12 @@ func (dc *Conn) releaseAll() {
 	dc.tx, dc.loan, dc.taken = nil, loan{}, nil
 	dc.busy, dc.pinned, dc.lost, dc.ownBlock, dc.alters = false, false, false, false, false
 	dc.hasLocks, dc.hasState, dc.sessionStatement = false, false, ""
-	clear(dc.args[:cap(dc.args)]) // so that the garbage collector can free the arguments
+	dc.forgetArguments()
+}
+
+// forgetArguments lets the garbage collector free the arguments of the last statement.
+func (dc *Conn) forgetArguments() {
+	clear(dc.args[:cap(dc.args)])
 	dc.execRun.q.args = nil
 }
 
@@ -217,7 +231,9 @@ func (dc *Conn) loseSession(why error) error {
 		dc.endLoan()
 	}
 	dc.loan.lost = dc.held.Peek()
-	n.Discard(dc.held)
+	if !dc.endKeeping() {
+		n.Discard(dc.held)
+	}
 	dc.held, dc.heldNode, dc.busy, dc.lost = nil, nil, false, true
 	if dc.tx != nil {
 		return fault.Sent(n.Name(), fmt.Errorf("%w, %w: %w", fault.ErrSessionLost, fault.ErrNotCommitted, why))
@@ -227,32 +243,6 @@ func (dc *Conn) loseSession(why error) error {
 
 // errBusy means that a statement would overlap with the previous one.
 var errBusy = errors.New("helios: the rows of the last statement are still open: close them first")
-
-// warnOfLostState logs that the effect of dc.sessionStatement has ended with the statement, because
-// the application executed it on the *sql.DB. It logs this once for each cluster.
-func (dc *Conn) warnOfLostState() {
-	if dc.cluster.warnedLostState.Load() || closesConn() || dc.cluster.warnedLostState.Swap(true) {
-		return
-	}
-	dc.cluster.config.Log.Warn("session state ended with its statement", "statement", dc.sessionStatement, "remedy", "execute it on a session of db.Conn")
-}
-
-// closesConn reports whether the application is closing a *sql.Conn. After a statement on the
-// *sql.DB, database/sql calls the same methods of the driver in the same order. Only the call
-// stack shows the difference.
-func closesConn() bool {
-	var callers [64]uintptr
-	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == "database/sql.(*Conn).Close" {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
-}
 
 // restartTxOnPrimary handles the error of the first read in a transaction on a replica. If the
 // replica has refused the read because it is in recovery, restartTxOnPrimary begins the

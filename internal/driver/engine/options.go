@@ -96,8 +96,8 @@ func (a Argument) change() func(*Options) { return a.apply }
 // An option is a value that embeds an Argument.
 type option interface{ change() func(*Options) }
 
-// isOption reports whether an argument of a statement is an option.
-func isOption(arg any) bool {
+// IsOption reports whether an argument of a statement is an option.
+func IsOption(arg any) bool {
 	if isCommonValue(arg) {
 		return false
 	}

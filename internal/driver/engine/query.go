@@ -51,6 +51,9 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	c := dc.cluster
 	q.args = args
 	q.mode, q.level, q.session, q.seed = c.execMode, c.config.Level, c.ledger.Shared(), &dc.seed
+	if d := c.config.Dialect; d != nil && len(c.nodes.View().Nodes) == 1 {
+		q.level = d.LoneLevel
+	}
 	if w := OptionsOf(ctx); w != nil || (dc.tx != nil && dc.tx.options != nil) || !plainArguments(args) {
 		var err error
 		if sql, err = dc.applyOptions(ctx, q, w, sql); err != nil {
@@ -88,7 +91,7 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 // plainArguments reports whether args certainly contains no helios.Option and no option of pgx. pgx
 // accepts its options only as leading arguments.
 func plainArguments(args []any) bool {
-	return len(args) == 0 || (isCommonValue(args[0]) && !slices.ContainsFunc(args[1:], isOption))
+	return len(args) == 0 || (isCommonValue(args[0]) && !slices.ContainsFunc(args[1:], IsOption))
 }
 
 // isCommonValue reports whether arg has one of the most frequent types. That is a faster way to rule
@@ -108,7 +111,7 @@ func (dc *Conn) applyOptions(ctx context.Context, q *query, w *Options, sql stri
 	if w != nil {
 		q.options = *w
 	}
-	if slices.ContainsFunc(q.args, isOption) {
+	if slices.ContainsFunc(q.args, IsOption) {
 		if err := q.takeOptions(); err != nil {
 			return "", err
 		}

@@ -7,8 +7,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/internal/wait"
@@ -41,6 +39,12 @@ func RepeatTx(ctx context.Context, readOnly bool, run func() error) error {
 	}
 }
 
+// A serverError is a *pgconn.PgError, or its counterpart in a dialect.
+type serverError interface {
+	error
+	SQLState() string
+}
+
 // mayRepeatTx reports whether a transaction that failed with err had no effect and may succeed if it
 // is run again.
 func mayRepeatTx(err error, readOnly bool) bool {
@@ -52,11 +56,11 @@ func mayRepeatTx(err error, readOnly bool) bool {
 	case errors.Is(err, fault.ErrNoPrimary), errors.Is(err, fault.ErrNoReplica), errors.Is(err, fault.ErrSplitBrain):
 		return false // the statement has already waited for failover_wait
 	}
-	refused, ok := errors.AsType[*pgconn.PgError](err)
+	refused, ok := errors.AsType[serverError](err)
 	if !ok {
 		return fault.SafeToRetry(err)
 	}
-	switch refused.Code {
+	switch refused.SQLState() {
 	case fault.CodeSerialization, fault.CodeDeadlock:
 		return true
 	case fault.CodeReadOnly: // the former primary refuses writes, unless the caller has asked for a read-only transaction

@@ -87,9 +87,9 @@ func (r *cursor) begin(event pool.Event) {
 		return
 	}
 	if p := r.run.prepared; p != nil && p.Fields != nil && r.run.q.usesDefaultFormats() {
-		r.columns = columnsOf(p, r.run.conn.TypeMap())
+		r.columns = r.run.columnsOf(p, r.run.conn)
 	} else {
-		r.columns = newColumns(r.described(), r.run.conn.TypeMap())
+		r.columns = r.run.newColumns(r.described())
 	}
 	r.start(event)
 }
@@ -102,14 +102,25 @@ func (r *cursor) takeAnswer() *sharedRead {
 	return r.answer
 }
 
-// columnsOf returns the decoder for p in the driver's formats. The types are those of its connection.
-func columnsOf(p *pool.Prepared, types *pgtype.Map) *columns {
+// columnsOf returns the decoder for p, a statement of conn, in the driver's formats.
+func (r *run) columnsOf(p *pool.Prepared, conn *pool.Conn) *columns {
+	if d := r.dialect(); d != nil {
+		return d.planFor(p, conn)
+	}
 	c, ok := p.Plan.(*columns)
 	if !ok {
-		c = newColumns(p.Fields, types)
+		c = newColumns(p.Fields, conn.TypeMap())
 		p.Plan = c
 	}
 	return c
+}
+
+// newColumns returns the decoder for the columns that have come with the answer.
+func (r *run) newColumns(fields []pgconn.FieldDescription) *columns {
+	if d := r.dialect(); d != nil {
+		return d.newColumns(fields, r.conn)
+	}
+	return newColumns(fields, r.conn.TypeMap())
 }
 
 // start notes the first event of the statement.
@@ -243,7 +254,7 @@ func (r *cursor) NextResultSet() error {
 		return r.end()
 	}
 	r.pending = pool.EventEnd
-	r.columns = newColumns(r.run.conn.Result().Fields, r.run.conn.TypeMap())
+	r.columns = r.run.newColumns(r.run.conn.Result().Fields)
 	return nil
 }
 
@@ -253,7 +264,7 @@ func (r *cursor) ColumnTypeDatabaseTypeName(i int) string {
 	if t := r.columns.types[i]; t != nil {
 		return strings.ToUpper(t.Name)
 	}
-	return strconv.FormatUint(uint64(r.field(i).DataTypeOID), 10)
+	return strconv.FormatUint(uint64(r.Field(i).DataTypeOID), 10)
 }
 
 // varHeader is the number that PostgreSQL adds to the length in a type modifier (VARHDRSZ).
@@ -261,7 +272,7 @@ const varHeader = 4
 
 // ColumnTypeLength implements driver.RowsColumnTypeLength.
 func (r *cursor) ColumnTypeLength(i int) (int64, bool) {
-	switch f := r.field(i); f.DataTypeOID {
+	switch f := r.Field(i); f.DataTypeOID {
 	case pgtype.TextOID, pgtype.ByteaOID:
 		return math.MaxInt64, true
 	case pgtype.VarcharOID, pgtype.BPCharOID:
@@ -275,7 +286,7 @@ func (r *cursor) ColumnTypeLength(i int) (int64, bool) {
 
 // ColumnTypePrecisionScale implements driver.RowsColumnTypePrecisionScale.
 func (r *cursor) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
-	f := r.field(i)
+	f := r.Field(i)
 	if f.DataTypeOID != pgtype.NumericOID {
 		return 0, 0, false
 	}
@@ -285,7 +296,7 @@ func (r *cursor) ColumnTypePrecisionScale(i int) (precision, scale int64, ok boo
 
 // ColumnTypeScanType implements driver.RowsColumnTypeScanType.
 func (r *cursor) ColumnTypeScanType(i int) reflect.Type {
-	switch r.field(i).DataTypeOID {
+	switch r.Field(i).DataTypeOID {
 	case pgtype.Float8OID, pgtype.NumericOID:
 		return reflect.TypeFor[float64]()
 	case pgtype.Float4OID:
@@ -307,5 +318,5 @@ func (r *cursor) ColumnTypeScanType(i int) reflect.Type {
 	}
 }
 
-// field describes column i.
-func (r *cursor) field(i int) *pgconn.FieldDescription { return &r.columns.fields[i] }
+// Field describes column i.
+func (r *cursor) Field(i int) *pgconn.FieldDescription { return &r.columns.fields[i] }

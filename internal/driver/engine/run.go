@@ -71,7 +71,7 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 		return pool.EventEnd, fault.Unsent("", fault.ErrSessionLost)
 	case dc.tx != nil && dc.tx.failed:
 		return pool.EventEnd, errAborted()
-	case dc.held != nil:
+	case dc.held != nil && !dc.bypasses(&r.q):
 		return r.executeHeld(ctx)
 	case r.q.level.Kind == LevelStrong && dc.cluster.offloads(&r.q):
 		return r.executeOffloaded(ctx)
@@ -167,10 +167,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	}
 	r.conn, r.released, r.sentAt = conn, false, 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
-	if schema := r.dc.cluster.catalog.Version(); conn.Schema != schema {
-		conn.ForgetStatements()
-		conn.Schema = schema
-	}
+	conn.UseSchema(r.dc.cluster.catalog.Version())
 	if r.place.shownBy != 0 && r.place.shownBy == n.Tenure() { // after acquire, because a new connection ends the tenure
 		r.place.minLSN--
 	}

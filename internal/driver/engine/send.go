@@ -125,11 +125,27 @@ func (r *run) heldFrame() frame {
 
 // send prepares the statement, sends it in the frame f, and waits for its first event.
 func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
-	conn, q := r.conn, &r.q
-	if conn.Pooled() && q.stmt.Is(router.NeedsSession) {
-		return pool.EventEnd, &argumentError{conn.Path().Pooler.Refuse(q.stmt.Reason)}
+	if r.conn.Pooled() && r.q.stmt.Is(router.NeedsSession) {
+		return pool.EventEnd, &argumentError{r.conn.Path().Pooler.Refuse(r.q.stmt.Reason)}
 	}
-	r.watchdog = r.place.node.Watch(conn)
+	r.watchdog = r.place.node.Watch(r.conn)
+	if !r.q.stmt.Is(router.ReadsLastValue) {
+		return r.sendCall(ctx, f)
+	}
+	discarded, err := r.isolateSequences(ctx)
+	if err != nil {
+		return pool.EventEnd, err
+	}
+	event, err := r.sendCall(ctx, f)
+	if discarded {
+		explainLostSequence(err)
+	}
+	return event, err
+}
+
+// sendCall does the work of send for a statement that may run on the connection.
+func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
+	conn, q := r.conn, &r.q
 	if r.trace != nil {
 		r.trace.connected(ctx, conn, q)
 	}
@@ -219,6 +235,9 @@ func (r *run) requirePrimary(call *pool.Call) {
 func (r *run) markState() {
 	stmt := r.q.stmt
 	r.touchedBefore, r.inBlock = r.conn.Touched(), r.conn.TxStatus() != 'I'
+	if r.q.writes() {
+		r.dc.writes.note(r.conn, r.dc.number)
+	}
 	if stmt.Is(router.TouchesState) {
 		r.conn.Dirty()
 		if stmt.Is(router.Opaque) {
@@ -262,7 +281,7 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 		if r.shared != nil {
 			r.shared.read.Alone.Start(r.conn)
 		}
-		return r.encode(func() error { return r.conn.Bind(r.prepared, q.args, r.resultFormats(r.prepared)) })
+		return r.encode(func() error { return r.conn.BindWith(r.encoder(), r.prepared, q.args, r.resultFormats(r.prepared)) })
 	case errors.Is(err, pool.ErrUnwanted):
 		return errBehind
 	default:
@@ -419,6 +438,9 @@ func (q *query) pgxFormats() bool { return q.raw && q.formats == nil && q.format
 // resultFormats returns the result formats for an execution of p. A nil result means the driver's
 // choice.
 func (r *run) resultFormats(p *pool.Prepared) []int16 {
+	if d := r.dialect(); d != nil {
+		return d.planFor(p, r.conn).formats
+	}
 	if !r.q.raw && r.q.formatsByOID == nil {
 		return nil
 	}

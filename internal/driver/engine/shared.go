@@ -128,12 +128,13 @@ func (a *sharedRead) Bind(conn *pool.Conn, p *pool.Prepared, b *pool.Bound) erro
 		plan := rawPlanOf(p, &r.q, conn.TypeMap())
 		formats, a.fields = plan.formats, plan.fields
 	} else {
-		a.columns = columnsOf(p, conn.TypeMap())
+		a.columns = r.columnsOf(p, conn)
+		formats = a.columns.formats
 	}
 	if r.trace != nil {
 		r.trace.connected(a.ctx, conn, &r.q)
 	}
-	if err := b.Encode(conn, p, r.q.args, formats); err != nil {
+	if err := b.EncodeWith(r.encoder(), conn, p, r.q.args, formats); err != nil {
 		return err
 	}
 	r.trace.sent(&r.place)

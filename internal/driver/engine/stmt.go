@@ -33,16 +33,16 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 
 // Exec implements driver.Stmt.
 func (s *stmt) Exec(args []driver.Value) (driver.Result, error) {
-	return s.ExecContext(context.Background(), numbered(args))
+	return s.ExecContext(context.Background(), Numbered(args))
 }
 
 // Query implements driver.Stmt.
 func (s *stmt) Query(args []driver.Value) (driver.Rows, error) {
-	return s.QueryContext(context.Background(), numbered(args))
+	return s.QueryContext(context.Background(), Numbered(args))
 }
 
-// numbered returns args with their ordinals, which start at 1.
-func numbered(args []driver.Value) []driver.NamedValue {
+// Numbered returns args with their ordinals, which start at 1.
+func Numbered(args []driver.Value) []driver.NamedValue {
 	all := make([]driver.NamedValue, len(args))
 	for i, v := range args {
 		all[i] = driver.NamedValue{Ordinal: i + 1, Value: v}

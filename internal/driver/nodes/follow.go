@@ -80,7 +80,7 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 			n.pool.Retire("") // only the name of the server has changed, so its statements may end normally
 			return
 		}
-		n.pool.Fence(fault.Unsent(n.name, errors.New(now.Reason)))
+		n.abortAll(fault.Unsent(n.name, errors.New(now.Reason)))
 	case topology.StateDown:
 		s.running.Go(func() { s.fenceIfStillDown(n) })
 	case topology.StateUnknown:
@@ -106,7 +106,7 @@ func (s *Set) fenceIfStillDown(n *Node) {
 			return
 		}
 		if !n.fitness.connectedSince(since) {
-			n.pool.Fence(fault.Unsent(n.name, fmt.Errorf("node is down: %s", v.Reason)))
+			n.abortAll(fault.Unsent(n.name, fmt.Errorf("node is down: %s", v.Reason)))
 			return
 		}
 		timer.Reset(s.cfg.ProbeTimeout)
@@ -125,7 +125,7 @@ func (s *Set) followPrimaryLocked(before, after *Routes) {
 	for i := range view.Nodes { // statements on nodes that are down cannot succeed any more
 		v := &view.Nodes[i]
 		if v.State == topology.StateDown && s.nodes[v.Name] != nil {
-			s.nodes[v.Name].pool.Fence(fault.Unsent(v.Name, fmt.Errorf("node is down and %s took over", after.Primary.name)))
+			s.nodes[v.Name].abortAll(fault.Unsent(v.Name, fmt.Errorf("node is down and %s took over", after.Primary.name)))
 		}
 	}
 }
@@ -149,7 +149,7 @@ func (s *Set) fenceFormerPrimaryLocked(after *Routes) {
 	if former != nil && former != after.Primary && epoch > s.lastEpoch {
 		v := In(after.View, former.name)
 		if v != nil && (v.State != topology.StateUp || v.Role != topology.RoleReplica) {
-			former.pool.Fence(fault.Unsent(former.name, fmt.Errorf("its epoch has ended: %s is the primary of epoch %d", after.Primary.name, epoch)))
+			former.abortAll(fault.Unsent(former.name, fmt.Errorf("its epoch has ended: %s is the primary of epoch %d", after.Primary.name, epoch)))
 		}
 	}
 	if former != nil && former != after.Primary {

@@ -122,7 +122,7 @@ func (s *Set) takeOut(n *Node) error {
 	s.rebuildLocked(s.View())
 	s.mu.Unlock()
 	if n.down.Load() {
-		n.pool.Fence(fault.Unsent(n.name, errors.New("node is down and was removed from the cluster")))
+		n.abortAll(fault.Unsent(n.name, errors.New("node is down and was removed from the cluster")))
 	}
 	return nil
 }

@@ -22,6 +22,7 @@ type Node struct {
 	set          *Set
 	onlyReported bool // guarded by the set's mu; whether only companions have named the node
 	counts       nodeCounts
+	kept         keptConns
 
 	firstConfigAt atomic.Int64 // Set.Elapsed when Config.BeforeConnect first returned to the prober; 0 before
 }
@@ -47,6 +48,7 @@ func newNode(s *Set, a Address, ordinal int) *Node {
 func (n *Node) close() {
 	n.fitness.trial.Stop()
 	n.pool.Close() //nolint:errcheck // it always returns nil
+	n.abortAll(pool.ErrClosed)
 }
 
 // Name returns host:port, or the path of the Unix socket.

@@ -123,7 +123,7 @@ func (s *Set) Close() (first bool) {
 	s.mu.Unlock()
 	s.stop(fault.ErrClosed)
 	for _, n := range s.All() {
-		n.pool.Fence(fault.ErrClosed) // this also ends running statements
+		n.abortAll(fault.ErrClosed) // this also ends running statements
 		n.close()
 	}
 	s.running.Wait()

@@ -106,10 +106,7 @@ func (g *group) mustProve(r *Read) bool { return r.MustProve || r.MinLSN > g.lin
 func (g *group) prepare(ctx context.Context) (err error) {
 	conn := g.conn
 	conn.AvoidSerializable = false
-	if schema := g.line.sharer.schema(); conn.Schema != schema {
-		conn.ForgetStatements()
-		conn.Schema = schema
-	}
+	conn.UseSchema(g.line.sharer.schema())
 	var p *pool.Prepared
 	for i, r := range g.reads {
 		if i == 0 || r.SQL != g.reads[i-1].SQL {

@@ -1,0 +1,111 @@
+package heliospq
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+
+	"github.com/jmoiron/sqlx"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/driver/engine"
+)
+
+// The second name is for ent, which accepts any name that starts with "postgres". sqlx must know that both use $1.
+func init() {
+	for _, name := range []string{"helios-pq", "postgres-helios-pq"} {
+		sql.Register(name, Driver{})
+		sqlx.BindDriver(name, sqlx.DOLLAR)
+	}
+}
+
+// Driver is the database/sql driver. It is registered as "helios-pq", and as "postgres-helios-pq" for
+// libraries that recognize PostgreSQL by the name of the driver.
+type Driver struct {
+	cluster *helios.Cluster // nil for the registered driver
+}
+
+// Cluster returns the cluster of the *sql.DB to which d belongs; nil for the registered driver.
+// [helios.ClusterOf] calls it.
+func (d Driver) Cluster() *helios.Cluster { return d.cluster }
+
+// OpenConnector implements driver.DriverContext.
+func (Driver) OpenConnector(dsn string) (driver.Connector, error) { return NewConnector(dsn) }
+
+// Open implements driver.Driver. The connection has a cluster of its own, which is closed with it.
+func (Driver) Open(dsn string) (driver.Conn, error) {
+	connector, err := NewConnector(dsn)
+	if err != nil {
+		return nil, err
+	}
+	c, err := connector.connect(context.Background())
+	if err != nil {
+		return nil, err
+	}
+	c.inner.OwnCluster()
+	return c, nil
+}
+
+// Open is like sql.Open with the name "helios-pq", but accepts options.
+func Open(dsn string, options ...helios.ClusterOption) (*sql.DB, error) {
+	connector, err := NewConnector(dsn, options...)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(connector), nil
+}
+
+// A Connector opens connections on one cluster. It takes the place of pq.Connector.
+type Connector struct {
+	inner            *helios.Connector
+	binaryParameters bool
+	times            times
+}
+
+// NewConnector returns a connector for [sql.OpenDB]. dsn has the syntax, the keys and the defaults of lib/pq. It
+// may also have several hosts, and the keys of [helios.Keys].
+func NewConnector(dsn string, options ...helios.ClusterOption) (*Connector, error) {
+	s, err := parseDSN(dsn)
+	if err != nil {
+		return nil, err
+	}
+	inner, err := helios.NewConnector(s.config, append(s.options, options...)...)
+	if err != nil {
+		return nil, err
+	}
+	c := &Connector{inner: inner, binaryParameters: s.binaryParameters}
+	cluster := (*engine.Cluster)(inner.Cluster())
+	dialect := &engine.Dialect{Arguments: c.appendArguments, Reader: c.reader, LoneLevel: cluster.Config().Level}
+	if s.levelByDefault { // with one server, both levels are the same, and lib/pq also reads from a lone standby
+		dialect.LoneLevel = engine.Level{Kind: engine.LevelSession}
+	}
+	cluster.UseDialect(dialect)
+	return c, nil
+}
+
+// Connect implements driver.Connector. It does not need the network.
+func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	opened, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return opened, nil
+}
+
+func (c *Connector) connect(ctx context.Context) (*conn, error) {
+	inner, err := c.inner.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	public, err := helios.ConnOf(inner)
+	return &conn{connector: c, inner: (*engine.Conn)(public)}, err
+}
+
+// Driver implements driver.Connector.
+func (c *Connector) Driver() driver.Driver { return Driver{c.Cluster()} }
+
+// Cluster returns the cluster on which the connections run.
+func (c *Connector) Cluster() *helios.Cluster { return c.inner.Cluster() }
+
+// Close is like [helios.Connector.Close].
+func (c *Connector) Close() error { return c.inner.Close() }

@@ -1,0 +1,137 @@
+package engine
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/pool"
+)
+
+// A Dialect makes the statements of database/sql behave as with another driver than pgx. With a dialect, all state
+// on the server also outlasts the call that has left it, see keep.go.
+type Dialect struct {
+	// Arguments encodes the arguments of a statement.
+	Arguments pool.Encoder
+	// Reader returns the decoder of a column. Its values are text, except for a bytea with the format binary. The
+	// function parameter returns a parameter that the server of the connection has reported.
+	Reader func(f pgconn.FieldDescription, parameter func(name string) string) func(src []byte) (driver.Value, error)
+	// LoneLevel is the default level while the cluster has only one node, which may be a standby.
+	LoneLevel Level
+}
+
+// UseDialect must be called before the first connection.
+func (c *Cluster) UseDialect(d *Dialect) { c.config.Dialect = d }
+
+// dialect returns the dialect for the arguments and results of r; nil for pgx's.
+func (r *run) dialect() *Dialect {
+	if r.q.raw {
+		return nil
+	}
+	return r.dc.cluster.config.Dialect
+}
+
+// encoder returns the encoder for the arguments of r; nil for pgx's.
+func (r *run) encoder() pool.Encoder {
+	if d := r.dialect(); d != nil {
+		return d.Arguments
+	}
+	return nil
+}
+
+// planFor returns the decoder for p, with the formats in which its columns are requested.
+func (d *Dialect) planFor(p *pool.Prepared, conn *pool.Conn) *columns {
+	if c, ok := p.Plan.(*columns); ok {
+		return c
+	}
+	formats := make([]int16, len(p.Fields))
+	for i := range formats {
+		if p.Fields[i].DataTypeOID == pgtype.ByteaOID {
+			formats[i] = pgtype.BinaryFormatCode
+		}
+	}
+	c := d.newColumns(withFormats(p.Fields, formats), conn)
+	c.formats, p.Plan = formats, c
+	return c
+}
+
+// newColumns returns the decoder for fields.
+func (d *Dialect) newColumns(fields []pgconn.FieldDescription, conn *pool.Conn) *columns {
+	n := len(fields)
+	c := &columns{fields: fields, names: make([]string, n), read: make([]reader, n), types: make([]*pgtype.Type, n)}
+	for i, f := range fields {
+		c.names[i], c.read[i] = f.Name, d.Reader(f, conn.Parameter)
+	}
+	return c
+}
+
+// PingAny is like Ping, but a lone node may be a standby.
+func (dc *Conn) PingAny(ctx context.Context) error {
+	if len(dc.cluster.nodes.View().Nodes) > 1 {
+		return dc.Ping(ctx)
+	}
+	_, err := dc.ExecContext(ctx, pingText, nil)
+	return err
+}
+
+// InTransaction reports whether a transaction is open, by BeginTx or by an executed BEGIN.
+func (dc *Conn) InTransaction() bool {
+	return dc.tx != nil || (dc.held != nil && dc.held.TxStatus() != 'I')
+}
+
+// Check returns the error with which the server refuses to prepare sql. As on the server, that makes an open
+// transaction fail. Check returns nil if no connection can tell: the first execution then returns the error.
+func (dc *Conn) Check(ctx context.Context, sql string) error {
+	onReplica := dc.tx != nil && dc.tx.onReplica
+	var err error
+	switch {
+	case dc.tx != nil && dc.tx.failed:
+		return errAborted()
+	case dc.lost, dc.busy, dc.loan.active, onReplica && dc.ownPath:
+		return nil
+	case dc.held != nil && !onReplica:
+		if err = dc.settle(ctx); err == nil {
+			err = dc.prepareOn(ctx, dc.held, sql)
+		}
+	default:
+		err = dc.checkOnPrimary(ctx, sql)
+		if dc.tx != nil && fault.IsServerError(err) {
+			dc.tx.failed = true
+		}
+	}
+	if _, lost := errors.AsType[*pool.LostError](err); lost {
+		return nil // the next statement uses another connection, or returns ErrSessionLost
+	}
+	return err
+}
+
+// checkOnPrimary is Check on any connection to the primary. A replica may lack the newest tables.
+func (dc *Conn) checkOnPrimary(ctx context.Context, sql string) error {
+	c := dc.cluster
+	for r := c.nodes.Routes(); !c.nodes.IsKnown(r); r = c.nodes.Routes() {
+		if err := c.nodes.AwaitKnown(ctx, r); err != nil {
+			return err
+		}
+	}
+	n := c.nodes.Routes().Primary
+	if n == nil || c.config.ReplicasOnly || c.config.PrepareConn != nil {
+		return nil
+	}
+	conn, err := n.Borrow(ctx)
+	if err != nil {
+		return ctx.Err()
+	}
+	defer n.GiveBack(conn, nil)
+	return dc.prepareOn(ctx, conn, sql)
+}
+
+// prepareOn prepares sql on conn, unless it is prepared there for the current schema.
+func (dc *Conn) prepareOn(ctx context.Context, conn *pool.Conn, sql string) error {
+	conn.UseSchema(dc.cluster.catalog.Version())
+	_, err := conn.Prepare(ctx, sql, false)
+	return err
+}

@@ -1,0 +1,134 @@
+package engine
+
+import (
+	"context"
+	"regexp"
+	"runtime"
+	"strings"
+
+	"github.com/heliosdb/helios/router"
+)
+
+// This file lets state on the server outlast the call that has left it. With other drivers, a connection of
+// database/sql is a session of the server. So a lock that db.Exec has taken stays until it is released, or
+// database/sql closes the connection.
+
+// keeping is what a Conn knows about the state that it keeps while database/sql has it in its pool.
+type keeping struct {
+	active    bool // whether the held connection was kept
+	onlyLocks bool // whether reads may use other connections, because none of the state affects them
+	changed   bool // whether a statement may have left or removed state since the server was last asked
+	unlisted  bool // whether there may be state that the server does not list, such as a setting with a dot in its name
+}
+
+// setsUnlisted finds statements that may set a parameter of the application. pg_settings does not show those
+// (add_placeholder_variable in guc.c).
+var setsUnlisted = regexp.MustCompile(`(?i)set_config|\bset\s+(session\s+)?"?\w+"?\.`)
+
+// noteState records what stmt may have left for keep to look for.
+func (dc *Conn) noteState(stmt *router.Statement) {
+	k, f := &dc.keeping, &stmt.Footprint
+	if dc.cluster.config.Dialect == nil {
+		mayLock := stmt.Is(router.OnlyLocks) || f.Locks || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
+		k.changed = k.changed || k.active || mayLock
+	} else if understood := stmt.Class <= router.Write && f.Writes.Generation != 0 && !f.Sets; !understood {
+		hiddenSet := f.Sets || stmt.HasUnknown() || setsUnlisted.MatchString(stmt.SQL)
+		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
+	}
+	k.onlyLocks = k.onlyLocks && stmt.Is(router.OnlyLocks)
+}
+
+// keep is called when database/sql takes the Conn back. It reports whether the held connection stays with it.
+// Without a dialect, only advisory locks are a reason, and only after a call of the *sql.DB: the end of a
+// sql.Conn releases them.
+func (dc *Conn) keep() bool {
+	k, conn := &dc.keeping, dc.held
+	if !k.active && !k.changed {
+		return false
+	}
+	usable := conn != nil && dc.tx == nil && !dc.busy && !dc.loan.active && conn.Idle()
+	if !usable || dc.heldOnStandby() {
+		return false
+	}
+	all := dc.cluster.config.Dialect != nil
+	if !all && !k.active && closesConn() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout)
+	defer cancel()
+	dc.ownBlock = dc.ownBlock || !all // settle rolls back a BEGIN of the application
+	if dc.settle(ctx) != nil {
+		return false
+	}
+	switch {
+	case conn.TxStatus() != 'I':
+		k.onlyLocks = false
+	case conn.Pooled():
+		return false
+	case k.changed:
+		locks, other, err := conn.AskState(ctx, all)
+		if err != nil { // the state may exist, unless the connection is lost
+			locks, other = true, all
+		}
+		other = other || k.unlisted
+		if !conn.Idle() || conn.Broken() || (!locks && !other) {
+			return false
+		}
+		k.changed, k.onlyLocks, dc.ownPath = false, !other, dc.ownPath && (other || !all)
+	}
+	if !k.active {
+		k.active = true
+		dc.heldNode.Keep(conn)
+	}
+	dc.sessionStatement = ""
+	return true
+}
+
+// endKeeping is called before the Conn gives up its held connection. It returns true if it has closed the connection.
+func (dc *Conn) endKeeping() (closed bool) {
+	closed = dc.keeping.active && dc.heldNode.GiveBackKept(dc.held)
+	dc.keeping = keeping{}
+	return closed
+}
+
+// keptIsLost reports whether the kept connection has ended, or another node has become the primary.
+func (dc *Conn) keptIsLost() bool {
+	primary := dc.cluster.nodes.Routes().Primary
+	if dc.held.Absorb() && (primary == nil || primary == dc.heldNode) {
+		return false
+	}
+	dc.cluster.config.Log.Warn("locks and session state were lost with an idle connection", "node", dc.heldNode.Name())
+	return true
+}
+
+// bypasses reports whether q may use another connection than the held one. A program that holds a lock for
+// its whole life would otherwise never read on a replica.
+func (dc *Conn) bypasses(q *query) bool {
+	return dc.keeping.onlyLocks && dc.tx == nil && q.stmt.Class == router.Read && !q.stmt.Is(router.TouchesState)
+}
+
+// warnOfLostState logs that the effect of dc.sessionStatement has ended with the statement, because
+// the application executed it on the *sql.DB. It logs this once for each cluster.
+func (dc *Conn) warnOfLostState() {
+	if dc.cluster.warnedLostState.Load() || closesConn() || dc.cluster.warnedLostState.Swap(true) {
+		return
+	}
+	dc.cluster.config.Log.Warn("session state ended with its statement", "statement", dc.sessionStatement, "remedy", "execute it on a session of db.Conn")
+}
+
+// closesConn reports whether the application is closing a *sql.Conn. After a statement on the
+// *sql.DB, database/sql calls the same methods of the driver in the same order. Only the call
+// stack shows the difference.
+func closesConn() bool {
+	var callers [64]uintptr
+	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
+	for {
+		frame, more := frames.Next()
+		if frame.Function == "database/sql.(*Conn).Close" {
+			return true
+		}
+		if !more {
+			return false
+		}
+	}
+}

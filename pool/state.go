@@ -1,0 +1,50 @@
+package pool
+
+import (
+	"context"
+	"fmt"
+)
+
+// otherStateSQL is true if the session has state besides advisory locks that the server lists. Temporary objects
+// depend on their schema. pg_settings has no row for the role.
+const otherStateSQL = `EXISTS (SELECT FROM pg_catalog.pg_settings WHERE source = 'session')` +
+	` OR pg_catalog.current_setting('role') <> 'none'` +
+	` OR EXISTS (SELECT FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema())` +
+	` OR EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable)` +
+	` OR EXISTS (SELECT FROM pg_catalog.pg_prepared_statements WHERE from_sql)` +
+	` OR EXISTS (SELECT FROM pg_catalog.pg_listening_channels())`
+
+// AskState asks whether the session has advisory locks. If all is set, it also asks for other state: settings, a
+// role, temporary objects, cursors, prepared statements of SQL, and channels. No transaction must be open.
+func (c *Conn) AskState(ctx context.Context, all bool) (locks, other bool, err error) {
+	text := helperSQL[HelperLocks] + ", session_user, "
+	if all {
+		text += otherStateSQL
+	} else {
+		text += "false"
+	}
+	row, err := c.ask(ctx, text)
+	switch {
+	case err != nil:
+		return false, false, err
+	case len(row) != 3:
+		return false, false, fmt.Errorf("the server answered the question for the state of a session with %q", row)
+	}
+	return row[0] == "f", all && (row[2] == "t" || row[1] != c.user), nil
+}
+
+// Parameter returns the last value that the server has reported for a parameter, such as TimeZone.
+func (c *Conn) Parameter(name string) string {
+	if value, ok := c.side.parameters[name]; ok {
+		return value
+	}
+	return c.pg.ParameterStatus(name)
+}
+
+// UseSchema forgets the prepared statements of the application if they were prepared for another version of the schema.
+func (c *Conn) UseSchema(version uint64) {
+	if c.Schema != version {
+		c.ForgetStatements()
+		c.Schema = version
+	}
+}
