@@ -3,10 +3,13 @@ package engine_test
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
@@ -380,5 +383,82 @@ func TestAGlobalReadFailsInATransactionThatIsBoundToAReplicaThatIsBehind(t *test
 		s.CommitElsewhere()
 		_, err := tx.ExecContext(s.Context(), stage.Where, helios.AtLevel(helios.Global))
 		s.WantError("a global read", err, helios.ErrNoReplica)
+	})
+}
+
+// Such a statement takes the snapshot of a transaction with repeatable read, and its arguments may read tables.
+func TestASelectThatOnlySetsIsAGlobalRead(t *testing.T) {
+	const text = "SELECT set_config('app.user', 'b', true)"
+	for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelRepeatableRead} {
+		playGlobal(t, global, func(s *stage.Stage) {
+			tx := beginAt(s, level)
+			defer tx.Rollback()
+			s.Exec(s.Context(), tx, "SET LOCAL app.tenant = 'a'")
+			s.Node(2).StopReplay()
+			s.CommitElsewhere()
+			s.Exec(s.Context(), tx, text)
+			s.WantExecuted(text, "n1")
+		})
+	}
+}
+
+// The end of the statement has not arrived, so the connection does not know yet that it is in a transaction.
+func TestAGlobalReadFollowsAnInterruptedFirstStatementOfItsTransaction(t *testing.T) {
+	const text = "SELECT line FROM long"
+	playGlobal(t, global, func(s *stage.Stage) {
+		s.Handle(text, pgfake.Reply{Columns: []pgfake.Column{{Name: "line", OID: pgtype.TextOID}}, Rows: slices.Repeat([][]any{{strings.Repeat("x", 1000)}}, 1000)})
+		s.Exec(s.Context(), s.DB, text)
+		tx := beginAt(s, sql.LevelDefault)
+		defer tx.Rollback()
+		ctx, cancel := context.WithCancel(s.Context())
+		defer cancel()
+		rows, err := tx.QueryContext(ctx, text)
+		if err != nil {
+			s.Fatal(err)
+		}
+		defer rows.Close()
+		cancel()
+		s.Pass(time.Millisecond) // database/sql closes the rows
+		s.Node(2).StopReplay()
+		wantFresh(s.Context(), s, tx, "n1")
+	})
+}
+
+func TestATransactionOnAReplacedPrimaryMakesNoGlobalRead(t *testing.T) {
+	stage.Play(t, 2, "consistency=global&probe_interval=50ms", func(s *stage.Stage) {
+		tx, err := s.DB.BeginTx(helios.Primary(s.Context()), &sql.TxOptions{ReadOnly: true})
+		if err != nil {
+			s.Fatal(err)
+		}
+		defer tx.Rollback()
+		s.ReadNode(s.Context(), tx)
+		s.Promote(s.Node(2))
+		s.Pass(time.Second)
+		var node string
+		if err := tx.QueryRowContext(s.Context(), stage.Where).Scan(&node); err == nil && node == "n1" {
+			s.Errorf("the read ran on the old primary; log:\n%s", s.Told())
+		}
+	})
+}
+
+// With replica_fallback=error the read cannot use the primary, so it waits for the flush.
+func TestGlobalReadsWithoutAFallbackSeeUnflushedCommitsOfAnotherHandle(t *testing.T) {
+	playGlobal(t, stage.Rare, func(s *stage.Stage) {
+		writer := s.DB
+		defer writer.Close()
+		s.OpenDB(global + "&replica_fallback=error")
+		s.ReadNode(s.Context(), s.DB)
+		tx, err := writer.BeginTx(s.Context(), nil)
+		if err != nil {
+			s.Fatal(err)
+		}
+		s.Exec(s.Context(), tx, "SET LOCAL synchronous_commit = off")
+		s.Exec(s.Context(), tx, stage.Insert)
+		s.WantError("Commit", tx.Commit(), nil)
+		flushed := s.Node(1).Position().LSN
+		defer stage.Later(time.Second, s.Node(1).Flush)()
+		if got := s.Seen(s.Context(), s.DB); got <= flushed {
+			s.Errorf("the read saw %v, want the commit after %v", got, flushed)
+		}
 	})
 }

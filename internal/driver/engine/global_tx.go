@@ -36,7 +36,7 @@ func (t *tx) mustLeaveForGlobal(ctx context.Context, q *query) (bool, error) {
 	case q.bindsToNode() && !t.bound && !t.oneSnapshot:
 		_, err := t.askPosition(ctx)
 		return err == nil && !t.hasSnapshot(), err
-	case q.stmt.Is(router.OnlySets | router.Savepoint):
+	case q.stmt.Is(router.OnlySets|router.Savepoint) && q.stmt.Verb != "SELECT": // SELECT set_config(…) takes a snapshot
 		return false, nil
 	}
 	c := t.dc.cluster

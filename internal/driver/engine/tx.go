@@ -175,7 +175,7 @@ func isolationClause(level sql.IsolationLevel) (string, error) {
 func (t *tx) add(ctx context.Context, q *query) error {
 	dc := t.dc
 	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
-	if t.onReplica && dc.held != nil && !dc.busy && dc.held.TxStatus() == 'T' {
+	if t.onReplica && dc.held != nil && !dc.busy {
 		if err := t.chooseNodeAgain(ctx, q); err != nil {
 			return err
 		}
@@ -199,9 +199,14 @@ func (t *tx) add(ctx context.Context, q *query) error {
 
 // chooseNodeAgain moves the transaction from its replica to the primary if q needs that, and that is possible.
 func (t *tx) chooseNodeAgain(ctx context.Context, q *query) (err error) {
+	if !t.dc.held.Idle() { // the status of the transaction comes with the last answer to an interrupted statement
+		if err := t.dc.settle(ctx); err != nil {
+			return err
+		}
+	}
 	leave := false
 	switch {
-	case q.options.Node != "" || t.dc.cluster.config.ReplicasOnly:
+	case t.dc.held.TxStatus() != 'T' || q.options.Node != "" || t.dc.cluster.config.ReplicasOnly:
 	case t.reads == 0 && !q.beginsOnReplica():
 		leave = true
 	case q.level.Kind == LevelGlobal:

@@ -91,5 +91,5 @@ func (l *Ledger) noteUnflushed(n *nodes.Node) {
 		}
 	}
 	note(l)
-	l.relatives(n, note)
+	l.allRelatives(n, note)
 }

@@ -40,11 +40,19 @@ func (h *handles) remove(l *Ledger) {
 	h.several.Store(len(h.clusters) > 1)
 }
 
-// relatives calls f for the other clusters that have the same database on the node n. The system
-// identifier alone would not be enough: a copy of the servers, for example for tests, has the same
-// one, but its positions mean something else. relatives leaves out clusters whose reads cannot use the
-// primary. f must not block.
+// relatives is like allRelatives, but leaves out clusters whose reads cannot use the primary.
 func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
+	l.allRelatives(n, func(o *Ledger) {
+		if o.cfg.PrimaryReads {
+			f(o)
+		}
+	})
+}
+
+// allRelatives calls f for the other clusters that have the same database on the node n. The system
+// identifier alone would not be enough: a copy of the servers, for example for tests, has the same
+// one, but its positions mean something else. f must not block.
+func (l *Ledger) allRelatives(n *nodes.Node, f func(o *Ledger)) {
 	if !started.several.Load() {
 		return
 	}
@@ -55,7 +63,7 @@ func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
 		r := o.nodes.Routes()
 		known := r.View.Settled || r.View.SystemID != 0 // before its first view, a cluster has no system identifier
 		sameServers := known && r.View.SystemID == view.SystemID && r.Node(n.Name()) != nil
-		if o != l && sameServers && l.mayShareDatabase(o) && o.cfg.PrimaryReads {
+		if o != l && sameServers && l.mayShareDatabase(o) {
 			f(o)
 		}
 	}
