@@ -1,0 +1,142 @@
+package driver_test
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+)
+
+const (
+	raiseSQL   = "UPDATE counter SET n = n + 1 RETURNING n"
+	counterSQL = "SELECT n FROM counter"
+	standbySQL = "SELECT pg_is_in_recovery() FROM counter"
+)
+
+// newSlowlyFlushingCluster returns a cluster with a counter and the user app. A commit that does not flush its
+// WAL reaches the replica only after seconds.
+func newSlowlyFlushingCluster(t *testing.T) *pgtest.Cluster {
+	t.Helper()
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"wal_writer_delay": "10s"}}), pgtest.Context(t)
+	pgtest.OK(t, c.CreateUser(ctx, "app", ""))
+	pgtest.OK(t, c.CreateUser(ctx, "other", ""))
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE counter AS SELECT 0 AS n; CREATE TABLE flushes (); GRANT ALL ON counter TO PUBLIC"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	return c
+}
+
+// awaitReplica flushes all WAL, and waits until the replica answers reads of db.
+func awaitReplica(t *testing.T, c *pgtest.Cluster, db *sql.DB) {
+	t.Helper()
+	ctx := pgtest.Context(t)
+	harness.Await(t, "a global read on the replica", func() bool {
+		pgtest.OK(t, c.Primary().Exec(ctx, "SET LOCAL synchronous_commit = on; INSERT INTO flushes DEFAULT VALUES"))
+		pgtest.OK(t, c.WaitCaughtUp(ctx))
+		return harness.Value[bool](t, ctx, db, standbySQL)
+	})
+}
+
+// wantCommitsSeen reads after each call of raise, which returns the counter that it has committed.
+func wantCommitsSeen(t *testing.T, c *pgtest.Cluster, db *sql.DB, raise func() int) {
+	t.Helper()
+	for range 10 {
+		want := raise()
+		for range 2 { // the second read has its own question
+			if got := harness.Value[int](t, helios.WithSession(pgtest.Context(t), helios.NewSession()), db, counterSQL); got != want {
+				t.Fatalf("a global read returns %d, want %d", got, want)
+			}
+		}
+	}
+	awaitReplica(t, c, db)
+}
+
+func TestGlobalReadsSeeUnflushedCommitsOfTheirProcess(t *testing.T) {
+	c := newSlowlyFlushingCluster(t)
+	db := openAs(t, c, "app", "consistency=global")
+	awaitReplica(t, c, db)
+	for name, writer := range map[string]*sql.DB{"the same handle": db, "another handle": openAs(t, c, "other")} {
+		t.Run(name, func(t *testing.T) {
+			wantCommitsSeen(t, c, db, func() int {
+				ctx := helios.WithSession(pgtest.Context(t), helios.NewSession())
+				tx := beginTx(t, ctx, writer, nil)
+				harness.Exec(t, ctx, tx, "SET LOCAL synchronous_commit = off")
+				n := harness.Value[int](t, ctx, tx, raiseSQL)
+				pgtest.OK(t, tx.Commit())
+				return n
+			})
+		})
+	}
+}
+
+// The default is set while the handle is open, so its own connections do not have it.
+func TestGlobalReadsSeeCommitsThatAreUnflushedByDefault(t *testing.T) {
+	c, ctx := newSlowlyFlushingCluster(t), pgtest.Context(t)
+	for _, tt := range []struct{ name, prepare, alter string }{
+		{"database", "", "ALTER DATABASE postgres"},
+		{"role", "", "ALTER ROLE other"},
+		{"role in the database", "", "ALTER ROLE other IN DATABASE postgres"},
+		{"defaults that the user may not read", "REVOKE SELECT ON pg_db_role_setting FROM PUBLIC", "ALTER ROLE other"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			if tt.prepare != "" {
+				pgtest.OK(t, c.Primary().Exec(ctx, tt.prepare))
+			}
+			db := openAs(t, c, "app", "consistency=global")
+			awaitReplica(t, c, db)
+			pgtest.OK(t, c.Primary().Exec(ctx, tt.alter+" SET synchronous_commit = off"))
+			defer func() { pgtest.OK(t, c.Primary().Exec(ctx, tt.alter+" RESET synchronous_commit")) }()
+			writer := connectAs(t, c, "other")
+			if mode := harness.PgxValue[string](t, ctx, writer, "SHOW synchronous_commit"); mode != "off" {
+				t.Fatalf("the writer has synchronous_commit = %s, want off", mode)
+			}
+			wantCommitsSeen(t, c, db, func() int { return harness.PgxValue[int](t, ctx, writer, raiseSQL) })
+		})
+	}
+}
+
+// connectAs returns a connection of pgx to the primary.
+func connectAs(t *testing.T, c *pgtest.Cluster, user string) *pgx.Conn {
+	t.Helper()
+	config, err := pgx.ParseConfig(c.Primary().DSN())
+	pgtest.OK(t, err)
+	config.User = user
+	conn, err := pgx.ConnectConfig(pgtest.Context(t), config)
+	pgtest.OK(t, err)
+	t.Cleanup(func() { conn.Close(context.Background()) })
+	return conn
+}
+
+func TestGlobalReadsOfATransactionMoveToThePrimaryIfReplayIsPaused(t *testing.T) {
+	c, ctx := newSlowlyFlushingCluster(t), pgtest.Context(t)
+	db := openAs(t, c, "app", "consistency=global")
+	var tx *sql.Tx
+	harness.Await(t, "a transaction on the replica", func() bool {
+		tx = beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
+		harness.Exec(t, ctx, tx, "SET LOCAL app.tenant = 'a'")
+		if harness.Value[bool](t, ctx, tx, standbySQL) {
+			return true
+		}
+		pgtest.OK(t, tx.Rollback())
+		return false
+	})
+	defer tx.Rollback()
+	replica := c.Nodes[1]
+	pgtest.OK(t, replica.Exec(ctx, "SELECT pg_wal_replay_pause()"))
+	pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO flushes DEFAULT VALUES")) // a replica that is waiting for WAL may replay one more record
+	want := harness.ValueOf[int](t, ctx, c.Primary(), raiseSQL)
+
+	var got int
+	var onReplica bool
+	var tenant, readOnly string
+	pgtest.OK(t, tx.QueryRowContext(ctx, "SELECT n, pg_is_in_recovery(), current_setting('app.tenant'), current_setting('transaction_read_only') FROM counter").Scan(&got, &onReplica, &tenant, &readOnly))
+	if got != want || onReplica || tenant != "a" || readOnly != "on" {
+		t.Errorf("the read returns %d, on the replica %t, with the tenant %q, read-only %s; want %d, false, a, on", got, onReplica, tenant, readOnly, want)
+	}
+	pgtest.OK(t, tx.Commit())
+	pgtest.OK(t, replica.Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE state = 'idle in transaction')"))
+}
