@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/heliosdb/helios/integration_test/internal/freshcheck"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/integration_test/internal/walarchive"
 	"github.com/heliosdb/helios/internal/lab/companions"
@@ -32,6 +33,7 @@ type campaign struct {
 
 	t       *testing.T
 	archive *walarchive.Archive
+	global  *freshcheck.Checker
 	program string          // the helios command
 	wrap    func(*exec.Cmd) // lets a command reach the companions; nil if it does without
 
@@ -86,14 +88,17 @@ func (r *campaign) run(k *ledgerWriters, result *campaignResult, round campaignR
 		}
 	}()
 	r.startArchiving()
+	r.startGlobalReads()
 	for r.round = range result.rounds {
 		r.t.Logf("FIGURES round %d begins", r.round+1)
 		round(r)
 		back := r.heal()
 		r.judge(r.rows)
 		r.record(r.fault, back)
+		r.checkGlobalReads()
 		r.checkArchive()
 	}
+	r.global.Close()
 	k.audit(0)
 	r.checkRestore()
 }

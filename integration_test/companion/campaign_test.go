@@ -138,7 +138,7 @@ type campaignResult struct {
 	backs    durations // for each round that ended healthy, the time from the repair until all nodes were healthy
 	commands int       // rounds that needed a command of an operator
 	lost     int       // acknowledged rows that the primary lacks
-	stale    int       // reads that did not see the write of their session
+	stale    int       // reads that did not see the write of their session, and global reads that missed a commit
 	archive  string    // verdict on the archive; "" if there is none
 	failed   bool
 }
