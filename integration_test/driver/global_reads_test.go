@@ -70,8 +70,13 @@ func TestGlobalReadsUseNoQuestionThatWasSentBeforeThem(t *testing.T) {
 	awaitGlobalReads(t, startChecker(t, c, open(t, c, patientlyGlobal...)), globalReadsInShort)
 }
 
+// createCounter also lets replay wait for readers. The pruning of old versions of the counter would end their
+// transactions once a standby has been behind for max_standby_streaming_delay.
 func createCounter(t *testing.T, c *pgtest.Cluster) {
 	t.Helper()
+	for _, n := range c.Nodes {
+		pgtest.OK(t, c.Configure(pgtest.Context(t), n, map[string]string{"max_standby_streaming_delay": "-1"}))
+	}
 	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), freshcheck.Schema))
 	pgtest.OK(t, c.WaitCaughtUp(pgtest.Context(t)))
 }

@@ -16,8 +16,9 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 )
 
-// Schema creates the counter. It must be committed on the primary before [Start].
-const Schema = `CREATE TABLE fresh_counter AS SELECT 0::bigint AS n;
+// Schema creates the counter. It must be committed on the primary before [Start]. A truncation by VACUUM would make
+// replay wait for the locks of transactions that wait for replay.
+const Schema = `CREATE TABLE fresh_counter WITH (vacuum_truncate = false) AS SELECT 0::bigint AS n;
 GRANT SELECT ON fresh_counter TO PUBLIC;
 CREATE FUNCTION fresh_value() RETURNS bigint STABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT n FROM fresh_counter); END'`
 
