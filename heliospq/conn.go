@@ -1,12 +1,17 @@
 package heliospq
 
 import (
+	"cmp"
 	"context"
+	dbsql "database/sql"
 	"database/sql/driver"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -36,28 +41,42 @@ func (c *conn) Raw() driver.Conn { return (*helios.Conn)(c.inner) }
 
 // ExecContext implements driver.ExecerContext.
 func (c *conn) ExecContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Result, error) {
-	if c.copying != nil {
+	if c.isCopying() {
 		return nil, errCopying
 	}
 	result, err := c.inner.ExecContext(ctx, sql, args)
-	return result, convertError(err, sql)
+	return result, c.statementError(ctx, err, sql, args)
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *conn) QueryContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Rows, error) {
-	if c.copying != nil {
+	if c.isCopying() {
 		return nil, errCopying
 	}
 	inner, err := c.inner.QueryContext(ctx, sql, args)
 	if err != nil {
-		return nil, convertError(err, sql)
+		return nil, c.statementError(ctx, err, sql, args)
 	}
 	return rows{inner.(engineRows)}, nil //nolint:forcetypeassert // the engine has no other rows
 }
 
+// statementError converts the error of a statement. lib/pq prepares every text with arguments, so the server
+// refuses one with several statements. helios would not send it.
+func (c *conn) statementError(ctx context.Context, err error, sql string, args []driver.NamedValue) error {
+	if err != nil && !fault.IsServerError(err) && hasValues(args) && router.Classify(sql).Count > 1 {
+		err = cmp.Or(c.inner.Check(ctx, sql), err)
+	}
+	return convertError(err, sql)
+}
+
+// hasValues reports whether args has more than options of helios.
+func hasValues(args []driver.NamedValue) bool {
+	return slices.ContainsFunc(args, func(arg driver.NamedValue) bool { return !engine.IsOption(arg.Value) })
+}
+
 // PrepareContext implements driver.ConnPrepareContext.
 func (c *conn) PrepareContext(ctx context.Context, sql string) (driver.Stmt, error) {
-	if c.copying != nil {
+	if c.isCopying() {
 		return nil, errCopying
 	}
 	if router.Classify(sql).Verb == "COPY" {
@@ -81,8 +100,11 @@ func (c *conn) Prepare(sql string) (driver.Stmt, error) {
 
 // BeginTx implements driver.ConnBeginTx.
 func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if c.copying != nil {
+	if c.isCopying() {
 		return nil, errCopying
+	}
+	if dbsql.IsolationLevel(opts.Isolation) == dbsql.LevelSnapshot { // pgx takes it for repeatable read
+		return nil, fmt.Errorf("pq: isolation level not supported: %d", opts.Isolation)
 	}
 	inner, err := c.inner.BeginTx(ctx, opts)
 	if err != nil {
@@ -96,7 +118,7 @@ func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(
 
 // Ping implements driver.Pinger.
 func (c *conn) Ping(ctx context.Context) error {
-	if c.copying != nil {
+	if c.isCopying() {
 		return errCopying
 	}
 	return convertError(c.inner.PingAny(ctx), "")
@@ -125,7 +147,7 @@ type tx struct {
 
 // Commit implements driver.Tx. It commits nothing while a COPY is running, because its rows may be incomplete.
 func (t tx) Commit() error {
-	if t.conn.copying != nil {
+	if t.conn.isCopying() {
 		return errors.Join(errCopying, t.Rollback())
 	}
 	return convertError(t.inner.Commit(), "")

@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
+	"reflect"
 
 	"github.com/jmoiron/sqlx"
 
@@ -62,6 +64,10 @@ type Connector struct {
 	times            times
 }
 
+// errTwoHooks means that an option has replaced the function that applies keys for TLS. Connections would not verify the server.
+var errTwoHooks = errors.New("helios: WithBeforeConnect cannot be combined with sslinline, ssl_min_protocol_version or ssl_max_protocol_version: " +
+	"leave these keys out, and change TLSConfig in the function")
+
 // NewConnector returns a connector for [sql.OpenDB]. dsn has the syntax, the keys and the defaults of lib/pq. It
 // may also have several hosts, and the keys of [helios.Keys].
 func NewConnector(dsn string, options ...helios.ClusterOption) (*Connector, error) {
@@ -75,6 +81,9 @@ func NewConnector(dsn string, options ...helios.ClusterOption) (*Connector, erro
 	}
 	c := &Connector{inner: inner, binaryParameters: s.binaryParameters}
 	cluster := (*engine.Cluster)(inner.Cluster())
+	if s.changeTLS != nil && reflect.ValueOf(cluster.Config().BeforeConnect).Pointer() != reflect.ValueOf(s.changeTLS).Pointer() {
+		return nil, errors.Join(errTwoHooks, inner.Close())
+	}
 	dialect := &engine.Dialect{Arguments: c.appendArguments, Reader: c.reader, LoneLevel: cluster.Config().Level}
 	if s.levelByDefault { // with one server, both levels are the same, and lib/pq also reads from a lone standby
 		dialect.LoneLevel = engine.Level{Kind: engine.LevelSession}

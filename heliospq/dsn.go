@@ -7,10 +7,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,9 +28,17 @@ import (
 type settings struct {
 	config           *helios.Config
 	options          []helios.ClusterOption
+	changeTLS        func(context.Context, *pgx.ConnConfig) error // nil unless options has it
 	binaryParameters bool
 	levelByDefault   bool // whether neither the connection string nor the environment names a level
 }
+
+var (
+	parameterName = regexp.MustCompile(`^[\pL\w.$-]+$`)
+
+	// errBadURL quotes nothing, because any part of such a URL may belong to the password.
+	errBadURL = errors.New("helios: dsn: the URL is not valid; percent-encode special characters in the user name and the password")
+)
 
 // parseDSN lets lib/pq read the connection string, the environment and the service file, and gives the result to helios.
 func parseDSN(text string) (*settings, error) {
@@ -42,6 +52,11 @@ func parseDSN(text string) (*settings, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("helios: dsn: %w", err)
+	}
+	for key := range cfg.Runtime {
+		if !parameterName.MatchString(key) { // such as a URL with another scheme, which may have a password
+			return nil, errors.New("helios: dsn: a key is not the name of a parameter; a URL must begin with postgres://")
+		}
 	}
 	if strings.HasPrefix(string(cfg.SSLMode), "pqgo-") {
 		return nil, errors.New("helios: dsn: sslmode: lib/pq does not share what pq.RegisterTLSConfig has stored: set TLSConfig with helios.WithBeforeConnect")
@@ -57,11 +72,10 @@ func parseDSN(text string) (*settings, error) {
 		s.config.Consistency, s.levelByDefault = helios.Global, true
 	}
 	if cfg.SSLInline || cfg.SSLMinProtocolVersion != "" || cfg.SSLMaxProtocolVersion != "" {
-		change, err := tlsChange(&cfg)
-		if err != nil {
+		if s.changeTLS, err = tlsChange(&cfg); err != nil {
 			return nil, fmt.Errorf("helios: dsn: %w", err)
 		}
-		s.options = append(s.options, helios.WithBeforeConnect(change))
+		s.options = append(s.options, helios.WithBeforeConnect(s.changeTLS))
 	}
 	if addresses := hostAddresses(&cfg); len(addresses) > 0 {
 		s.options = append(s.options, helios.WithLookupFunc(func(ctx context.Context, host string) ([]string, error) {
@@ -85,30 +99,39 @@ func asKeywords(text string) (string, error) {
 	start := strings.LastIndex(rest[:end], "@") + 1
 	u, err := url.Parse("postgres://" + rest[:start] + "host" + rest[end:])
 	list, escapeErr := url.PathUnescape(rest[start:end])
-	if err != nil || escapeErr != nil || dsn.MisplacedAt("postgres://"+rest) { // the errors quote the password
-		return "", errors.New("helios: dsn: the URL is not valid; percent-encode special characters in the user name and the password")
+	hosts, ports, valid := splitHosts(list)
+	if err != nil || escapeErr != nil || !valid || dsn.MisplacedAt("postgres://"+rest) {
+		return "", errBadURL
 	}
+	password, _ := u.User.Password()
+	values := map[string]string{
+		"host": hosts, "port": ports, "user": u.User.Username(), "password": password, "dbname": strings.TrimPrefix(u.Path, "/"),
+	}
+	for key, all := range u.Query() {
+		values[key] = cmp.Or(all[0], values[key])
+	}
+	return dsn.FormatKeywords(sortedPairs(values)), nil
+}
+
+// splitHosts returns the values of the keys host and port for the hosts of a URL. As in lib/pq, a single port
+// at the end is that of all hosts.
+func splitHosts(list string) (hostKey, portKey string, valid bool) {
 	var hosts, ports []string
 	for entry := range strings.SplitSeq(list, ",") {
 		host, port, err := net.SplitHostPort(entry)
 		if err != nil {
 			host = strings.Trim(entry, "[]")
 		}
+		if strings.Trim(port, "0123456789") != "" {
+			return "", "", false
+		}
 		hosts, ports = append(hosts, host), append(ports, port)
 	}
-	if strings.Join(ports, "") == "" {
-		ports = nil
-	} else {
-		ports[0] = cmp.Or(ports[0], "5432")
+	if last := ports[len(ports)-1]; strings.Join(ports, "") == last {
+		return strings.Join(hosts, ","), last, true
 	}
-	password, _ := u.User.Password()
-	values := map[string]string{
-		"host": strings.Join(hosts, ","), "port": strings.Join(ports, ","), "user": u.User.Username(), "password": password, "dbname": strings.TrimPrefix(u.Path, "/"),
-	}
-	for key, all := range u.Query() {
-		values[key] = cmp.Or(all[0], values[key])
-	}
-	return dsn.FormatKeywords(sortedPairs(values)), nil
+	ports[0] = cmp.Or(ports[0], "5432")
+	return strings.Join(hosts, ","), strings.Join(ports, ","), true
 }
 
 // sortedPairs returns the values that are not empty.
@@ -160,7 +183,7 @@ func pairsOf(cfg *pq.Config) []dsn.Pair {
 		"min_protocol_version": string(cfg.MinProtocolVersion), "max_protocol_version": string(cfg.MaxProtocolVersion),
 	}
 	if !cfg.SSLInline {
-		values["sslcert"], values["sslkey"], values["sslrootcert"] = cfg.SSLCert, cfg.SSLKey, cfg.SSLRootCert
+		values["sslcert"], values["sslkey"], values["sslrootcert"] = tlsFiles(cfg)
 	}
 	if !cfg.SSLSNI {
 		values["sslsni"] = "0"
@@ -168,13 +191,33 @@ func pairsOf(cfg *pq.Config) []dsn.Pair {
 	if cfg.ConnectTimeout > 0 {
 		values["connect_timeout"] = strconv.Itoa(int(cfg.ConnectTimeout.Seconds()))
 	}
+	var empty []dsn.Pair // such as search_path=''
 	for key, value := range cfg.Runtime {
+		if value == "" {
+			empty = append(empty, dsn.Pair{Key: key})
+		}
 		if lower := strings.ToLower(key); lower == "timezone" || lower == "datestyle" { // the server ignores the case
 			key = lower
 		}
 		values[key] = value
 	}
-	return sortedPairs(values)
+	return append(sortedPairs(values), empty...)
+}
+
+// tlsFiles returns the files that lib/pq would read (ssl.go). Like libpq, it ignores a missing certificate
+// of the client, and a missing root certificate unless sslmode asks to verify the server.
+func tlsFiles(cfg *pq.Config) (cert, key, root string) {
+	missing := func(path string) bool {
+		_, err := os.Stat(path)
+		return path != "" && errors.Is(err, fs.ErrNotExist)
+	}
+	if !missing(cfg.SSLCert) {
+		cert, key = cfg.SSLCert, cfg.SSLKey
+	}
+	if strings.HasPrefix(string(cfg.SSLMode), "verify-") || !missing(cfg.SSLRootCert) {
+		root = cfg.SSLRootCert
+	}
+	return cert, key, root
 }
 
 var tlsVersions = map[pq.SSLProtocolVersion]uint16{"TLSv1.0": tls.VersionTLS10, "TLSv1.1": tls.VersionTLS11, "TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13}

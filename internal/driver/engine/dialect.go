@@ -4,12 +4,14 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/topology"
 )
 
 // A Dialect makes the statements of database/sql behave as with another driver than pgx. With a dialect, all state
@@ -83,25 +85,32 @@ func (dc *Conn) InTransaction() bool {
 	return dc.tx != nil || (dc.held != nil && dc.held.TxStatus() != 'I')
 }
 
+// TxContext returns the context of BeginTx, or one that never ends if there is no such transaction.
+func (dc *Conn) TxContext() context.Context {
+	if dc.tx == nil {
+		return context.Background()
+	}
+	return dc.tx.ctx
+}
+
 // Check returns the error with which the server refuses to prepare sql. As on the server, that makes an open
 // transaction fail. Check returns nil if no connection can tell: the first execution then returns the error.
 func (dc *Conn) Check(ctx context.Context, sql string) error {
-	onReplica := dc.tx != nil && dc.tx.onReplica
+	t := dc.tx
+	onReplica := t != nil && t.onReplica
 	var err error
 	switch {
-	case dc.tx != nil && dc.tx.failed:
+	case t != nil && t.failed:
 		return errAborted()
-	case dc.lost, dc.busy, dc.loan.active, onReplica && dc.ownPath:
+	case dc.lost, dc.busy, onReplica && dc.ownPath:
 		return nil
-	case dc.held != nil && !onReplica:
-		if err = dc.settle(ctx); err == nil {
-			err = dc.prepareOn(ctx, dc.held, sql)
-		}
+	case dc.held != nil && (!onReplica || dc.held.TxStatus() == 'E'):
+		err = dc.checkOnHeld(ctx, sql)
 	default:
 		err = dc.checkOnPrimary(ctx, sql)
-		if dc.tx != nil && fault.IsServerError(err) {
-			dc.tx.failed = true
-		}
+	}
+	if t != nil && fault.IsServerError(err) && (dc.held == nil || dc.held.TxStatus() != 'E') {
+		err = dc.checkInTx(ctx, sql)
 	}
 	if _, lost := errors.AsType[*pool.LostError](err); lost {
 		return nil // the next statement uses another connection, or returns ErrSessionLost
@@ -109,11 +118,43 @@ func (dc *Conn) Check(ctx context.Context, sql string) error {
 	return err
 }
 
+// checkInTx repeats a refused Check inside the transaction, so that it fails on the server.
+func (dc *Conn) checkInTx(ctx context.Context, sql string) error {
+	if !dc.tx.begun {
+		if err := dc.obtain(ctx); err != nil {
+			return err
+		}
+	}
+	if dc.held == nil {
+		return nil
+	}
+	dc.held.Forget(sql)
+	return dc.checkOnHeld(ctx, sql)
+}
+
+// checkOnHeld is Check on the held connection.
+func (dc *Conn) checkOnHeld(ctx context.Context, sql string) error {
+	if err := dc.settle(ctx); err != nil {
+		return err
+	}
+	defer dc.resumeLoan()
+	if dc.held.TxStatus() == 'E' { // the server refuses all but a few statements, even if they are in the cache
+		dc.held.Forget(sql)
+	}
+	return dc.prepareOn(ctx, dc.held, sql)
+}
+
 // checkOnPrimary is Check on any connection to the primary. A replica may lack the newest tables.
 func (dc *Conn) checkOnPrimary(ctx context.Context, sql string) error {
 	c := dc.cluster
 	for r := c.nodes.Routes(); !c.nodes.IsKnown(r); r = c.nodes.Routes() {
 		if err := c.nodes.AwaitKnown(ctx, r); err != nil {
+			return err
+		}
+	}
+	answers := func(n topology.Node) bool { return n.State != topology.StateDown }
+	if dc.tx == nil && !slices.ContainsFunc(c.nodes.View().Nodes, answers) { // for example because the login is refused
+		if err := dc.PingAny(ctx); err != nil {
 			return err
 		}
 	}

@@ -147,6 +147,9 @@ func (dc *Conn) hold(r *run) {
 
 // pin records the state that stmt may leave on the kept connection.
 func (dc *Conn) pin(stmt *router.Statement) {
+	if dc.keeping.active && stmt.Invalidates { // it may drop the last temporary table
+		dc.keeping.changed = true
+	}
 	if !stmt.Is(router.TouchesState) {
 		return
 	}
