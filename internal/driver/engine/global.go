@@ -52,11 +52,15 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	return errMustAsk
 }
 
+// smallestCompany is the number of reads with one question from which they also share their round trip to the
+// replica. The answer wakes them together, so none of them waits for the others.
+const smallestCompany = 4
+
 // askPrimary fixes the position that a global read must see. own is the one that its session needs in r.
 func (c *chooser) askPrimary(ctx context.Context, r *nodes.Routes, t *tries, own wal.LSN) {
-	end, answered := c.ledger.AllCommits(ctx)
-	t.unanswered = !answered
-	if answered && end.Timeline == r.View.Timeline {
+	end, callers := c.ledger.AllCommits(ctx)
+	t.unanswered, t.inCompany = callers == 0, callers >= smallestCompany
+	if callers > 0 && end.Timeline == r.View.Timeline {
 		t.sees = wal.Position{Timeline: end.Timeline, LSN: max(end.LSN, own)}
 	}
 }

@@ -68,7 +68,8 @@ func (t *tx) hasSnapshot() bool { return t.oneSnapshot && t.reads > 0 }
 // limit. It reports whether the next statement may run there.
 func (t *tx) awaitCommits(ctx context.Context, limit time.Duration, mayMove bool) (bool, error) {
 	c, n := t.dc.cluster, t.dc.heldNode
-	end, answered := c.ledger.AllCommits(ctx)
+	end, callers := c.ledger.AllCommits(ctx)
+	answered := callers > 0
 	fresh := func() bool {
 		r := c.nodes.Routes()
 		onTimeline := answered && r.View.Timeline == end.Timeline && slices.Contains(r.Current, n)

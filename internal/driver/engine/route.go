@@ -61,6 +61,7 @@ type tries struct {
 	catchUp          time.Duration // length of this wait, rounded down to catch_up/2ⁿ, so that reads with similar deadlines learn from each other
 	impatient        bool          // whether the statement does not wait any more for a replica to catch up
 	onlyReached      bool          // whether only a replica that has told the position is asked for a proof
+	inCompany        bool          // whether several other global reads have got that position at the same moment
 	unanswered       bool          // whether the primary has not told the position for a global read
 
 	strong *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements

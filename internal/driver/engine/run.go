@@ -97,7 +97,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			continue
 		}
 		r.q.placed(r.place.replica)
-		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r) {
+		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r, t) {
 			result := s.try(ctx, r)
 			if result == share.Answered {
 				return pool.EventEnd, nil

@@ -23,8 +23,8 @@ type sharing struct {
 }
 
 // worthTrying reports whether r should try to join a group, before its first attempt.
-func (s *sharing) worthTrying(r *run) bool {
-	return s.Sharer != nil && s.Crowded(r.place.node) && mayShare(r)
+func (s *sharing) worthTrying(r *run, t *tries) bool {
+	return s.Sharer != nil && (t.inCompany || s.Crowded(r.place.node)) && mayShare(r)
 }
 
 // mayShare reports whether r certainly only reads, and needs nothing that a group does not send.

@@ -28,13 +28,16 @@ type commits struct {
 }
 
 // AllCommits returns a position that covers every commit that was acknowledged to any program before the call.
-// Concurrent calls share one question to the primary. It returns false if there is no answer, or if the
-// node that has answered is not the primary any more.
-func (l *Ledger) AllCommits(ctx context.Context) (wal.Position, bool) {
-	c, err := l.global.question.Answer(ctx, l.nodes)
+// Concurrent calls share one question to the primary, and callers is their number. It is 0 if there is no
+// answer, or if the node that has answered is not the primary any more.
+func (l *Ledger) AllCommits(ctx context.Context) (end wal.Position, callers int) {
+	c, callers, err := l.global.question.AnswerTogether(ctx, l.nodes)
 	r := l.nodes.Routes()
 	current := c.primary == r.Primary && c.end.Timeline == r.View.Timeline && !r.Guess
-	return c.end, err == nil && current
+	if err != nil || !current {
+		return wal.Position{}, 0
+	}
+	return c.end, callers
 }
 
 // CoveredByAllCommits reports whether a later call of AllCommits covers all that s has seen at an unknown position.

@@ -18,22 +18,29 @@ type SharedQuestion[A any] struct {
 
 // A sharedAnswer is the result of one question.
 type sharedAnswer[A any] struct {
-	ready chan struct{} // closed when value and err are set
-	value A
-	err   error
+	ready   chan struct{} // closed when value and err are set
+	callers int           // guarded by SharedQuestion.mu until the question is begun
+	value   A
+	err     error
 }
 
 // Answer waits for the answer to the next question.
-func (s *SharedQuestion[A]) Answer(ctx context.Context, set *Set) (none A, err error) {
+func (s *SharedQuestion[A]) Answer(ctx context.Context, set *Set) (A, error) {
+	value, _, err := s.AnswerTogether(ctx, set)
+	return value, err
+}
+
+// AnswerTogether is like Answer. It also returns how many callers have shared the question.
+func (s *SharedQuestion[A]) AnswerTogether(ctx context.Context, set *Set) (none A, callers int, err error) {
 	a, start := s.join()
 	if start && !set.Go(func() { s.serve(set) }) {
 		s.serve(set) // the cluster is closed, so all questions fail at once
 	}
 	select {
 	case <-a.ready:
-		return a.value, a.err
+		return a.value, a.callers, a.err
 	case <-ctx.Done():
-		return none, context.Cause(ctx)
+		return none, 0, context.Cause(ctx)
 	}
 }
 
@@ -44,6 +51,7 @@ func (s *SharedQuestion[A]) join() (a *sharedAnswer[A], start bool) {
 	if s.next == nil {
 		s.next = &sharedAnswer[A]{ready: make(chan struct{})}
 	}
+	s.next.callers++
 	start, s.running = !s.running, true
 	return s.next, start
 }
