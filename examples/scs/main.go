@@ -55,14 +55,14 @@ func main() {
 	fmt.Println(string(greeting))
 }
 
-// open returns a handle for the store. Its reads go to the primary: the store passes no context, so
+// open returns a handle for the store. Its reads see all commits: the store passes no context, so
 // helios does not know which user a read is for, nor what other processes have written for this user.
 func open() *sql.DB {
 	config, err := helios.ParseDSN(os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Panic(err)
 	}
-	config.Consistency = helios.Strong // like consistency=strong in the connection string
+	config.Consistency = helios.Global // like consistency=global in the connection string
 	connector, err := helios.NewConnector(config)
 	if err != nil {
 		log.Panic(err)

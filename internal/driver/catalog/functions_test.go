@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"cmp"
+	"context"
 	"database/sql"
 	"fmt"
 	"strings"
@@ -63,7 +64,7 @@ func call(s *stage.Stage) string {
 	s.Helper()
 	const text = "SELECT price()"
 	before := len(s.Executed(text))
-	stage.One[int](s, s.Context(), s.DB, text)
+	stage.One[int](s, context.WithoutCancel(s.Context()), s.DB, text)
 	return strings.Join(s.Executed(text)[before:], " ")
 }
 

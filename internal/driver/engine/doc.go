@@ -7,11 +7,11 @@
 //	query.go   the text is classified, and its options are applied
 //	run.go     attempts follow each other until one succeeds or must not be repeated
 //	wait.go    the chooser names a node for each attempt, or waits for one
-//	route.go   the rules by which the chooser selects a node
+//	route.go   the rules by which the chooser selects a node; pickFresh finds a replica that is fresh enough
 //	global.go  with consistency=global, the primary first tells what a replica must have
 //	shared.go  on a crowded node, a read first tries to share a round trip with others
 //	acquire.go the attempt takes a pool.Conn of the node
-//	send.go    the statement and the driver's own queries are sent through it
+//	send.go    the statement and the driver's own queries are sent through it; provedFresh judges a replica's proof
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows, which decode.go converts
 //	finish.go  the WAL position of the commit or the read is recorded in package ledger

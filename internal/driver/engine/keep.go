@@ -28,14 +28,17 @@ var setsUnlisted = regexp.MustCompile(`(?i)set_config|\bset\s+(session\s+)?"?\w+
 // noteState records what stmt may have left for keep to look for.
 func (dc *Conn) noteState(stmt *router.Statement) {
 	k, f := &dc.keeping, &stmt.Footprint
-	if dc.cluster.config.Dialect == nil {
-		mayLock := stmt.Is(router.OnlyLocks) || f.Locks || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
-		k.changed = k.changed || k.active || mayLock
-	} else if understood := stmt.Class <= router.Write && f.Writes.Generation != 0 && !f.Sets; !understood {
+	switch {
+	case stmt.Is(router.OnlyLocks): // dc.hasLocks follows these without a further round trip
+		k.changed = k.changed || dc.hasState
+		return
+	case dc.cluster.config.Dialect == nil:
+		k.changed = k.changed || dc.hasLocks || k.active || f.Locks || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
+	case stmt.Class > router.Write || f.Writes.Generation == 0 || f.Sets: // the catalog does not know all that it does
 		hiddenSet := f.Sets || stmt.HasUnknown() || setsUnlisted.MatchString(stmt.SQL)
 		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
 	}
-	k.onlyLocks = k.onlyLocks && stmt.Is(router.OnlyLocks)
+	k.onlyLocks = k.onlyLocks && !k.changed
 }
 
 // keep is called when database/sql takes the Conn back. It reports whether the held connection stays with it.
@@ -43,7 +46,7 @@ func (dc *Conn) noteState(stmt *router.Statement) {
 // sql.Conn releases them.
 func (dc *Conn) keep() bool {
 	k, conn := &dc.keeping, dc.held
-	if !k.active && !k.changed {
+	if !k.active && !k.changed && !dc.hasLocks {
 		return false
 	}
 	usable := conn != nil && dc.tx == nil && !dc.busy && !dc.loan.active && conn.Idle()
@@ -65,7 +68,9 @@ func (dc *Conn) keep() bool {
 		k.onlyLocks = false
 	case conn.Pooled():
 		return false
-	case k.changed:
+	case dc.hasLocks && !dc.hasState:
+		k.onlyLocks = true
+	case k.changed || !k.active:
 		locks, other, err := conn.AskState(ctx, all)
 		if err != nil { // the state may exist, unless the connection is lost
 			locks, other = true, all

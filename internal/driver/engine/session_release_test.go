@@ -46,7 +46,7 @@ func TestSessionKeepsItsConnectionWhileItHasState(t *testing.T) {
 		texts []string
 		kept  bool
 	}{
-		"a lock":                                  {[]string{"SELECT pg_advisory_lock(1)"}, true},
+		"a lock, which is kept":                   {[]string{"SELECT pg_advisory_lock(1)"}, true},
 		"a lock that was released":                {[]string{"SELECT pg_advisory_lock(1)", stage.Insert, unlock}, false},
 		"a lock taken twice":                      {[]string{"SELECT pg_advisory_lock(1)", "SELECT pg_advisory_lock(1)", unlock}, true},
 		"a lock taken and released twice":         {[]string{"SELECT pg_advisory_lock(1)", "SELECT pg_advisory_lock(1)", unlock, unlock}, false},
@@ -129,9 +129,9 @@ func TestStateThatIsLostAfterItsCallIsLogged(t *testing.T) {
 		"LISTEN":                      {onDB("LISTEN news"), "LISTEN"},
 		"BEGIN":                       {onDB("BEGIN"), "BEGIN"},
 		"a temporary table":           {onDB("CREATE TEMP TABLE mine (v int)"), "temporary object"},
-		"a lock":                      {onDB("SELECT pg_advisory_lock(1)"), "function pg_advisory_lock"},
-		"a lock by Query":             {func(s *stage.Stage) { stage.One[bool](s, s.Context(), s.DB, "SELECT pg_try_advisory_lock(1)") }, "function pg_try_advisory_lock"},
-		"a lock by a Stmt":            {func(s *stage.Stage) { prepare(s, "SELECT pg_advisory_lock(1)").Exec() }, "function pg_advisory_lock"},
+		"a lock, which is kept":       {onDB("SELECT pg_advisory_lock(1)"), ""},
+		"a lock by Query":             {func(s *stage.Stage) { stage.One[bool](s, s.Context(), s.DB, "SELECT pg_try_advisory_lock(1)") }, ""},
+		"a lock by a Stmt":            {func(s *stage.Stage) { prepare(s, "SELECT pg_advisory_lock(1)").Exec() }, ""},
 		"a lock not granted":          {onDB("SELECT pg_try_advisory_lock(0)"), ""},
 		"a write":                     {onDB(stage.Insert), ""},
 		"a setting for the same text": {onDB("SET work_mem = '1MB'; " + stage.Insert), ""},

@@ -121,7 +121,7 @@ func Edges() []Edge { //nolint:funlen // a table
 			Why:    "only failover/consensus may use the consensus library (docs/design.md)",
 		},
 		{
-			From:  []string{"./heliosotel", "./heliosprom"},
+			From:  []string{"./heliosotel", "./heliospq", "./heliosprom"},
 			Never: []string{"./server/...", "./failover/...", "./wal/relay/...", "./internal/companion/pgctl/..."},
 			Why:   "applications compile these packages together with the driver: they must not add the companion server",
 		},
