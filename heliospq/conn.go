@@ -44,6 +44,7 @@ func (c *conn) ExecContext(ctx context.Context, sql string, args []driver.NamedV
 	if c.isCopying() {
 		return nil, errCopying
 	}
+	c.inner.FailOnServer(ctx)
 	result, err := c.inner.ExecContext(ctx, sql, args)
 	return result, c.statementError(ctx, err, sql, args)
 }
@@ -53,6 +54,7 @@ func (c *conn) QueryContext(ctx context.Context, sql string, args []driver.Named
 	if c.isCopying() {
 		return nil, errCopying
 	}
+	c.inner.FailOnServer(ctx)
 	inner, err := c.inner.QueryContext(ctx, sql, args)
 	if err != nil {
 		return nil, c.statementError(ctx, err, sql, args)
@@ -79,6 +81,7 @@ func (c *conn) PrepareContext(ctx context.Context, sql string) (driver.Stmt, err
 	if c.isCopying() {
 		return nil, errCopying
 	}
+	c.inner.FailOnServer(ctx)
 	if router.Classify(sql).Verb == "COPY" {
 		return c.beginCopy(ctx, sql)
 	}

@@ -33,6 +33,19 @@ func (c *Conn) AskState(ctx context.Context, all bool) (locks, other bool, err e
 	return row[0] == "f", all && (row[2] == "t" || row[1] != c.user), nil
 }
 
+// settingOfCodeSQL looks at the functions and procedures of the application (FirstNormalObjectId in transam.h) that
+// change settings. It is true if one of them computes the name of a setting, or has a name whose setting has a value.
+const settingOfCodeSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* $$set_config|\mset\s+(session\s+)?"?\w+"?\.$$` +
+	` AND (prosrc ~* $$set_config\s*\((?!\s*'[\w.]+'\s*,)$$` +
+	` OR EXISTS (SELECT FROM pg_catalog.regexp_matches(prosrc, $$[\w.]+\.\w+$$, 'g') name WHERE pg_catalog.current_setting(name[1], true) <> '')))`
+
+// MayHaveSettingOfCode reports whether a function or procedure may have left a setting with a dot in its name. The server
+// does not list such settings. If it does not answer, the result is true. No transaction must be open.
+func (c *Conn) MayHaveSettingOfCode(ctx context.Context) bool {
+	row, err := c.ask(ctx, settingOfCodeSQL)
+	return err != nil || len(row) != 1 || row[0] != "f"
+}
+
 // Parameter returns the last value that the server has reported for a parameter, such as TimeZone.
 func (c *Conn) Parameter(name string) string {
 	if value, ok := c.side.parameters[name]; ok {

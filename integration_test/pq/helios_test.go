@@ -166,19 +166,25 @@ func TestPQReadsALoneStandby(t *testing.T) {
 }
 
 func TestPQReturnsToReplicasWhenNoStateIsLeft(t *testing.T) {
-	c, _ := newCluster(t, pgtest.Options{})
+	c, ctx := newComparison(t), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE counter AS SELECT 0 AS n;
+		CREATE FUNCTION bump() RETURNS void LANGUAGE plpgsql AS 'BEGIN UPDATE counter SET n = counter.n + 1; END';
+		CREATE PROCEDURE bump_locally() LANGUAGE plpgsql AS 'BEGIN PERFORM set_config(''app.tenant'', ''a'', true), bump(); END'`))
 	for name, steps := range map[string][]step{
-		"DO block":           {exec("DO $$BEGIN UPDATE counter SET n = n + 1; PERFORM lower('A'); END$$")},
-		"migration":          {exec("CREATE TABLE t (a int); DO $$BEGIN CREATE TYPE e AS ENUM ('a'); EXCEPTION WHEN duplicate_object THEN NULL; END$$; INSERT INTO t VALUES (1)")},
-		"DO in transaction":  {beginTx, exec("DO $$BEGIN NULL; END$$"), commit},
-		"RESET":              {exec("SET work_mem = '5MB'"), exec("RESET work_mem")},
-		"DISCARD ALL":        {exec("PREPARE p AS SELECT"), exec("DISCARD ALL")},
-		"local setting":      {beginTx, exec("SELECT set_config('app.tenant', $1, true)", "a"), exec("SET LOCAL app.user_id = 1"), commit},
-		"dropped table":      {exec("CREATE TEMP TABLE x (a int)"), exec("DROP TABLE x")},
-		"only a lock":        {exec("SELECT pg_advisory_lock(1)")},
-		"BEGIN by Exec":      {exec("BEGIN"), exec("UPDATE counter SET n = 0"), exec("COMMIT")},
-		"COPY":               {beginTx, copyRows("COPY counter FROM STDIN", []any{1}), rollback},
-		"prepared statement": {prepared(readCounter)},
+		"DO block":             {exec("DO $$BEGIN UPDATE counter SET n = n + 1; PERFORM lower('A'); END$$")},
+		"migration":            {exec("CREATE TABLE t (a int); DO $$BEGIN CREATE TYPE e AS ENUM ('a'); EXCEPTION WHEN duplicate_object THEN NULL; END$$; INSERT INTO t VALUES (1)")},
+		"DO in transaction":    {beginTx, exec("DO $$BEGIN NULL; END$$"), commit},
+		"function that writes": {query("SELECT bump()")},
+		"procedure":            {exec("CALL bump_locally()")},
+		"trigger":              {exec("INSERT INTO noisy VALUES ('a')")},
+		"RESET":                {exec("SET work_mem = '5MB'"), exec("RESET work_mem")},
+		"DISCARD ALL":          {exec("PREPARE p AS SELECT"), exec("DISCARD ALL")},
+		"local setting":        {beginTx, exec("SELECT set_config('app.tenant', $1, true)", "a"), exec("SET LOCAL app.user_id = 1"), commit},
+		"dropped table":        {exec("CREATE TEMP TABLE x (a int)"), exec("DROP TABLE x")},
+		"only a lock":          {exec("SELECT pg_advisory_lock(1)")},
+		"BEGIN by Exec":        {exec("BEGIN"), exec("UPDATE counter SET n = 0"), exec("COMMIT")},
+		"COPY":                 {beginTx, copyRows("COPY counter FROM STDIN", []any{1}), rollback},
+		"prepared statement":   {prepared(readCounter)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			program := &client{db: open(t, c.DSN())}

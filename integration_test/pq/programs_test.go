@@ -86,6 +86,10 @@ var stories = map[string][]step{
 	},
 	"empty statements":   {query(""), query(";"), query("-- nothing"), prepared(""), ping},
 	"failed transaction": {beginTx, exec("INSERT INTO items (id) VALUES (1)"), exec("SELECT 1 / 0"), allItems, commit, beginTx, exec("SELEC"), allItems, commit, allItems},
+	"first statement fails": {
+		beginTx, exec("TABLE missing"), exec("SELEC"), exec("ROLLBACK TO a"), prepared("SELEC"), commit,
+		beginReadOnly, query("TABLE missing"), query("SELEC"), exec("ROLLBACK TO a"), commit, allItems,
+	},
 	"savepoints": {
 		beginTx, exec("INSERT INTO items (id) VALUES (1)"), exec("SAVEPOINT a"), exec("INSERT INTO items (id) VALUES (1)"), exec("RELEASE a"), exec("ROLLBACK TO a"),
 		exec("INSERT INTO items (id) VALUES (2)"), commit, allItems, exec("SAVEPOINT a"),
@@ -189,7 +193,7 @@ func (r chooser) statement() step {
 	case 0, 1:
 		return send("INSERT INTO items VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE SET name = excluded.name RETURNING *", id, r.text(), r.IntN(9))
 	case 2:
-		return send("DELETE FROM items WHERE id = ANY($1)", pq.Array([]int{id, r.IntN(8)}))
+		return exec("DELETE FROM items WHERE id = ANY($1)", pq.Array([]int{id, r.IntN(8)}))
 	case 3:
 		return pick(r, exec("INSERT INTO parts VALUES ($1)", id), exec("DELETE FROM parts"))
 	case 4:

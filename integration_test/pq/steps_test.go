@@ -147,7 +147,7 @@ var (
 func showError(err error) string {
 	if refused, ok := err.(*pq.Error); ok { //nolint:errorlint // programs use a type assertion
 		e := *refused
-		if e.Code == "25P02" { // the server reports it in several places, and helios also does so without the server
+		if e.Code == "25P02" { // its place in the server depends on whether the statement was prepared
 			e.File, e.Line, e.Routine = "", "", ""
 		}
 		fields, _, _ := strings.Cut(fmt.Sprintf("%#v", e), ", query:")
@@ -231,6 +231,7 @@ const schema = `
 	CREATE FUNCTION tenant(t text) RETURNS text LANGUAGE sql AS 'SELECT set_config(''app.tenant'', t, false)';
 	CREATE FUNCTION take_lock() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN pg_try_advisory_lock(7); END';
 	CREATE FUNCTION stage() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE TEMP TABLE staged (); END';
+	CREATE FUNCTION move_in() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET app.tenant = ''m''; END';
 	CREATE PROCEDURE enter() LANGUAGE plpgsql AS 'BEGIN SET app.tenant = ''p''; END'`
 
 // A comparison has a primary and a replica, with one database for lib/pq and one for the other driver.

@@ -93,6 +93,14 @@ func (dc *Conn) TxContext() context.Context {
 	return dc.tx.ctx
 }
 
+// FailOnServer makes a transaction that has failed before its BEGIN was executed also fail on the server. Later
+// statements then get the server's errors, which depend on the statement.
+func (dc *Conn) FailOnServer(ctx context.Context) {
+	if dc.failedUnknownToServer() && dc.held != nil && !dc.loan.active && dc.obtainFailed(ctx) == nil {
+		dc.tx.failed = false
+	}
+}
+
 // Check returns the error with which the server refuses to prepare sql. As on the server, that makes an open
 // transaction fail. Check returns nil if no connection can tell: the first execution then returns the error.
 func (dc *Conn) Check(ctx context.Context, sql string) error {

@@ -19,6 +19,7 @@ type keeping struct {
 	onlyLocks bool // whether reads may use other connections, because none of the state affects them
 	changed   bool // whether a statement may have left or removed state since the server was last asked
 	unlisted  bool // whether there may be state that the server does not list, such as a setting with a dot in its name
+	ranCode   bool // whether a block, a procedure or a function has run since the server was last asked
 }
 
 // setsUnlisted finds statements that may set a parameter of the application. pg_settings does not show those
@@ -37,6 +38,7 @@ func (dc *Conn) noteState(stmt *router.Statement) {
 	case stmt.Class > router.Write || f.Writes.Generation == 0 || f.Sets: // the catalog does not know all that it does
 		hiddenSet := f.Sets || stmt.HasUnknown() || setsUnlisted.MatchString(stmt.SQL)
 		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
+		k.ranCode = k.ranCode || stmt.Is(router.Opaque)
 	}
 	k.onlyLocks = k.onlyLocks && !k.changed
 }
@@ -74,6 +76,9 @@ func (dc *Conn) keep() bool {
 		locks, other, err := conn.AskState(ctx, all)
 		if err != nil { // the state may exist, unless the connection is lost
 			locks, other = true, all
+		}
+		if k.ranCode && !k.unlisted && err == nil {
+			k.ranCode, k.unlisted = false, conn.MayHaveSettingOfCode(ctx)
 		}
 		other = other || k.unlisted
 		if !conn.Idle() || conn.Broken() || (!locks && !other) {

@@ -1,0 +1,56 @@
+package pq_test
+
+import (
+	"database/sql"
+	"fmt"
+	"testing"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/heliospq"
+	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+)
+
+// A program with one connection could find its state by chance, on the only physical connection. Here a
+// second handle uses the same pool, and must not find it.
+func TestPQStateStaysWithItsConnection(t *testing.T) {
+	c, ctx := newComparison(t), pgtest.Context(t)
+	const (
+		hasTenant = "SELECT coalesce(current_setting('app.tenant', true), '') <> ''"
+		hasLock   = "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
+		hasTable  = "SELECT to_regclass('pg_temp.staged') IS NOT NULL"
+	)
+	for name, tc := range map[string]struct{ statement, question string }{
+		"setting":               {"SET work_mem = '7MB'", "SELECT current_setting('work_mem') = '7MB'"},
+		"custom setting":        {"SET app.tenant = 'a'", hasTenant},
+		"set_config":            {"SELECT set_config('app.tenant', 'a', false)", hasTenant},
+		"setting of a function": {"SELECT tenant('a')", hasTenant},
+		"SET in a function":     {"SELECT move_in()", hasTenant},
+		"setting of a CALL":     {"CALL enter()", hasTenant},
+		"function in a block":   {"DO $$BEGIN PERFORM tenant('a'); END$$", hasTenant},
+		"lock":                  {"SELECT pg_advisory_lock(6)", hasLock},
+		"lock of a function":    {"SELECT take_lock()", hasLock},
+		"table":                 {"CREATE TEMP TABLE staged ()", hasTable},
+		"SELECT INTO":           {"SELECT 1 INTO TEMP staged", hasTable},
+		"table of a function":   {"SELECT stage()", hasTable},
+	} {
+		for nodes := 1; nodes <= 2; nodes++ {
+			t.Run(fmt.Sprintf("%s with %d nodes", name, nodes), func(t *testing.T) {
+				connector, err := heliospq.NewConnector(forPQ(c.DSNOf(c.Nodes[:nodes], "pool_max_conns=1")))
+				pgtest.OK(t, err)
+				db, neighbour := sql.OpenDB(connector), sql.OpenDB(connector)
+				defer neighbour.Close()
+				defer db.Close()
+				db.SetMaxOpenConns(1)
+				harness.Exec(t, ctx, db, tc.statement)
+				if harness.Value[bool](t, ctx, neighbour, tc.question, helios.OnPrimary) {
+					t.Errorf("another connection has the state of %s", tc.statement)
+				}
+				if !harness.Value[bool](t, ctx, db, tc.question) {
+					t.Errorf("the connection has lost the state of %s", tc.statement)
+				}
+			})
+			pgtest.OK(t, c.Primary().Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory')"))
+		}
+	}
+}
