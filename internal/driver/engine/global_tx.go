@@ -28,6 +28,10 @@ func (q *query) bindsToNode() bool {
 	return !onlyReads || s.Is(router.UsesTransactionTime)
 }
 
+// longestWaitInTx limits catch_up in a transaction that can move. Replay may be waiting for the end of this very
+// transaction (ResolveRecoveryConflictWithVirtualXIDs in standby.c), and all other reads then wait too.
+const longestWaitInTx = 100 * time.Millisecond
+
 // mustLeaveForGlobal reports whether the transaction must continue on the primary before q.
 func (t *tx) mustLeaveForGlobal(ctx context.Context, q *query) (bool, error) {
 	switch {
@@ -45,7 +49,7 @@ func (t *tx) mustLeaveForGlobal(ctx context.Context, q *query) (bool, error) {
 	switch {
 	case !mayMove:
 	case c.chooser.waiters.Outlook(c.nodes.Routes(), q.catchUp) == nodes.InTime:
-		limit = q.catchUp
+		limit = min(q.catchUp, longestWaitInTx)
 	default:
 		limit = 0
 	}
