@@ -3,11 +3,8 @@ package driver_test
 import (
 	"database/sql"
 	"fmt"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
@@ -15,7 +12,7 @@ import (
 )
 
 // BenchmarkBehindPgBouncer reports the throughput of helios as a multiple of that of pgx under database/sql, both behind
-// the same poolers in transaction mode. They take turns, and the result is the median of the ratios.
+// the same poolers in transaction mode.
 func BenchmarkBehindPgBouncer(b *testing.B) {
 	const mostClients = 16
 	workloads := []struct {
@@ -50,32 +47,9 @@ func BenchmarkBehindPgBouncer(b *testing.B) {
 		for _, w := range workloads {
 			for _, clients := range []int{1, 8, mostClients} {
 				b.Run(fmt.Sprintf("pgbouncer=%s/workload=%s/clients=%d", tt.name, w.name, clients), func(b *testing.B) {
-					var ratios []float64
-					for b.Loop() {
-						ratios = append(ratios, timeOfTurn(b, theirs, clients, w.call)/timeOfTurn(b, ours, clients, w.call))
-					}
-					slices.Sort(ratios)
-					b.ReportMetric(ratios[len(ratios)/2], "x-pgx")
+					b.ReportMetric(harness.ThroughputRatio(b, ours, theirs, clients, w.call), "x-pgx")
 				})
 			}
 		}
 	}
-}
-
-// timeOfTurn returns the seconds that the clients need for 50 calls each.
-func timeOfTurn(b *testing.B, db *sql.DB, clients int, call func(db *sql.DB, id int) error) float64 {
-	const calls = 50
-	var running sync.WaitGroup
-	begun := time.Now()
-	for client := range clients {
-		running.Go(func() {
-			for i := range calls {
-				if err := call(db, client*calls+i); err != nil {
-					b.Error(err)
-				}
-			}
-		})
-	}
-	running.Wait()
-	return time.Since(begun).Seconds()
 }
