@@ -185,7 +185,8 @@ func (in *copyIn) addRow(values []driver.NamedValue) error {
 			row = hex.AppendEncode(append(row, `\\x`...), v)
 		default:
 			var err error
-			if in.value, err = in.conn.connector.appendValue(in.value[:0], v); err != nil {
+			in.value, err = in.conn.connector.appendValue(in.value[:0], v)
+			if err != nil {
 				return err
 			}
 			row = append(row, copyEscapes.Replace(string(in.value))...)

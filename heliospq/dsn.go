@@ -62,7 +62,8 @@ func parseDSN(text string) (*settings, error) {
 		return nil, errors.New("helios: dsn: sslmode: lib/pq does not share what pq.RegisterTLSConfig has stored: set TLSConfig with helios.WithBeforeConnect")
 	}
 	s := &settings{binaryParameters: cfg.BinaryParameters}
-	if s.config, err = helios.ParseDSN(dsn.FormatKeywords(pairsOf(&cfg))); err != nil {
+	s.config, err = helios.ParseDSN(dsn.FormatKeywords(pairsOf(&cfg)))
+	if err != nil {
 		return nil, err
 	}
 	_, named := cfg.Runtime["consistency"]
@@ -72,7 +73,8 @@ func parseDSN(text string) (*settings, error) {
 		s.config.Consistency, s.levelByDefault = helios.Global, true
 	}
 	if cfg.SSLInline || cfg.SSLMinProtocolVersion != "" || cfg.SSLMaxProtocolVersion != "" {
-		if s.changeTLS, err = tlsChange(&cfg); err != nil {
+		s.changeTLS, err = tlsChange(&cfg)
+		if err != nil {
 			return nil, fmt.Errorf("helios: dsn: %w", err)
 		}
 		s.options = append(s.options, helios.WithBeforeConnect(s.changeTLS))

@@ -15,10 +15,12 @@ import (
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
+var copyIn, copyInSchema = pq.CopyIn, pq.CopyInSchema //nolint:staticcheck // deprecated, but many programs use them
+
 var (
 	allItems  = query("SELECT * FROM items ORDER BY id")
 	heldLocks = query("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY 1")
-	intoItems = pq.CopyIn("items", "id", "name")
+	intoItems = copyIn("items", "id", "name")
 
 	// cleanUp gives the next story an empty database and a new session.
 	cleanUp = []step{exec("ROLLBACK"), exec("DISCARD ALL"), exec("DELETE FROM parts; DELETE FROM items; DELETE FROM loaded; DELETE FROM noisy")}
@@ -102,11 +104,11 @@ var stories = map[string][]step{
 	},
 	"cursor": {beginTx, exec("DECLARE c CURSOR WITH HOLD FOR SELECT i, '\\x01'::bytea FROM generate_series(1, 5) i"), query("FETCH 2 c"), exec("MOVE 1 c"), commit, query("FETCH ALL c"), exec("CLOSE c")},
 
-	"COPY":                    {beginTx, copyRows(intoItems, []any{1, "a\tb\\\n"}, []any{2, `\N`}), copyRows(pq.CopyInSchema("public", "items", "id")), commit, allItems},
+	"COPY":                    {beginTx, copyRows(intoItems, []any{1, "a\tb\\\n"}, []any{2, `\N`}), copyRows(copyInSchema("public", "items", "id")), commit, allItems},
 	"COPY ended by Close":     {beginTx, closedCopy, commit, allItems},
 	"COPY rolled back":        {beginTx, closedCopy, rollback, allItems},
 	"COPY outside":            {copyRows(intoItems, []any{1, "a"}), allItems},
-	"COPY of a missing table": {beginTx, copyRows(pq.CopyIn("missing", "a")), commit, beginTx, copyRows("COPY items FROM STDIN oops oops"), commit},
+	"COPY of a missing table": {beginTx, copyRows(copyIn("missing", "a")), commit, beginTx, copyRows("COPY items FROM STDIN oops oops"), commit},
 	"COPY of bad rows":        {beginTx, copyRows(intoItems, []any{"x", "a"}), commit, beginTx, copyRows(intoItems, []any{1}), allItems, rollback, beginTx, copyRows(intoItems, []any{1, "a"}, []any{1, "b"}), commit},
 	"COPY and a savepoint":    {beginTx, exec("SAVEPOINT a"), copyRows(intoItems, []any{1, nil}), exec("ROLLBACK TO a"), copyRows(intoItems, []any{1, "a"}), commit, allItems},
 	"COPY fails early":        {beginTx, copyRows(intoItems, slices.Concat([][]any{{"x", "a"}}, manyRows(20_000, 200))...), commit, allItems},
@@ -114,7 +116,7 @@ var stories = map[string][]step{
 	"COPY with notices":       {beginTx, copyRows("COPY noisy FROM STDIN", slices.Repeat([][]any{{strings.Repeat("x", 20_000)}}, 1000)...), commit, query("SELECT count(*) FROM noisy")},
 	"COPY in other forms":     {beginTx, copyRows("/* c */ copy items (id) from stdin (format csv)", []any{1}), copyRows("COPY items FROM STDIN (FORMAT binary)"), commit, beginTx, copyRows("COPY items TO STDOUT"), rollback},
 	"COPY is read-only":       {beginReadOnly, copyRows(intoItems, []any{1, "a"}), commit, beginTx, exec("SELEC"), copyRows(intoItems, []any{1, "a"}), commit},
-	"COPY of a temporary one": {exec("CREATE TEMP TABLE staged (a int)"), beginTx, copyRows(pq.CopyIn("staged", "a"), []any{1}), commit, query("TABLE staged")},
+	"COPY of a temporary one": {exec("CREATE TEMP TABLE staged (a int)"), beginTx, copyRows(copyIn("staged", "a"), []any{1}), commit, query("TABLE staged")},
 
 	"SET":                    {exec("SET work_mem = '7MB'"), query("SELECT current_setting('work_mem')"), beginReadOnly, query("SHOW work_mem"), commit, exec("RESET work_mem"), query("SHOW work_mem")},
 	"SET in a transaction":   {beginTx, exec("SET work_mem = '7MB'"), commit, query("SHOW work_mem"), beginTx, exec("SET work_mem = '8MB'"), rollback, query("SHOW work_mem")},

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -128,7 +129,8 @@ func begin(options sql.TxOptions) step {
 func endTx(name string, end func(*sql.Tx) error) step {
 	return step{name, func(_ context.Context, c *client) string {
 		tx := c.tx
-		if c.tx = nil; tx == nil {
+		c.tx = nil
+		if tx == nil {
 			return "no transaction"
 		}
 		return showError(end(tx))
@@ -156,10 +158,10 @@ func showError(err error) string {
 	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return "error of pgx " + refused.Code
 	}
-	switch err { //nolint:errorlint // programs compare them
-	case nil:
+	switch {
+	case err == nil:
 		return "ok"
-	case pq.ErrInFailedTransaction, pq.ErrNotSupported, sql.ErrNoRows, sql.ErrTxDone:
+	case slices.Contains([]error{pq.ErrInFailedTransaction, pq.ErrNotSupported, sql.ErrNoRows, sql.ErrTxDone}, err): // programs compare them with ==
 		return err.Error()
 	default:
 		return "error of the client"

@@ -328,7 +328,7 @@ func TestPQComparisonFindsTheDifferencesOfTheNameHelios(t *testing.T) {
 	if p.differences(ctx, 1, query("SELECT $1::hstore", pairs)) == nil {
 		t.Error("hstore as an argument: no difference with the name helios")
 	}
-	if p.differences(ctx, 1, beginTx, copyRows(pq.CopyIn("items", "id"), []any{1})) == nil {
+	if p.differences(ctx, 1, beginTx, copyRows(copyIn("items", "id"), []any{1})) == nil {
 		t.Error("pq.CopyIn: no difference with the name helios")
 	}
 	var steps []step
