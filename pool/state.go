@@ -6,8 +6,10 @@ import (
 )
 
 // otherStateSQL is true if the session has state besides advisory locks that the server lists. Temporary objects
-// depend on their schema. pg_settings has no row for the role.
-const otherStateSQL = `EXISTS (SELECT FROM pg_catalog.pg_settings WHERE source = 'session')` +
+// depend on their schema. pg_settings has no row for the role. After SET TRANSACTION, the parameters of the transaction
+// keep the source "session" although their values have ended (StartTransaction in xact.c assigns only the variables).
+const otherStateSQL = `EXISTS (SELECT FROM pg_catalog.pg_settings WHERE source = 'session'` +
+	` AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable'))` +
 	` OR pg_catalog.current_setting('role') <> 'none'` +
 	` OR EXISTS (SELECT FROM pg_catalog.pg_depend WHERE refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND refobjid = pg_catalog.pg_my_temp_schema())` +
 	` OR EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable)` +

@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliospq"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
 
@@ -52,5 +53,41 @@ func TestPQStateStaysWithItsConnection(t *testing.T) {
 			})
 			pgtest.OK(t, c.Primary().Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory')"))
 		}
+	}
+}
+
+// Without a replica the driver looks up no names, so it cannot tell whether a statement has left a setting.
+func TestPQStatementsWithUnknownNamesKeepAConnectionOnlyUntilTheyAreKnown(t *testing.T) {
+	c, ctx := newCluster(t, pgtest.Options{})
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FUNCTION tenant(t text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.tenant', t, false)$$;
+		CREATE FUNCTION increase() RETURNS void LANGUAGE sql AS 'UPDATE counter SET n = n + 1'`))
+	pgtest.OK(t, c.Stop(ctx, c.Nodes[1], pgctl.Fast))
+	plain, withSetting := open(t, c.DSN()), open(t, c.DSN())
+	plain.SetMaxOpenConns(1)
+	withSetting.SetMaxOpenConns(1)
+	harness.Exec(t, ctx, plain, "SELECT increase()")
+	harness.Exec(t, ctx, withSetting, "SELECT tenant('a')")
+
+	pgtest.OK(t, c.Start(ctx, c.Nodes[1]))
+	awaitReplica(t, plain)
+	harness.Await(t, "the replica is up", func() bool { return harness.ClusterOf(t, withSetting).Status().Nodes[1].Healthy })
+	for range 5 {
+		if got := harness.Value[string](t, ctx, withSetting, "SELECT coalesce(current_setting('app.tenant', true), '')"); got != "a" {
+			t.Fatalf("the setting is %q, want a", got)
+		}
+	}
+}
+
+func TestPQSetTransactionLeavesNoState(t *testing.T) {
+	c, ctx := newCluster(t, pgtest.Options{})
+	db := open(t, c.DSN())
+	db.SetMaxOpenConns(1)
+	awaitReplica(t, db)
+	for _, mode := range []string{"ISOLATION LEVEL SERIALIZABLE", "READ ONLY", "DEFERRABLE"} {
+		tx, err := db.BeginTx(ctx, nil)
+		pgtest.OK(t, err)
+		harness.Exec(t, ctx, tx, "SET TRANSACTION "+mode)
+		pgtest.OK(t, tx.Commit())
+		awaitReplica(t, db)
 	}
 }

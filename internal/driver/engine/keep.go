@@ -20,7 +20,12 @@ type keeping struct {
 	changed   bool // whether a statement may have left or removed state since the server was last asked
 	unlisted  bool // whether there may be state that the server does not list, such as a setting with a dot in its name
 	ranCode   bool // whether a block, a procedure or a function has run since the server was last asked
+
+	unknown map[string]struct{} // texts that have run before the catalog knew their names; they count as unlisted state
 }
+
+// maxUnknownTexts limits keeping.unknown.
+const maxUnknownTexts = 1024
 
 // setsUnlisted finds statements that may set a parameter of the application. pg_settings does not show those
 // (add_placeholder_variable in guc.c).
@@ -36,11 +41,34 @@ func (dc *Conn) noteState(stmt *router.Statement) {
 	case dc.cluster.config.Dialect == nil:
 		k.changed = k.changed || dc.hasLocks || k.active || f.Locks || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
 	case stmt.Class > router.Write || f.Writes.Generation == 0 || f.Sets: // the catalog does not know all that it does
-		hiddenSet := f.Sets || stmt.HasUnknown() || setsUnlisted.MatchString(stmt.SQL)
+		hiddenSet := f.Sets || len(k.unknown) == maxUnknownTexts || setsUnlisted.MatchString(stmt.SQL)
 		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
 		k.ranCode = k.ranCode || stmt.Is(router.Opaque)
+		if stmt.HasUnknown() && !k.unlisted {
+			if k.unknown == nil {
+				k.unknown = map[string]struct{}{}
+			}
+			k.unknown[stmt.SQL] = struct{}{}
+		}
 	}
 	k.onlyLocks = k.onlyLocks && !k.changed
+}
+
+// noteUnknown records what the texts in keeping.unknown may have left, as far as the catalog knows them by now. It assumes
+// any search_path, because the one that they ran with is not recorded.
+func (dc *Conn) noteUnknown(ctx context.Context) {
+	catalog := dc.cluster.catalog
+	for sql := range dc.keeping.unknown {
+		stmt := catalog.Classify(sql, true)
+		if stmt.HasUnknown() {
+			if stmt = catalog.Await(ctx, stmt, true); stmt.HasUnknown() {
+				return
+			}
+		}
+		delete(dc.keeping.unknown, sql)
+		dc.keeping.changed = true
+		dc.noteState(stmt)
+	}
 }
 
 // keep is called when database/sql takes the Conn back. It reports whether the held connection stays with it.
@@ -65,6 +93,7 @@ func (dc *Conn) keep() bool {
 	if dc.settle(ctx) != nil {
 		return false
 	}
+	dc.noteUnknown(ctx)
 	switch {
 	case conn.TxStatus() != 'I':
 		k.onlyLocks = false
@@ -80,7 +109,7 @@ func (dc *Conn) keep() bool {
 		if k.ranCode && !k.unlisted && err == nil {
 			k.ranCode, k.unlisted = false, conn.MayHaveSettingOfCode(ctx)
 		}
-		other = other || k.unlisted
+		other = other || k.unlisted || len(k.unknown) > 0
 		if !conn.Idle() || conn.Broken() || (!locks && !other) {
 			return false
 		}
