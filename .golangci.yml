@@ -125,6 +125,9 @@ linters:
       - path: ^examples/
         linters: [errcheck, noctx, revive]
         text: \.Close` is not checked|net/http|log\.Panic
+      - path: ^(integration_test/internal/harness|internal/testkit/stage)/ # they clean up after tests
+        linters: [errcheck]
+        text: \.(Close|RemoveAll)` is not checked
       # Tests may ignore the error of Close, dial without a context, print, handle only one state in
       # a switch, and always pass the same argument to a helper.
       - path: _test\.go$

@@ -13,8 +13,10 @@ import (
 
 // Times of package nodes that the stories depend on.
 const (
-	HoldOff, LongestRest   = 250 * time.Millisecond, 50 * time.Millisecond
-	companionDelay, Recent = 8 * time.Second, 25 * time.Millisecond
+	HoldOff        = 250 * time.Millisecond
+	LongestRest    = 50 * time.Millisecond
+	Recent         = 25 * time.Millisecond
+	companionDelay = 8 * time.Second
 )
 
 // Engine returns the inside of the cluster of the driver.
