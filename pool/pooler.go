@@ -2,10 +2,13 @@ package pool
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/heliosdb/helios/internal/driver/front"
 )
@@ -66,6 +69,30 @@ func (c *Conn) sendHeldBack() error {
 // reparses reports whether each execution of p must parse it.
 func (c *Conn) reparses(p *Prepared) bool {
 	return p.reparsed || (c.pooled && p.desc.Name == "" && p.text == "")
+}
+
+// checksColumns reports whether each execution of p asks for its columns. A pooler that keeps track of names parses
+// the statement again in each session of the server, where a table may have changed.
+func (c *Conn) checksColumns(p *Prepared) bool { return p.reparsed || (c.pooled && p.text == "") }
+
+// nameSuffix returns the part of a name that depends on the text. A pooler can stop keeping track of names at any
+// reload. The name then reaches sessions in which other clients have prepared it, and must mean the same there.
+func (c *Conn) nameSuffix(sql string) string {
+	if !c.pooled {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(sql))
+	return "_" + hex.EncodeToString(sum[:16])
+}
+
+// distrustNames makes the connection use unnamed statements if an error shows that the names of the pooler do not work:
+// one is missing or exists already, or stands for a statement with older columns.
+func (c *Conn) distrustNames(m *pgproto3.ErrorResponse) {
+	lost := m.Code == "26000" || m.Code == "42P05" // invalid_sql_statement_name, duplicate_prepared_statement
+	if c.pooled && !c.unnamed && (lost || (m.Code == "0A000" && m.Routine == "RevalidateCachedQuery")) {
+		c.unnamed = true
+		c.ForgetAll()
+	}
 }
 
 // appendParse appends a Parse message for p as the unnamed statement, with the types of its parameters.

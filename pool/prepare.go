@@ -59,7 +59,7 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 	p := &Prepared{}
 	if !unnamed {
 		c.makeRoom(sql)
-		p.desc.Name = c.newName()
+		p.desc.Name = c.newName(sql)
 	}
 	p.desc.SQL = sql
 	if err := c.describeAll(ctx, []*Prepared{p}, wanted); err != nil {
@@ -74,13 +74,13 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 	return p, nil
 }
 
-// newName returns a name for a prepared statement. Names are not reused.
-func (c *Conn) newName() string {
+// newName returns a name for the prepared statement sql. The connection does not reuse names.
+func (c *Conn) newName(sql string) string {
 	if c.unnamed {
 		return ""
 	}
 	c.named++
-	return "helios_" + strconv.Itoa(c.named)
+	return "helios_" + strconv.Itoa(c.named) + c.nameSuffix(sql)
 }
 
 // Known reports whether sql is already prepared on this connection.
@@ -296,7 +296,7 @@ func (c *Conn) appendBound(b []byte, e Encoder, p *Prepared, args []any, formats
 	if err := endMessage(b[start:]); err != nil {
 		return b, err
 	}
-	if p.text != "" || reparses {
+	if p.text != "" || c.checksColumns(p) {
 		b = append(b, describePortal...)
 	}
 	return append(b, executeMessage...), nil
@@ -362,7 +362,7 @@ func (c *Conn) PrepareAll(ctx context.Context, texts []string, wanted func(*Call
 		}
 		if p == nil {
 			p = &Prepared{}
-			p.desc.Name, p.desc.SQL = c.newName(), sql
+			p.desc.Name, p.desc.SQL = c.newName(sql), sql
 			missing = append(missing, p)
 		}
 		all[i], known[sql] = p, p

@@ -53,7 +53,7 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 		}
 		return EventEnd, found, nil
 	case kindDescription:
-		if p := c.running(); p != nil && c.reparses(p) {
+		if p := c.running(); p != nil && c.checksColumns(p) {
 			return EventEnd, false, c.checkColumns(p, body)
 		}
 		err = c.takeFields(body)
@@ -213,7 +213,9 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 		return
 	}
 	answer, at, atBind := pgconn.ErrorResponseToPgError(m), r.stage(), r.binding()
+	withheld := r.due && !r.Unconfirmed
 	r.confirmed, r.due = false, false
+	c.distrustNames(m)
 	if c.current() == (step{kind: stepHelper, helper: helperPrimary}) && m.Code == "22012" { // division_by_zero
 		answer, c.inRecovery = errStandby(), true
 	}
@@ -226,7 +228,7 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	switch {
 	case m.SeverityUnlocalized == "PANIC", // the server may have been writing a commit
 		m.Severity == "FATAL" && m.Code == front.OwnCode && m.Routine == "": // a pooler does not know what its server has done
-		r.Fatal, r.endReason = true, answer
+		r.Fatal, r.endReason, r.Withheld = true, answer, r.Withheld || withheld
 	case m.Severity == "FATAL" || m.SeverityUnlocalized == "FATAL":
 		r.Fatal, r.endReason, r.lastWords = true, answer, answer
 		r.unexecuted = at == StageBefore || (at == StageMain && atBind)

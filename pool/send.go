@@ -263,7 +263,7 @@ func (c *Conn) avoidSerializable(r *Call) {
 
 // parseHelper prepares h. It counts as prepared only when the server has accepted it.
 func (c *Conn) parseHelper(h Helper) {
-	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation)
+	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation) + c.nameSuffix(c.helperText(h))
 	if h == helperReadCommitted || c.pooled {
 		c.out.forget(name) // it may be sent twice in one flush
 	}

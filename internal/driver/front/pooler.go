@@ -129,13 +129,16 @@ func RefusesParameter(err error) bool {
 }
 
 // IsTemporary reports whether PgBouncer has refused a login or ended a connection because it has no
-// server or no room at the moment. The texts are those of client.c, janitor.c and objects.c.
+// server or no room at the moment. The texts are those of client.c, janitor.c and objects.c. PgBouncer 1.18 also passes
+// the refusals of a starting server on with its own code.
 func IsTemporary(err error) bool {
 	answer, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok || answer.Code != OwnCode {
+	if !ok || answer.Code != OwnCode || RefusesParameter(err) { // the name of the parameter may contain any word
 		return false
 	}
-	for _, part := range []string{"server", "timeout", "no more connections", "shutting down", "is disabled", "cannot connect"} {
+	for _, part := range []string{
+		"server", "timeout", "no more connections", "connections exceeded", "shutting down", "is disabled", "cannot connect", "the database system is",
+	} {
 		if strings.Contains(answer.Message, part) {
 			return true
 		}

@@ -74,13 +74,16 @@ func TestErrorsOfPgBouncerAreRecognized(t *testing.T) {
 		err                  error
 		temporary, parameter bool
 	}{
-		"no room":             {own("no more connections allowed (max_client_conn)"), true, false},
-		"no server":           {own("server conn crashed?"), true, false},
-		"long wait":           {own("query_wait_timeout"), true, false},
-		"startup parameter":   {own("unsupported startup parameter: search_path"), false, true},
-		"wrong password":      {own("SASL authentication failed"), false, false},
-		"error of PostgreSQL": {&pgconn.PgError{Code: "57014", Message: "canceling statement due to statement timeout"}, false, false},
-		"error of the client": {errors.New("timeout"), false, false},
+		"no room":                 {own("no more connections allowed (max_client_conn)"), true, false},
+		"no server":               {own("server conn crashed?"), true, false},
+		"long wait":               {own("query_wait_timeout"), true, false},
+		"startup parameter":       {own("unsupported startup parameter: search_path"), false, true},
+		"wrong password":          {own("SASL authentication failed"), false, false},
+		"error of PostgreSQL":     {&pgconn.PgError{Code: "57014", Message: "canceling statement due to statement timeout"}, false, false},
+		"parameter named timeout": {&pgconn.PgError{Code: front.OwnCode, Message: "unsupported startup parameter: statement_timeout"}, false, true},
+		"limit of the user":       {&pgconn.PgError{Code: front.OwnCode, Message: "client connections exceeded (max_user_client_connections)"}, true, false},
+		"starting server":         {&pgconn.PgError{Code: front.OwnCode, Message: "the database system is starting up"}, true, false},
+		"error of the client":     {errors.New("timeout"), false, false},
 	} {
 		if got := front.IsTemporary(tt.err); got != tt.temporary {
 			t.Errorf("%s: IsTemporary(%v) = %v, want %v", name, tt.err, got, tt.temporary)

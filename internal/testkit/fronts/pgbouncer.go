@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
@@ -38,6 +40,7 @@ default_pool_size = 40
 min_pool_size = 4
 server_round_robin = 1
 server_login_retry = 1
+admin_users = postgres
 log_connections = 0
 log_disconnections = 0
 `
@@ -69,4 +72,14 @@ func (b PgBouncer) Start(t pgtest.TB, target string) string {
 	addr := net.JoinHostPort("127.0.0.1", port)
 	awaitListener(t, "tcp", addr)
 	return addr
+}
+
+// Command sends a command such as RECONNECT to the console of the PgBouncer at addr.
+func Command(t pgtest.TB, addr, command string) {
+	t.Helper()
+	ctx := pgtest.Context(t)
+	console, err := pgconn.Connect(ctx, "postgres://"+pgctl.Superuser+"@"+addr+"/pgbouncer?sslmode=disable")
+	pgtest.OK(t, err)
+	pgtest.OK(t, console.Exec(ctx, command).Close())
+	pgtest.OK(t, console.Close(ctx))
 }

@@ -1,0 +1,100 @@
+package driver_test
+
+import (
+	"database/sql"
+	"fmt"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fronts"
+)
+
+// behindPgBouncer returns a server with the given schema, and the address of a pooler in front of it.
+func behindPgBouncer(t *testing.T, schema string) (c *pgtest.Cluster, pooler string) {
+	t.Helper()
+	c = pgtest.New(t, pgtest.Options{})
+	skipWithTLS(t, c)
+	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), schema))
+	return c, fronts.PgBouncer{}.Start(t, c.Primary().Addr())
+}
+
+func openPooler(t *testing.T, addr, params string) *sql.DB {
+	t.Helper()
+	return harness.OpenDSN(t, "helios://postgres@"+addr+"/postgres?sslmode=disable&"+params)
+}
+
+// Each program has its own order of texts, so a name that is only a number would mean different texts.
+func TestNoOtherStatementIsExecutedWhenPgBouncerStopsTrackingNames(t *testing.T) {
+	const programs, texts = 4, 5
+	_, pooler := behindPgBouncer(t, "CREATE TABLE t AS SELECT 1")
+	ctx := pgtest.Context(t)
+	var dbs []*sql.DB
+	for range programs {
+		dbs = append(dbs, openPooler(t, pooler, "pool_max_conns=1"))
+		harness.Value[int](t, ctx, dbs[len(dbs)-1], "SELECT 0 FROM t")
+	}
+	fronts.Command(t, pooler, "SET max_prepared_statements = 0")
+
+	failures := 0
+	for round := range 10 * texts {
+		for i, db := range dbs {
+			var got int
+			n := (i + round) % texts
+			switch err := db.QueryRowContext(ctx, fmt.Sprintf("SELECT $1::int + %d FROM t", n), 100).Scan(&got); {
+			case err != nil:
+				failures++
+			case got != 100+n:
+				t.Fatalf("100 + %d = %d", n, got)
+			}
+		}
+	}
+	if failures > programs {
+		t.Errorf("%d calls failed, want at most one for each of the %d connections", failures, programs)
+	}
+}
+
+func TestValuesHaveTheNewTypeOfTheirColumnBehindPgBouncer(t *testing.T) {
+	const read = "SELECT price FROM p WHERE id = $1"
+	for _, reconnects := range []bool{true, false} {
+		t.Run(fmt.Sprint("reconnects=", reconnects), func(t *testing.T) {
+			c, pooler := behindPgBouncer(t, "CREATE TABLE p AS SELECT 1 AS id, 100 AS price")
+			ctx, db := pgtest.Context(t), openPooler(t, pooler, "pool_max_conns=1")
+			for range 10 { // in all sessions of the pooler
+				harness.Value[float64](t, ctx, db, read, 1)
+			}
+			pgtest.OK(t, c.Primary().Exec(ctx, "ALTER TABLE p ALTER price TYPE real"))
+			if reconnects {
+				fronts.Command(t, pooler, "RECONNECT")
+			}
+			for call := range 10 {
+				var price float64
+				err := db.QueryRowContext(ctx, read, 1).Scan(&price)
+				if (err != nil && call > 0) || (err == nil && price != 100) {
+					t.Fatalf("call %d: the price is %v, %v, want 100", call, price, err)
+				}
+			}
+		})
+	}
+}
+
+// With resolve=all, the driver knows that it has not sent the COMMIT, whatever the pooler says.
+func TestAWriteRunsAgainWhenItsServerCrashesBehindPgBouncer(t *testing.T) {
+	c, pooler := behindPgBouncer(t, "CREATE TABLE t (id int); CREATE TABLE first AS SELECT pg_postmaster_start_time() AS start")
+	ctx, db := pgtest.Context(t), openPooler(t, pooler, "resolve=all&failover_wait=1m")
+	var write errgroup.Group
+	write.Go(func() error {
+		_, err := db.ExecContext(ctx, "INSERT INTO t SELECT 1 FROM first, pg_sleep(CASE start WHEN pg_postmaster_start_time() THEN 600 ELSE 0 END)")
+		return err
+	})
+	pgtest.OK(t, c.Primary().Await(ctx, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')"))
+	server := c.Primary()
+	pgtest.OK(t, c.Kill(server))
+	pgtest.OK(t, c.Start(ctx, server))
+	pgtest.OK(t, write.Wait())
+	if n := harness.Value[int](t, ctx, db, "SELECT count(*) FROM t"); n != 1 {
+		t.Errorf("the table has %d rows, want 1", n)
+	}
+}
