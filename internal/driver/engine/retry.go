@@ -186,11 +186,24 @@ func (r *run) recordServerError() {
 	}
 	switch {
 	case !planIsVoid(call):
+		if call.ErrAtBind { // the types of its parameters may be those of an older schema
+			r.forgetStatements()
+		}
 		r.recordPartialCommit(call)
 	case call.Err.Code == fault.CodeNoStatement:
 		r.conn.ForgetAll() // something, for example a DO block, has deallocated the prepared statements
 	default:
 		r.conn.Forget(r.q.stmt.SQL)
+	}
+}
+
+// forgetStatements makes the connection prepare the text or the batch again for its next execution.
+func (r *run) forgetStatements() {
+	r.conn.Forget(r.q.stmt.SQL)
+	if r.q.batch != nil {
+		for _, sql := range r.q.batch.texts {
+			r.conn.Forget(sql)
+		}
 	}
 }
 

@@ -301,6 +301,7 @@ func (r *run) encode(f func() error) error {
 	err := f()
 	done = true
 	if err != nil {
+		r.forgetStatements() // another program may have changed the type of a column
 		return &argumentError{err}
 	}
 	return nil
