@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -151,14 +152,25 @@ func (a *sharedRead) borrowTypes(of *pgtype.Map, fields []pgconn.FieldDescriptio
 		return true
 	}
 	a.types.TryWrapScanPlanFuncs = of.TryWrapScanPlanFuncs
-	for i := range fields {
-		oid := fields[i].DataTypeOID
-		theirs, _ := of.TypeForOID(oid)
-		if ours, known := a.types.TypeForOID(oid); !known || ours != theirs || oid == pgtype.RecordOID || oid == pgtype.RecordArrayOID {
-			return false
-		}
+	return !slices.ContainsFunc(fields, func(f pgconn.FieldDescription) bool { return !sameType(a.types, of, f.DataTypeOID) })
+}
+
+// sameType reports whether both maps decode a type in the same way. Codecs look up the type of their elements in the map.
+func sameType(a, b *pgtype.Map, oid uint32) bool {
+	t, known := a.TypeForOID(oid)
+	if other, _ := b.TypeForOID(oid); !known || t != other || oid == pgtype.RecordOID {
+		return false
 	}
-	return true
+	switch codec := t.Codec.(type) {
+	case *pgtype.ArrayCodec:
+		return sameType(a, b, codec.ElementType.OID)
+	case *pgtype.RangeCodec:
+		return sameType(a, b, codec.ElementType.OID)
+	case *pgtype.MultirangeCodec:
+		return sameType(a, b, codec.ElementType.OID)
+	default:
+		return true
+	}
 }
 
 // Row implements share.Caller.
