@@ -105,9 +105,15 @@ func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig
 	return nil
 }
 
+var errNotDirected = errors.New("helios: a copy of the configuration of a PrimaryPool has another BeforeConnect: set it in the function that PrimaryPool takes")
+
 // afterConnect prepares a new connection.
 func (h *primaryHooks) afterConnect(ctx context.Context, conn *pgx.Conn) error {
-	conn.PgConn().CustomData()[nodeKey] = engine.ObserverOf(conn).Node().Name()
+	observer := engine.ObserverOf(conn)
+	if observer == nil {
+		return errNotDirected
+	}
+	conn.PgConn().CustomData()[nodeKey] = observer.Node().Name()
 	if h.shared.AfterConnect != nil {
 		if err := h.shared.AfterConnect(ctx, conn); err != nil {
 			return err
@@ -123,6 +129,9 @@ func (h *primaryHooks) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 // one.
 func (h *primaryHooks) prepareConn(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	observer := engine.ObserverOf(conn)
+	if observer == nil {
+		return false, errNotDirected
+	}
 	switch primary, err := h.cluster.AwaitPrimary(ctx); {
 	case err != nil:
 		return true, err

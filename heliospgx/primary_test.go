@@ -3,6 +3,7 @@ package heliospgx_test
 import (
 	"context"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -124,6 +125,22 @@ func TestACommitIsNoticedIfItsAnswerArrivesInPieces(t *testing.T) {
 			if err := s.pool.QueryRow(ctx, where).Scan(&name); err != nil || (step.node != "" && name != step.node) {
 				s.Errorf("after %s, a read ran on %s, %v; want %s", step.sql, name, err, step.node)
 			}
+		}
+	})
+}
+
+// Without the hook of the PrimaryPool, its connections would not go to the primary.
+func TestACopyOfThePrimaryPoolWithAnotherBeforeConnectIsRefused(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		pool := s.primaryPool()
+		defer pool.Close()
+		config := pool.Config()
+		config.BeforeConnect = nil
+		copied, err := pgxpool.NewWithConfig(s.Context(), config)
+		s.ok(err)
+		defer copied.Close()
+		if err := copied.Ping(s.Context()); err == nil || !strings.Contains(err.Error(), "another BeforeConnect") {
+			s.Errorf("Ping = %v, want an error that names BeforeConnect", err)
 		}
 	})
 }
