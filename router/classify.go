@@ -258,6 +258,8 @@ func (c *classifier) name(start bool) {
 	}
 	if c.cur.word > plainWord {
 		c.keyword(start)
+	} else if c.verb == wordSet || c.verb == wordReset {
+		c.settingName()
 	}
 }
 

@@ -223,6 +223,7 @@ func (r *useReader) keyword() {
 		r.other = r.other || !r.target // SELECT INTO
 	case (w == wordUpdate || w == wordShare) && (r.prev.word == wordFor || r.prev.word == wordKey):
 		r.queries = true
+		r.target = w == wordUpdate && r.prev.word == wordFor && r.next.isName() && !r.is(r.next, afterLock...) // OPEN c FOR UPDATE t SET …
 	case w == wordUpdate:
 		r.target = r.next.word != wordSet || !r.is(r.prev, "DO", "THEN")
 	case w == wordConflict: // it is not reserved
@@ -237,6 +238,9 @@ func (r *useReader) keyword() {
 		r.returning = true
 	}
 }
+
+// afterLock are the words that may follow FOR UPDATE as a locking clause, in SQL and PL/pgSQL.
+var afterLock = []string{"OF", "NOWAIT", "SKIP", "FOR", "LIMIT", "OFFSET", "FETCH", "INTO", "LOOP", "ON", "RETURNING"}
 
 // keywordOperators has the operators that the parser looks up by name for a keyword (gram.y, parse_expr.c).
 var keywordOperators = []struct{ keywords, operators []string }{

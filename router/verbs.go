@@ -180,6 +180,15 @@ func (c *classifier) setClause() {
 	}
 }
 
+// settingName handles a name after SET and RESET that is no keyword, for example because it is quoted. The case of a
+// parameter's name does not matter even then (guc_name_compare in guc.c).
+func (c *classifier) settingName() {
+	switch strings.ToLower(strings.Trim(c.text(c.cur), `"`)) {
+	case "search_path", "role", "session_authorization":
+		c.s.Invalidates = c.s.Invalidates || c.index <= 3
+	}
+}
+
 // createClause handles temporary objects and CREATE TABLE AS EXECUTE. It also finds SQL functions
 // with semicolons in their body, by counting BEGIN ATOMIC, CASE and END as psql does.
 func (c *classifier) createClause() {

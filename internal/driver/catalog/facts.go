@@ -219,6 +219,8 @@ func (w *walk) relation(s step, o *object) {
 		w.raise(router.PrimaryRead, ": a standby is up to 32 values ahead") // SEQ_LOG_VALS in sequence.c
 	case o.has(flagUnlogged):
 		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it")
+	case o.has("f") && !s.volatile:
+		w.raise(router.PrimaryRead, " is a foreign table: its files and connections may differ between servers")
 	case s.volatile: // each of its queries takes a new snapshot, which the checks of a replica's answer do not cover
 		w.raise(router.Write, " is read by a volatile function")
 	}
@@ -305,6 +307,7 @@ func (w *walk) body(s step, o *object) {
 	switch {
 	case o.isCompiled(): // the declaration is all that is known
 		w.readsAll, w.writesAll = w.readsAll || !o.has("i"), w.writesAll || o.has("v")
+		w.sets = w.sets || (o.has("v") && s.oid >= firstUserOID) // such as synchronous_commit, in a trigger
 	case o.language != "sql" && o.language != "plpgsql":
 		w.unknownCode(" is written in " + o.language)
 	case o.opaque != "":

@@ -132,7 +132,7 @@ func TestWhatAQueryWithANameDoes(t *testing.T) {
 		"unlogged table":               {named(rel, "scratch"), router.PrimaryRead, "relation scratch is unlogged or temporary: a standby cannot read it", "reads [20007] writes []"},
 		"view of an unlogged table":    {named(rel, "scratch_view"), router.PrimaryRead, "relation scratch_view uses scratch", "reads [20007 20008] writes [] derived"},
 		"sequence":                     {named(rel, "ids"), router.PrimaryRead, "relation ids: a standby is up to 32 values ahead", "reads [20009] writes []"},
-		"foreign table":                {named(rel, "remote"), router.Read, "", "reads all writes [] reveals"},
+		"foreign table":                {named(rel, "remote"), router.PrimaryRead, "relation remote is a foreign table: its files and connections may differ between servers", "reads all writes [] reveals"},
 		"table of the system":          {named(rel, "pg_class"), router.Read, "", "reads all writes [] reveals"},
 		"table with a trigger":         {named(rel, "audited"), router.Read, "", "reads [20011] writes []"},
 		"view of a dropped table":      {named(rel, "orphan"), router.Write, "relation orphan was dropped during its look-up", anything},

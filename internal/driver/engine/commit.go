@@ -134,6 +134,9 @@ func (t *tx) commit(ctx context.Context) error {
 		return result
 	case outcome.Failed(call):
 		dc.ownBlock = call.CommitApart
+		if t.wrote && t.session != nil { // a deferred constraint has met the rows of others
+			dc.cluster.ledger.SawOutside(t.session)
+		}
 		return call.Err
 	case call.EndTag != "COMMIT":
 		return pgx.ErrTxCommitRollback

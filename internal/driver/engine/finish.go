@@ -1,10 +1,12 @@
 package engine
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
@@ -79,6 +81,9 @@ func (r *run) outcome(call *pool.Call) error {
 		return nil
 	case q.stmt.ByCatalog && tx == nil && call.Identify && call.CommitLSN != 0:
 		return r.calledFunctions(call)
+	case !call.Warned && tx != nil && r.mayHaveCommitted(call):
+		c.ledger.WroteAtUnknownLSN(r.place.node, q.session, pool.CommitUnknown) // Rollback would record nothing
+		return nil
 	case !call.Warned && (tx != nil || (q.stmt.TxControl && r.conn.TxStatus() != 'I')):
 		return nil // the transaction is still open
 	default:
@@ -87,6 +92,11 @@ func (r *run) outcome(call *pool.Call) error {
 			Commit: commitMode(r.conn, call, q.setsLocal()),
 		})
 	}
+}
+
+// mayHaveCommitted reports whether a statement in a transaction of BeginTx has committed: it was a COMMIT, or follows one.
+func (r *run) mayHaveCommitted(call *pool.Call) bool {
+	return r.conn.TxStatus() == 'I' || call.TextCommitted || bytes.HasPrefix(call.Tag, []byte("COMMIT"))
 }
 
 // commitMode returns what the commit in call has waited for. setsLocal means that its transaction may have
@@ -221,10 +231,22 @@ func (r *run) inOpenTx() bool {
 	return (r.dc.tx != nil || r.inBlock) && !r.q.stmt.TxControl
 }
 
-// recordPartialCommit records in the session what a statement may have committed before its error.
-// Procedures, DO blocks and texts with several statements can do that.
+// mayShowData reports whether the error of a call may depend on the rows of the server, as a duplicate key does. The
+// application may then expect to find these rows with its next read.
+func mayShowData(call *pool.Call) bool {
+	if call.Err == nil || call.ErrAt == pool.StageBefore || call.ErrAtBind {
+		return false
+	}
+	return !slices.Contains([]string{fault.CodeReadOnly, fault.CodeCanceled, fault.CodeAdminShutdown}, call.Err.Code)
+}
+
+// recordPartialCommit records in the session what a failed statement may have shown, and what it may have committed
+// before its error. Procedures, DO blocks and texts with several statements can do that.
 func (r *run) recordPartialCommit(call *pool.Call) {
 	c, q := r.dc.cluster, &r.q
+	if !r.place.replica && !q.onReplica && (q.writes() || q.tracked) && mayShowData(call) {
+		c.ledger.SawOutside(q.session)
+	}
 	switch {
 	case !q.writes() || !mayCommitEarly(q.stmt, call) || r.inOpenTx():
 	case c.config.LSN == ledger.Off:

@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -31,6 +33,28 @@ func beginCall(ctx context.Context, conn *pgx.Conn, texts ...string) {
 	}
 }
 
+// executedText returns the text that pgx will execute for sql, which may be the name of a prepared statement. pgx calls
+// its tracer before it looks the name up, and before a QueryRewriter (Conn.Exec in conn.go).
+func executedText(conn *pgx.Conn, sql string, args []any) string {
+	rewrites := func(arg any) bool {
+		switch arg.(type) {
+		case pgx.NamedArgs, pgx.StrictNamedArgs: // they only replace placeholders
+			return false
+		default:
+			_, ok := arg.(pgx.QueryRewriter)
+			return ok
+		}
+	}
+	if slices.ContainsFunc(args, rewrites) {
+		return unknownText
+	}
+	names, _ := conn.PgConn().CustomData()[namesKey].(map[string]string)
+	return cmp.Or(names[sql], sql)
+}
+
+// unknownText stands for a statement that may do anything.
+const unknownText = "CALL unknown()"
+
 // checkPooler returns a context that has ended if a pooler is in the way of one of the texts.
 func checkPooler(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
 	p := front.PoolerOf(conn)
@@ -54,7 +78,7 @@ func endCall(conn *pgx.Conn) {
 
 // TraceQueryStart implements pgx.QueryTracer.
 func (t pgxTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	beginCall(ctx, conn, data.SQL)
+	beginCall(ctx, conn, executedText(conn, data.SQL, data.Args))
 	if t.next != nil {
 		ctx = t.next.TraceQueryStart(ctx, conn, data)
 	}
@@ -71,11 +95,11 @@ func (t pgxTracer) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, data pgx.T
 
 // TraceBatchStart implements pgx.BatchTracer.
 func (t pgxTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
-	texts := make([]string, len(data.Batch.QueuedQueries))
+	texts, executed := make([]string, data.Batch.Len()), make([]string, data.Batch.Len())
 	for i, q := range data.Batch.QueuedQueries {
-		texts[i] = q.SQL
+		texts[i], executed[i] = q.SQL, executedText(conn, q.SQL, q.Arguments)
 	}
-	beginCall(ctx, conn, texts...)
+	beginCall(ctx, conn, executed...)
 	if next, ok := t.next.(pgx.BatchTracer); ok {
 		ctx = next.TraceBatchStart(ctx, conn, data)
 	}
@@ -133,7 +157,7 @@ func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data p
 
 // TracePrepareEnd implements pgx.PrepareTracer.
 func (t pgxTracer) TracePrepareEnd(ctx context.Context, conn *pgx.Conn, data pgx.TracePrepareEndData) {
-	if start, ok := ctx.Value(prepareKey{}).(pgx.TracePrepareStartData); ok && data.Err == nil {
+	if start, ok := ctx.Value(prepareKey{}).(pgx.TracePrepareStartData); ok && data.Err == nil && isOwnName(start.Name) {
 		if names, ok := conn.PgConn().CustomData()[namesKey].(map[string]string); ok {
 			names[start.Name] = start.SQL
 		}
@@ -142,6 +166,10 @@ func (t pgxTracer) TracePrepareEnd(ctx context.Context, conn *pgx.Conn, data pgx
 		next.TracePrepareEnd(ctx, conn, data)
 	}
 }
+
+// isOwnName reports whether the application has chosen the name of a statement. pgx also prepares statements for its
+// cache, and drops them without telling its tracer (StatementName in internal/stmtcache).
+func isOwnName(name string) bool { return name != "" && !strings.HasPrefix(name, "stmtcache_") }
 
 // TraceConnectStart implements pgx.ConnectTracer.
 func (t pgxTracer) TraceConnectStart(ctx context.Context, data pgx.TraceConnectStartData) context.Context {

@@ -352,6 +352,10 @@ func (t *tx) tryRollback() {
 func (t *tx) rollback() {
 	dc := t.dc
 	defer t.releaseConn()
+	showedRows := t.footprint.Reveals || t.footprint.Writes.Generation == 0 // of others, for example by FOR UPDATE
+	if t.wrote && showedRows && t.session != nil {
+		dc.cluster.ledger.SawOutside(t.session)
+	}
 	if !dc.pinned && !dc.held.Idle() {
 		return
 	}

@@ -34,6 +34,7 @@ func (c *Cluster) Observe(n *nodes.Node, config *pgx.ConnConfig) {
 		}
 		if !connected.Swap(true) {
 			reader.observer, conn.CustomData()[observerKey] = w, w
+			conn.CustomData()[namesKey] = map[string]string{}
 		}
 		return nil
 	}

@@ -29,7 +29,7 @@ func (l *Ledger) LostOutside(n *nodes.Node, s *session.State) {
 	}
 }
 
-// SawOutside records that a session has seen commits of others on the primary.
+// SawOutside records that a session has seen commits of others on the primary, at an unknown position.
 func (l *Ledger) SawOutside(s *session.State) {
 	if l.cfg.Mode != Off && l.cfg.PrimaryReads {
 		s.ReadAtUnknownLSN()
