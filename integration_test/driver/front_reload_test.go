@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"fmt"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -96,5 +97,41 @@ func TestAWriteRunsAgainWhenItsServerCrashesBehindPgBouncer(t *testing.T) {
 	pgtest.OK(t, write.Wait())
 	if n := harness.Value[int](t, ctx, db, "SELECT count(*) FROM t"); n != 1 {
 		t.Errorf("the table has %d rows, want 1", n)
+	}
+}
+
+// A probe waits in the queue of the pooler like any client.
+func TestWritesSurviveABusyPgBouncer(t *testing.T) {
+	const lock = "SELECT pg_advisory_xact_lock(1)"
+	for _, tt := range []struct{ name, begin, end string }{{"full", "SET default_pool_size = 1", ""}, {"paused", "PAUSE", "RESUME"}} {
+		t.Run(tt.name, func(t *testing.T) {
+			c, pooler := behindPgBouncer(t, "CREATE TABLE t (id int)")
+			ctx, db := pgtest.Context(t), openPooler(t, pooler, "probe_interval=50ms&probe_timeout=200ms&failover_wait=1m")
+			harness.Exec(t, ctx, db, "INSERT INTO t VALUES (0)")
+			fronts.Command(t, pooler, "SET min_pool_size = 0")
+			fronts.Command(t, pooler, "RECONNECT")
+			fronts.Command(t, pooler, tt.begin)
+
+			holder := beginTx(t, ctx, harness.OpenDSN(t, c.DSN()), nil)
+			harness.Exec(t, ctx, holder, lock)
+			var writes errgroup.Group
+			for range 2 {
+				writes.Go(func() error {
+					_, err := db.ExecContext(ctx, "INSERT INTO t SELECT 1 FROM ("+lock+") waiting")
+					return err
+				})
+			}
+			harness.Await(t, "the probes to fail", func() bool { return harness.ClusterOf(t, db).Status().Nodes[0].State == "down" })
+			time.Sleep(2 * time.Second) // ten times probe_timeout, in which nothing must happen
+
+			pgtest.OK(t, holder.Commit())
+			if tt.end != "" {
+				fronts.Command(t, pooler, tt.end)
+			}
+			pgtest.OK(t, writes.Wait())
+			if n := harness.Value[int](t, ctx, db, "SELECT sum(id) FROM t"); n != 2 {
+				t.Errorf("%d writes were committed, want 2", n)
+			}
+		})
 	}
 }

@@ -279,7 +279,10 @@ func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectF
 	o, err := w.asker.ask(ctx)
 	if err != nil {
 		w.hangUp()
-		return o, cmp.Or(context.Cause(ctx), err)
+		if ctx.Err() != nil {
+			err = front.Unanswered{Cause: context.Cause(ctx)}
+		}
+		return o, err
 	}
 	if worse := uint32(w.asker.proof); worse > w.proof.Load() {
 		w.proof.Store(worse)

@@ -145,3 +145,10 @@ func IsTemporary(err error) bool {
 	}
 	return false
 }
+
+// Unanswered is the error of a probe that was logged in, and got no answer in time. Behind a pooler that says
+// nothing about the server: the probe may have waited for a free session (query_wait_timeout in doc/config.md).
+type Unanswered struct{ Cause error }
+
+func (u Unanswered) Error() string { return u.Cause.Error() }
+func (u Unanswered) Unwrap() error { return u.Cause }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -18,6 +19,8 @@ func (s *Set) heard(o *topology.Observation) {
 		return
 	}
 	n.fitness.probed(o, v, r)
+	_, unanswered := errors.AsType[front.Unanswered](o.Err)
+	n.probeQueued.Store(unanswered)
 	if o.Err == nil {
 		n.cancels.Needed.Store(o.Synchronous)
 	}
@@ -89,8 +92,8 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 
 // fenceIfStillDown waits for the time of one more probe. If the node is still down,
 // fenceIfStillDown closes the connections to it. Otherwise their statements would wait until TCP
-// gives up. If the node has accepted a connection in the meantime, fenceIfStillDown waits once
-// more.
+// gives up. If the node has accepted a connection in the meantime, or may only be busy,
+// fenceIfStillDown waits once more.
 func (s *Set) fenceIfStillDown(n *Node) {
 	timer := time.NewTimer(s.cfg.ProbeTimeout)
 	defer timer.Stop()
@@ -105,7 +108,7 @@ func (s *Set) fenceIfStillDown(n *Node) {
 		if v == nil || v.State != topology.StateDown {
 			return
 		}
-		if !n.fitness.connectedSince(since) {
+		if !n.fitness.connectedSince(since) && !n.mayBeBusy() {
 			n.abortAll(fault.Unsent(n.name, fmt.Errorf("node is down: %s", v.Reason)))
 			return
 		}
