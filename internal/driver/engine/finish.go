@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
@@ -233,18 +234,23 @@ func (r *run) inOpenTx() bool {
 
 // mayShowData reports whether the error of a call may depend on the rows of the server, as a duplicate key does. The
 // application may then expect to find these rows with its next read.
-func mayShowData(call *pool.Call) bool {
-	if call.Err == nil || call.ErrAt == pool.StageBefore || call.ErrAtBind {
+func mayShowData(q *query, call *pool.Call) bool {
+	switch {
+	case call.Err == nil, call.ErrAt == pool.StageBefore, call.ErrAtBind:
 		return false
+	case q.stmt.Class >= router.Write: // a trigger can raise any code
+		return !slices.Contains([]string{fault.CodeReadOnly, fault.CodeCanceled, fault.CodeAdminShutdown}, call.Err.Code)
+	default: // cardinality, data, constraints and PL/pgSQL
+		inClass := func(class string) bool { return strings.HasPrefix(call.Err.Code, class) }
+		return (q.tracked || q.treatAsWrite) && slices.ContainsFunc([]string{"21", "22", "23", "P0"}, inClass)
 	}
-	return !slices.Contains([]string{fault.CodeReadOnly, fault.CodeCanceled, fault.CodeAdminShutdown}, call.Err.Code)
 }
 
 // recordPartialCommit records in the session what a failed statement may have shown, and what it may have committed
 // before its error. Procedures, DO blocks and texts with several statements can do that.
 func (r *run) recordPartialCommit(call *pool.Call) {
 	c, q := r.dc.cluster, &r.q
-	if !r.place.replica && !q.onReplica && (q.writes() || q.tracked) && mayShowData(call) {
+	if !r.place.replica && !q.onReplica && mayShowData(q, call) {
 		c.ledger.SawOutside(q.session)
 	}
 	switch {
