@@ -1,13 +1,16 @@
 package driver_test
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
@@ -22,9 +25,12 @@ func behindPgBouncer(t *testing.T, schema string) (c *pgtest.Cluster, pooler str
 	return c, fronts.PgBouncer{}.Start(t, c.Primary().Addr())
 }
 
-func openPooler(t *testing.T, addr, params string) *sql.DB {
+func openPooler(t *testing.T, addr, params string, options ...helios.ClusterOption) *sql.DB {
 	t.Helper()
-	return harness.OpenDSN(t, "helios://postgres@"+addr+"/postgres?sslmode=disable&"+params)
+	db, err := helios.Open("helios://postgres@"+addr+"/postgres?sslmode=disable&"+params, options...)
+	pgtest.OK(t, err)
+	t.Cleanup(func() { pgtest.OK(t, db.Close()) })
+	return db
 }
 
 // Each program has its own order of texts, so a name that is only a number would mean different texts.
@@ -106,7 +112,12 @@ func TestWritesSurviveABusyPgBouncer(t *testing.T) {
 	for _, tt := range []struct{ name, begin, end string }{{"full", "SET default_pool_size = 1", ""}, {"paused", "PAUSE", "RESUME"}} {
 		t.Run(tt.name, func(t *testing.T) {
 			c, pooler := behindPgBouncer(t, "CREATE TABLE t (id int)")
-			ctx, db := pgtest.Context(t), openPooler(t, pooler, "probe_interval=50ms&probe_timeout=200ms&failover_wait=1m")
+			var dials atomic.Int64
+			ctx, db := pgtest.Context(t), openPooler(t, pooler, "probe_interval=50ms&probe_timeout=500ms&failover_wait=1m",
+				helios.WithDialFunc(func(ctx context.Context, network, addr string) (net.Conn, error) {
+					dials.Add(1)
+					return new(net.Dialer).DialContext(ctx, network, addr)
+				}))
 			harness.Exec(t, ctx, db, "INSERT INTO t VALUES (0)")
 			fronts.Command(t, pooler, "SET min_pool_size = 0")
 			fronts.Command(t, pooler, "RECONNECT")
@@ -122,7 +133,8 @@ func TestWritesSurviveABusyPgBouncer(t *testing.T) {
 				})
 			}
 			harness.Await(t, "the probes to fail", func() bool { return harness.ClusterOf(t, db).Status().Nodes[0].State == "down" })
-			time.Sleep(2 * time.Second) // ten times probe_timeout, in which nothing must happen
+			before := dials.Load()
+			harness.Await(t, "ten more probes", func() bool { return dials.Load() >= before+10 })
 
 			pgtest.OK(t, holder.Commit())
 			if tt.end != "" {
