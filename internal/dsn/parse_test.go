@@ -154,7 +154,7 @@ func TestCheckSaysWhatIsAllowed(t *testing.T) {
 		{"a.1b", "1", "unknown key"},
 		{"sslcrl", "/crl", "pgx does not implement this parameter of libpq; leave it out"},
 		{"hostaddr", "10.0.0.1", "unknown key; use host, which may be an IP address"},
-		{"binary_parameters", "yes", "unknown key; leave it out"},
+		{"binary_parameters", "yes", "unknown key; leave it out, or use the driver helios-pq"},
 		{"schema", "shop", "unknown key; use search_path"},
 		{"DATABASE_URL", "helios://h1/db", "unknown key; pass the URL alone, without DATABASE_URL= in front"},
 		{"gssencmode", "require", `"require" is not one of disable | prefer`},
