@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -145,5 +146,18 @@ func TestWritesSurviveABusyPgBouncer(t *testing.T) {
 				t.Errorf("%d writes were committed, want 2", n)
 			}
 		})
+	}
+}
+
+func TestAReadIsNotRepeatedAfterTheTimeLimitOfPgBouncer(t *testing.T) {
+	c, pooler := behindPgBouncer(t, "")
+	ctx, db := pgtest.Context(t), openPooler(t, pooler, "")
+	harness.Value[int](t, ctx, db, "SELECT 1")
+	fronts.Command(t, pooler, "SET query_timeout = 2")
+	if err := db.QueryRowContext(ctx, "SELECT 1 FROM pg_sleep(600)").Scan(new(int)); err == nil || !strings.Contains(err.Error(), "query timeout") {
+		t.Fatalf("got %v, want the error of the pooler", err)
+	}
+	if n := harness.ValueOf[int](t, ctx, c.Primary(), "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"); n > 1 {
+		t.Errorf("%d copies of the read are running", n)
 	}
 }

@@ -63,7 +63,7 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
 	` pg_catalog.pg_current_snapshot()::pg_catalog.text, pg_catalog.current_setting('synchronous_standby_names'),` +
 	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END,` +
-	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port()`
+	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port(), pg_catalog.current_database()`
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +
@@ -91,6 +91,7 @@ const (
 	colPID
 	colServerIP
 	colServerPort
+	colDatabase
 	columns // number of columns without those of the control file
 
 	colSystem = iota - 1
@@ -230,7 +231,7 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 			SnapshotPerStmt: strings.HasPrefix(r.text(colIsolation), "read "),
 		},
 	}
-	o.Synchronous = r.text(colStandbyNames) != ""
+	o.Synchronous, o.Database = r.text(colStandbyNames) != "", r.text(colDatabase)
 	if started := r.number(colStarted); started != 0 {
 		o.StartedAt = time.UnixMicro(started)
 	}

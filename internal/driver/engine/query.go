@@ -74,6 +74,9 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	if q.stmt.HasUnknown() && (!heldPath || (dc.tx != nil && dc.tx.onReplica)) {
 		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
 	}
+	if q.stmt.Class != router.Read && c.nodes.Routes().HasOnlyReplicas() {
+		q.stmt = asPlainRead(q.stmt)
+	}
 	q.treatAsWrite = q.stmt.Learned()
 	// The catalog does not look up the names in a text with DDL. Without replicas, it looks up none.
 	notLookedUp := (q.stmt.Invalidates && q.stmt.Count > 1) || (q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0)
@@ -86,6 +89,15 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	// The shared session does not track reads: each would have to wait for the data that any other has seen.
 	q.tracked = q.hasSession() && c.config.LSN != ledger.Off && q.readsInSession()
 	return nil
+}
+
+// asPlainRead returns a read if only the catalog keeps stmt from replicas, for example because of a function in a view.
+// It is for programs that have named no other node. A replica refuses what writes.
+func asPlainRead(stmt *router.Statement) *router.Statement {
+	if byText := router.Classify(stmt.SQL); byText.Class == router.Read && stmt.Class <= router.Write {
+		return byText
+	}
+	return stmt
 }
 
 // plainArguments reports whether args certainly contains no helios.Option and no option of pgx. pgx

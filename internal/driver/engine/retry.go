@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/strong"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
@@ -67,7 +68,7 @@ func (r *run) afterError(ctx context.Context, t *tries, err error) error {
 		return nil
 	case ctx.Err() != nil, errors.Is(result, fault.ErrOutcomeUnknown), errors.Is(result, fault.ErrSessionLost):
 		return result
-	case fault.IsServerError(result), errors.Is(result, pool.ErrCopy):
+	case fault.IsServerError(result), errors.Is(result, pool.ErrCopy), front.TookTooLong(result):
 		return result
 	case r.dc.cluster.config.RetryOff && !fault.IsUnsent(result):
 		return result

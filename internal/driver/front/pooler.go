@@ -146,6 +146,13 @@ func IsTemporary(err error) bool {
 	return false
 }
 
+// TookTooLong reports whether PgBouncer has ended a connection because its statement has exceeded query_timeout
+// (pool_server_maint in janitor.c). The server goes on executing it, and another attempt would take as long.
+func TookTooLong(err error) bool {
+	answer, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && answer.Code == OwnCode && answer.Message == "query timeout"
+}
+
 // Unanswered is the error of a probe that was logged in, and got no answer in time. Behind a pooler that says
 // nothing about the server: the probe may have waited for a free session (query_wait_timeout in doc/config.md).
 type Unanswered struct{ Cause error }

@@ -106,6 +106,10 @@ var errNotReplicated = errors.New("the transaction committed locally, but may no
 func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
 	t := session.Token{SystemID: l.nodes.View().SystemID, Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 	changed := func(o *Ledger) {
+		if !o.understands(l) {
+			o.catalog.SchemaChanged(session.Token{})
+			return
+		}
 		o.catalog.SchemaChanged(t)
 		o.baseline.Advance(t)
 	}

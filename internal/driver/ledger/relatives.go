@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -62,7 +63,7 @@ func (l *Ledger) allRelatives(n *nodes.Node, f func(o *Ledger)) {
 	for _, o := range started.clusters {
 		r := o.nodes.Routes()
 		known := r.View.Settled || r.View.SystemID != 0 // before its first view, a cluster has no system identifier
-		sameServers := known && r.View.SystemID == view.SystemID && r.Node(n.Name()) != nil
+		sameServers := known && r.View.SystemID == view.SystemID && hasServerOf(r, view, n)
 		if o != l && sameServers && l.mayShareDatabase(o) {
 			f(o)
 		}
@@ -80,8 +81,33 @@ func (l *Ledger) relativesArePending() bool {
 
 // mayShareDatabase reports whether the statements of l and o may use the same database.
 func (l *Ledger) mayShareDatabase(o *Ledger) bool {
-	return l.cfg.Database == o.cfg.Database || l.cfg.Database == "" || o.cfg.Database == ""
+	if l.cfg.Database == "" || o.cfg.Database == "" {
+		return true
+	}
+	return cmp.Or(l.nodes.Database(), l.cfg.Database) == cmp.Or(o.nodes.Database(), o.cfg.Database) // a pooler may have aliases
 }
+
+// hasServerOf reports whether r has the server of the node n of view. Under another address, such as that of a
+// pooler, its start time identifies it.
+func hasServerOf(r *nodes.Routes, view *topology.View, n *nodes.Node) bool {
+	if r.Node(n.Name()) != nil {
+		return true
+	}
+	v := nodes.In(view, n.Name())
+	if v == nil || v.StartedAt.IsZero() {
+		return false
+	}
+	for i := range r.View.Nodes {
+		if r.View.Nodes[i].StartedAt.Equal(v.StartedAt) {
+			return true
+		}
+	}
+	return false
+}
+
+// understands reports whether the positions of o mean the same to l. They are transaction IDs for a role that may not call
+// the WAL functions.
+func (l *Ledger) understands(o *Ledger) bool { return l.nodes.Proof() == o.nodes.Proof() }
 
 // Started implements nodes.Observer.
 func (l *Ledger) Started() { started.add(l) }
@@ -106,11 +132,14 @@ func (l *Ledger) FirstView(view *topology.View, publish func()) {
 // position too, so that reads need a primary only until then. If a failover loses the write, only l reports that.
 func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool, tables router.Tables) {
 	l.relatives(n, func(o *Ledger) {
-		if t.LSN == 0 {
+		switch {
+		case !o.understands(l):
+			o.shared.MustSee(true, true, tables)
+		case t.LSN == 0:
 			o.shared.MustSee(unflushed, l.cfg.Mode != Eager, tables)
-			return
+		default:
+			o.shared.SawWrite(t, tables)
 		}
-		o.shared.SawWrite(t, tables)
 	})
 }
 

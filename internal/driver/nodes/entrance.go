@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/topology"
 )
 
 // An entrance is one address of the DSN. It has a node for each server to which the address leads, through
@@ -248,6 +249,7 @@ func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 }
 
 // countAbsent updates absent after a look-up. If a record returns, the name rotates, as a reader endpoint of Aurora does.
+// But a name that leads to a refused server, such as one of another cluster, has moved. Caches give its old record for a while.
 func (e *entrance) countAbsent(all []*Node, records []string) {
 	if len(records) == 0 || !e.named() {
 		return
@@ -263,4 +265,9 @@ func (e *entrance) countAbsent(all []*Node, records []string) {
 			e.rotating = true
 		}
 	}
+	view := e.set.View()
+	e.rotating = e.rotating && !slices.ContainsFunc(all, func(n *Node) bool {
+		v := In(view, n.name)
+		return v != nil && v.State == topology.StateRefused
+	})
 }

@@ -161,6 +161,7 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	}
 	n.started.Store(a.Started)
 	n.reached.Store(&a.Addr)
+	s.database.Store(new(o.Database))
 	if old := n.path.Load(); old == nil || *old != p {
 		n.take(&p)
 	}
@@ -240,6 +241,14 @@ func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
 
 // Unseen reports whether reads may reach a server that was not behind its address when the first view was made.
 func (s *Set) Unseen() bool { return s.unseen.Load() }
+
+// Database returns the name that the servers have for the database of the connections; "" if it is not known.
+func (s *Set) Database() string {
+	if name := s.database.Load(); name != nil {
+		return *name
+	}
+	return ""
+}
 
 // Proof returns the proof of freshness that the servers permit.
 func (s *Set) Proof() front.Proof { return front.Proof(s.proof.Load()) }

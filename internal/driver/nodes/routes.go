@@ -28,6 +28,11 @@ type Routes struct {
 // Node returns the node with a name, which may lack the port; nil if there is none.
 func (r *Routes) Node(name string) *Node { return r.byName[name] }
 
+// HasOnlyReplicas reports whether all nodes are replicas for reads, and none was ever known as the primary.
+func (r *Routes) HasOnlyReplicas() bool {
+	return r.View.LastPrimary < 0 && !r.Guess && len(r.Replicas) == len(r.View.Nodes)
+}
+
 // In returns the node with that name in view; nil if there is none.
 func In(view *topology.View, name string) *topology.Node {
 	if i := view.Index(name); i >= 0 {

@@ -34,7 +34,9 @@ type Set struct {
 
 	unseen atomic.Bool   // see Unseen
 	proof  atomic.Uint32 // see Proof
-	floor  atomic.Uint64 // see Floor; written under mu
+
+	database atomic.Pointer[string] // see Database
+	floor    atomic.Uint64          // see Floor; written under mu
 
 	mu          sync.Mutex
 	nodes       map[string]*Node // guarded by mu; by name

@@ -20,6 +20,7 @@ type PgBouncer struct {
 	Session    bool // session mode
 	Unprepared bool // max_prepared_statements=0; not with Old
 
+	Alias   string // a second name for the database postgres; "" for none
 	Include string // file with the section [databases], which then replaces the target; "" for none
 	PIDFile string // "" for none
 }
@@ -61,6 +62,9 @@ func (b PgBouncer) Start(t pgtest.TB, target string) string {
 	port := Port(t)
 	users := p.write(t, "users", fmt.Sprintf("%q \"\"\n%q \"\"\n", pgctl.Superuser, User))
 	databases := fmt.Sprintf("[databases]\n* = host=%s port=%s", targetHost, targetPort)
+	if b.Alias != "" {
+		databases += fmt.Sprintf("\n%s = host=%s port=%s dbname=postgres", b.Alias, targetHost, targetPort)
+	}
 	if b.Include != "" {
 		databases = "%include " + b.Include
 	}
