@@ -325,10 +325,7 @@ func (c *Conn) appendArguments(b []byte, e Encoder, p *Prepared, args []any) ([]
 
 // appendEncoded lets pgx encode the arguments, and appends them.
 func (c *Conn) appendEncoded(b []byte, p *Prepared, args []any) ([]byte, error) {
-	args, err := withValuerTexts(c.TypeMap(), p.desc.ParamOIDs, args)
-	if err != nil {
-		return b, err
-	}
+	args = withValuerTexts(c.TypeMap(), p.desc.ParamOIDs, args)
 	desc := &p.desc
 	if p.text != "" {
 		desc = nil // the server has not described the parameters

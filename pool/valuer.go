@@ -12,7 +12,7 @@ import (
 // withValuerTexts replaces each driver.Valuer that returns a text by this text, which the server then parses. pgx would
 // parse it and encode the result again (encodePlanDriverValuer in pgtype.go). That flattens arrays with several
 // dimensions, and rounds numbers in JSON. Values that the codec of their parameter knows are left to it.
-func withValuerTexts(types *pgtype.Map, oids []uint32, args []any) ([]any, error) {
+func withValuerTexts(types *pgtype.Map, oids []uint32, args []any) []any {
 	own := false // args belongs to the application
 	for i, arg := range args {
 		valuer, ok := arg.(driver.Valuer)
@@ -20,17 +20,20 @@ func withValuerTexts(types *pgtype.Map, oids []uint32, args []any) ([]any, error
 			continue
 		}
 		t, known := types.TypeForOID(oids[i])
+		if _, hasCodec := types.TypeForValue(arg); hasCodec && !known { // pgx then uses the codec of the value
+			continue
+		}
 		if known && (t.Codec.PlanEncode(types, t.OID, pgtype.BinaryFormatCode, arg) != nil || t.Codec.PlanEncode(types, t.OID, pgtype.TextFormatCode, arg) != nil) {
 			continue
 		}
 		value, err := valuer.Value()
-		if err != nil {
-			return nil, fmt.Errorf("failed to encode args[%d]: %w", i, err)
-		}
 		if !own {
 			args, own = slices.Clone(args), true
 		}
-		args[i] = valued{value}
+		args[i] = valued{arg, value, err}
+		if err != nil {
+			continue
+		}
 		switch v := value.(type) {
 		case string:
 			args[i] = v
@@ -40,14 +43,21 @@ func withValuerTexts(types *pgtype.Map, oids []uint32, args []any) ([]any, error
 			}
 		}
 	}
-	return args, nil
+	return args
 }
 
 // valued is the result of a driver.Valuer, so that pgx does not call it again.
-type valued struct{ value driver.Value }
+type valued struct {
+	arg   any
+	value driver.Value
+	err   error
+}
 
 // Value implements driver.Valuer.
-func (v valued) Value() (driver.Value, error) { return v.value, nil }
+func (v valued) Value() (driver.Value, error) { return v.value, v.err }
+
+// GoString makes the errors of pgx show the application's argument.
+func (v valued) GoString() string { return fmt.Sprintf("%#v", v.arg) }
 
 func isArray(t *pgtype.Type) bool {
 	_, ok := t.Codec.(*pgtype.ArrayCodec)
