@@ -73,6 +73,7 @@ func TestCallsThatATextDoesNotNameRunOnThePrimary(t *testing.T) {
 		t.Error("a replica has executed the cast of a tenant's column")
 	}
 	pgtest.OK(t, tx.Rollback())
+	harness.Value[int](t, ctx, db, "SELECT count(*) FROM people") // it finds the position of what the transaction has shown
 
 	// Every statement may have values of built-in types.
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FUNCTION got(bigint) RETURNS bool STABLE LANGUAGE sql AS 'SELECT grab()';

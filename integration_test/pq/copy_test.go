@@ -82,7 +82,9 @@ func TestPQCopyThatWaitsForALockEndsWithItsContext(t *testing.T) {
 			go func() { result <- call(ending, stmt) }()
 			pgtest.OK(t, c.Primary().Await(ctx, "SELECT "+waits))
 			cancel()
-			if err := <-result; !errors.Is(err, context.Canceled) {
+			err := <-result
+			betweenCalls := name == "rows" && errors.Is(err, sql.ErrTxDone) // database/sql has rolled back
+			if !errors.Is(err, context.Canceled) && !betweenCalls {
 				t.Errorf("the call = %v, want the error of the context", err)
 			}
 			tx.Rollback()

@@ -232,11 +232,16 @@ func (r *run) inOpenTx() bool {
 	return (r.dc.tx != nil || r.inBlock) && !r.q.stmt.TxControl
 }
 
+// wasNotExecuted reports whether the error of a call has come before the execution of the statement.
+func (r *run) wasNotExecuted(call *pool.Call) bool {
+	return (r.prepared == nil && r.q.stmt.Count == 1) || call.ErrAt == pool.StageBefore || call.ErrAtBind
+}
+
 // mayShowData reports whether the error of a call may depend on the rows of the server, as a duplicate key does. The
 // application may then expect to find these rows with its next read.
-func mayShowData(q *query, call *pool.Call) bool {
-	switch {
-	case call.Err == nil, call.ErrAt == pool.StageBefore, call.ErrAtBind:
+func (r *run) mayShowData(call *pool.Call) bool {
+	switch q := &r.q; {
+	case call.Err == nil, r.wasNotExecuted(call):
 		return false
 	case q.stmt.Class >= router.Write: // a trigger can raise any code
 		return !slices.Contains([]string{fault.CodeReadOnly, fault.CodeCanceled, fault.CodeAdminShutdown}, call.Err.Code)
@@ -250,14 +255,14 @@ func mayShowData(q *query, call *pool.Call) bool {
 // before its error. Procedures, DO blocks and texts with several statements can do that.
 func (r *run) recordPartialCommit(call *pool.Call) {
 	c, q := r.dc.cluster, &r.q
-	if !r.place.replica && !q.onReplica && mayShowData(q, call) {
+	if !r.place.replica && !q.onReplica && r.mayShowData(call) {
 		c.ledger.SawOutside(q.session)
 	}
 	switch {
 	case !q.writes() || !mayCommitEarly(q.stmt, call) || r.inOpenTx():
 	case c.config.LSN == ledger.Off:
 		c.ledger.LostOutside(r.place.node, q.session)
-	case r.prepared == nil && q.stmt.Count == 1, call.ErrAt == pool.StageBefore, call.ErrAtBind: // it was not executed
+	case r.wasNotExecuted(call):
 	case call.CommitLSN == 0 || c.ledger.Committed(r.place.node, q.session, call, r.asked) != nil:
 		c.ledger.MayHaveWritten(r.place.node, q.session)
 	}
