@@ -69,6 +69,7 @@ var values = map[string]column{
 	"texteq(current_setting('client_min_messages'), 'error')":                                                                       {oid: pgtype.BoolOID, size: 1, value: no},
 	"CASE WHEN texteq(current_setting('client_min_messages'), 'error') THEN set_config('client_min_messages', 'warning', true) END": {oid: pgtype.TextOID, size: -1, value: null},
 
+	"current_database()":                               text(pgtype.NameOID, "postgres"),
 	"current_setting('server_version_num')":            text(pgtype.TextOID, "150018"),
 	"current_setting('synchronous_standby_names')":     text(pgtype.TextOID, ""),
 	"current_setting('synchronous_commit')":            text(pgtype.TextOID, "on"),
