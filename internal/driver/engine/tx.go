@@ -47,6 +47,7 @@ type tx struct {
 
 	// What its statements may have done.
 	wrote          bool // changed data
+	lockedRows     bool // wrote or locked rows; unlike a read, such a statement does not record what it has seen
 	invalidates    bool // made prepared statements invalid, as DDL does
 	notifies       bool // sent a notification
 	setsLocal      bool // changed synchronous_commit for the transaction
@@ -311,14 +312,16 @@ func (t *tx) beforeSend(q *query) {
 
 // addFootprint adds the tables that q writes to those of the transaction. A read shows what others have written.
 func (t *tx) addFootprint(q *query) {
-	f := q.stmt.Footprint
-	switch {
-	case q.stmt.Count == 0, q.stmt.Is(router.Savepoint | router.OnlySets):
-	case !t.touched:
-		t.touched, t.footprint = true, f
-	default:
-		t.footprint.Writes, t.footprint.Reveals = t.footprint.Writes.Union(f.Writes), t.footprint.Reveals || f.Reveals
+	if q.stmt.Count == 0 || q.stmt.Is(router.Savepoint|router.OnlySets) {
+		return
 	}
+	t.lockedRows = t.lockedRows || q.writes()
+	f := q.stmt.Footprint
+	if !t.touched {
+		t.touched, t.footprint = true, f
+		return
+	}
+	t.footprint.Writes, t.footprint.Reveals = t.footprint.Writes.Union(f.Writes), t.footprint.Reveals || f.Reveals
 }
 
 // newTrace returns the trace of the end of the transaction. It returns nil if there is nothing to
@@ -353,7 +356,7 @@ func (t *tx) rollback() {
 	dc := t.dc
 	defer t.releaseConn()
 	showedRows := t.footprint.Reveals || t.footprint.Writes.Generation == 0 // of others, for example by FOR UPDATE
-	if t.wrote && showedRows && t.session != nil {
+	if t.lockedRows && showedRows && t.session != nil {
 		dc.cluster.ledger.SawOutside(t.session)
 	}
 	if !dc.pinned && !dc.held.Idle() {

@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"context"
+	"database/sql"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -144,4 +145,30 @@ func TestLossOfDataThatWasReadIsReported(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Programs with row-level security begin each transaction with a setting, and often end it with Rollback.
+func TestReadOnlyTransactionsWithASettingReturnToTheReplica(t *testing.T) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		ctx := s.NewSession()
+		read := func() string {
+			tx, err := s.DB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+			if err != nil {
+				s.Fatal(err)
+			}
+			defer tx.Rollback()
+			s.Exec(ctx, tx, "SET LOCAL work_mem = '1MB'")
+			return s.ReadNode(ctx, tx)
+		}
+		s.Node(2).StopReplay()
+		s.Exec(ctx, s.DB, "UPDATE t SET n = 1")
+		if got := read(); got != "n1" {
+			s.Fatalf("the transaction after the write ran on %s, want n1", got)
+		}
+		s.Node(2).FollowImmediately()
+		s.Pass(5 * time.Second)
+		if got := read(); got != "n2" {
+			s.Errorf("the transaction ran on %s although the replica has caught up, want n2", got)
+		}
+	})
 }
