@@ -72,6 +72,7 @@ type Stats struct {
 	Reads          map[string]uint64 `json:"reads"`           // by node
 	Writes         map[string]uint64 `json:"writes"`          // by node
 	PrimaryReads   map[string]uint64 `json:"primary_reads"`   // reads on the primary, by the reasons in docs/routing.md
+	SharedReads    uint64            `json:"shared_reads"`    // reads that were answered in one round trip with others
 	Retries        uint64            `json:"retries"`         // statements that were sent again after a failure of a node or a connection
 	Behind         uint64            `json:"behind"`          // reads that a replica could not answer because it had not replayed enough WAL
 	Learned        uint64            `json:"learned"`         // statements that a replica refused because they write; the primary executed them
@@ -163,7 +164,7 @@ func modeOf(p front.Pooler) string {
 func (c *Cluster) Stats() Stats {
 	n := c.inner().Counts()
 	st := Stats{
-		Reads: map[string]uint64{}, Writes: map[string]uint64{}, PrimaryReads: c.inner().PrimaryReads(),
+		Reads: map[string]uint64{}, Writes: map[string]uint64{}, PrimaryReads: c.inner().PrimaryReads(), SharedReads: c.inner().SharedReads(),
 		Retries: n.Retries, Behind: n.Behind, Learned: n.Learned, Conflicts: n.Conflicts, Resolved: n.Resolved, Statements: n.Statements,
 	}
 	st.Waits, st.PrimaryChanges = c.inner().Nodes().Counts()

@@ -23,6 +23,7 @@ type Call struct {
 	CheckApart  bool      // with Check or OnPrimary: the helper has its own transaction, so that the statement's snapshot is newer than the answer
 	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, in its own transaction
 	Begin       string    // the BEGIN of a transaction; "" for none
+	LimitLocks  bool      // with Batch: the server ends the transaction if it waits 20 ms for a lock
 	Main        *Prepared // the application's statement, for which Bind was called; nil if there is none
 	Batch       []*Bound  // instead of Main: several statements, executed in one transaction; not read after Send
 	Text        string    // instead of Main: a text with several statements, for the simple protocol

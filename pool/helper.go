@@ -69,6 +69,8 @@ const (
 	helperOfOthers
 	// helperEnd ends the transaction of sendApart. It is not HelperCommit, whose answer is that of the call.
 	helperEnd
+	// helperLockTimeout limits each wait for a lock until the next Sync, see Call.LimitLocks.
+	helperLockTimeout
 
 	helperCount
 )
@@ -108,6 +110,7 @@ var helperSQL = [helperCount]string{
 	HelperRollback:      `ROLLBACK`,
 	helperEnd:           `END`,
 	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT pg_catalog.pg_is_in_recovery())::pg_catalog.int4`,
+	helperLockTimeout:   `SELECT pg_catalog.set_config('lock_timeout', '20', true)`,
 	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
 	HelperLocks: `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_locks` +
 		` WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`,

@@ -99,6 +99,9 @@ func (c *Conn) sendMain(r *Call) {
 		return
 	}
 	if r.Batch != nil {
+		if r.LimitLocks {
+			c.sendStep(r, helperLockTimeout)
+		}
 		c.sendBatch(r)
 	} else {
 		c.add(r, step{kind: stepMain})

@@ -66,6 +66,8 @@ var values = map[string]column{
 	"c.timeline_id":               number(pgtype.Int4OID, int64(Timeline)),
 	"c.checkpoint_lsn":            text(lsnOID, "0/28"),
 
+	"set_config('lock_timeout', '20', true)": text(pgtype.TextOID, "20ms"),
+
 	"texteq(current_setting('client_min_messages'), 'error')":                                                                       {oid: pgtype.BoolOID, size: 1, value: no},
 	"CASE WHEN texteq(current_setting('client_min_messages'), 'error') THEN set_config('client_min_messages', 'warning', true) END": {oid: pgtype.TextOID, size: -1, value: null},
 

@@ -35,7 +35,7 @@ func mayShare(r *run) bool {
 	mayHaveEffects := q.stmt.ByCatalog || q.stmt.HasUnknown() || q.treatAsWrite || q.stmt.Is(router.TouchesState)
 	usualCall := q.forRows && r.dc.tx == nil && q.options.Node == ""
 	usualProtocol := q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
-	if !oneQuery || mayHaveEffects || !usualCall || !usualProtocol {
+	if !oneQuery || mayHaveEffects || !usualCall || !usualProtocol || !share.Inert(q.args) {
 		return false
 	}
 	return p.replica || (p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q))

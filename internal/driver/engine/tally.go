@@ -15,3 +15,6 @@ func (c *Cluster) countRead(shard uint64, q *query, p *place) {
 
 // PrimaryReads returns the numbers of reads on the primary, by reason.
 func (c *Cluster) PrimaryReads() map[string]uint64 { return c.tally.OnPrimary() }
+
+// SharedReads returns the number of reads that were answered in a round trip with others.
+func (c *Cluster) SharedReads() uint64 { return c.sharing.Shared() }

@@ -4,11 +4,12 @@
 // for such a node form a group. The first read is the leader: its caller waits for a connection, and then sends
 // all reads that have joined, with one Sync. There is no central sender, and several groups run at the same time.
 //
-//	sharer.go   Sharer.Do, which a caller of a read calls
-//	texts.go    which texts have been fast and small
-//	line.go     the groups of one node
-//	pace.go     their size, number and time limit
-//	group.go    the round trip of one group
+//	sharer.go     Sharer.Do, which a caller of a read calls
+//	texts.go      which texts have been fast and small
+//	arguments.go  which arguments need no code of the application
+//	line.go       the groups of one node
+//	pace.go       their size, number and time limit
+//	group.go      the round trip of one group
 //
 // # Invariants
 //

@@ -157,6 +157,9 @@ func (g *group) exchange(ctx context.Context) error {
 	}
 	call := g.line.node.NewCall(conn)
 	call.Batch, call.Check, call.Look, call.CommitsNothing = g.batch, prove, look, true
+	// A group keeps the locks of one read while the next waits for others. With a migration that is a deadlock, which
+	// single reads cannot cause. The server must end the wait itself, because some proxies drop cancel requests.
+	call.LimitLocks = len(g.sent) > 1
 	call.OnPrimary = primary && conn.Pooled()
 	call.CheckApart = prove && (conn.OneSnapshot() || !g.line.sharer.nodes.View().Settings.SnapshotPerStmt)
 	conn.Limit(g.limit, errSlow)
@@ -270,6 +273,9 @@ func (g *group) end() {
 		l.giveBack(g.conn)
 	}
 	l.end(g)
+	if n := g.answered(); n > 1 {
+		l.sharer.shared.Add(n)
+	}
 	for _, r := range g.reads {
 		outcome := g.outcome
 		if r.spoilt {
@@ -288,6 +294,16 @@ func (g *group) end() {
 	*g = group{turn: g.turn, reads: g.reads[:0], prepared: g.prepared[:0], sent: g.sent[:0], batch: g.batch[:0]}
 	l.sharer.groups.Put(g)
 	l.measureTrip()
+}
+
+// answered returns the number of reads that have their answer.
+func (g *group) answered() (n uint64) {
+	for _, r := range g.sent {
+		if g.outcome == Answered && !r.spoilt {
+			n++
+		}
+	}
+	return n
 }
 
 // giveBack returns the connection of a group to the pool. If answers are missing, it first waits for them in

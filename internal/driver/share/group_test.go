@@ -181,9 +181,13 @@ const (
 
 func TestWaitingReadsShareOneRoundTrip(t *testing.T) {
 	playCrowd(t, "", func(c *crowd) {
+		before := c.Driver.Stats().SharedReads
 		c.wantAnswers(c.together(c.numbered), -1, shared)
 		c.usePgx()
 		c.wantAnswers(c.together(c.numbered), -1, shared)
+		if got := c.Driver.Stats().SharedReads - before; got != 2*callers {
+			c.Errorf("SharedReads has grown by %d, want %d", got, 2*callers)
+		}
 		if got := c.count("FROM echo"); got != 2*callers {
 			c.Errorf("%d executions, want %d", got, 2*callers)
 		}
@@ -197,6 +201,7 @@ func TestReadsThatShareNoRoundTrip(t *testing.T) {
 		"unnamed statements":    {"&default_query_exec_mode=exec", echo},
 		"a text with locks":     {"", "SELECT $1::text, name FROM echo FOR SHARE"},
 		"a text that is slow":   {"", "SELECT $1::text, name FROM slow"},
+		"a text with settings":  {"", "SELECT $1::text, setting FROM pg_settings"},
 		"a text with many rows": {"", "SELECT $1::text, name FROM large"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -205,6 +210,7 @@ func TestReadsThatShareNoRoundTrip(t *testing.T) {
 				slow.Delay = 2 * time.Millisecond
 				c.Handle("SELECT $1::text, name FROM slow", slow)
 				c.Handle("SELECT $1::text, name FROM large", large)
+				c.Handle("SELECT $1::text, setting FROM pg_settings", pgfake.Row("", ""))
 				c.Handle("SELECT $1::text, name FROM echo FOR SHARE", pgfake.Row("", ""))
 				for range 3 {
 					if last := c.together(func(int) reading { return c.read(c.Context(), tt.text, "x") })[callers-1]; last.err != nil || last.took < alone {
@@ -336,6 +342,25 @@ func TestAnInvalidArgumentAffectsOnlyItsRead(t *testing.T) {
 			})
 			if got := results[odd].value; got != "no value" {
 				c.Errorf("the caller has recovered %q, want its own panic", got)
+			}
+			c.wantAnswers(results, odd, shared)
+		})
+	}
+}
+
+type slowValuer struct{}
+
+func (slowValuer) Value() (driver.Value, error) {
+	time.Sleep(3 * time.Second)
+	return "slow", nil
+}
+
+func TestSlowCodeOfOneCallerDelaysNoOther(t *testing.T) {
+	for _, odd := range []int{0, 3} {
+		playCrowd(t, "", func(c *crowd) {
+			results := c.except(odd, func() reading { return c.read(c.Context(), echo, slowValuer{}) })
+			if r := results[odd]; r.err != nil || r.value != "slow" || r.took > 3*time.Second+alone {
+				c.Errorf("the slow read = %+v, want its answer after one call of its Valuer", r)
 			}
 			c.wantAnswers(results, odd, shared)
 		})

@@ -3,6 +3,7 @@ package share
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/nodes"
@@ -17,6 +18,7 @@ type Sharer struct {
 	schema func() uint64 // the version for pool.Conn.Schema
 	lines  sync.Map      // from *nodes.Node to *line
 	groups sync.Pool     // of unused *group
+	shared atomic.Uint64 // reads that were answered together with others
 	texts  texts         // last, because the garbage collector scans a value up to its last pointer
 }
 
@@ -32,6 +34,14 @@ func New(set *nodes.Set, conns int, schema func() uint64) *Sharer {
 func (s *Sharer) Crowded(n *nodes.Node) bool {
 	running := n.Running()
 	return running >= s.conns || (running > 0 && n.Path().Shares())
+}
+
+// Shared returns the number of reads that were answered in a round trip with others. s may be nil.
+func (s *Sharer) Shared() uint64 {
+	if s == nil {
+		return 0
+	}
+	return s.shared.Load()
 }
 
 // A Caller encodes the arguments of a read and keeps its rows. The goroutine of the leader calls it. After an
@@ -92,7 +102,7 @@ const longestText = 8 << 10
 // Do executes r on n together with other reads, if its text has been fast and small so far.
 func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
 	r.text = s.texts.of(r.SQL)
-	r.Alone = Stopwatch{sharer: s, text: r.text}
+	r.Alone = Stopwatch{sharer: s, sql: r.SQL, text: r.text}
 	l := s.line(n)
 	if len(r.SQL) > longestText || !r.text.trusted() || !l.known.Load() {
 		l.measureTrip()
@@ -184,6 +194,7 @@ func (s *Sharer) forgetRemoved() {
 // A Stopwatch measures a read that is executed alone. Only such executions make a text trusted.
 type Stopwatch struct {
 	sharer   *Sharer
+	sql      string
 	text     text
 	suspect  bool          // whether the group of the read has exceeded its time limit
 	begun    time.Time     // zero unless an execution is being measured
@@ -215,7 +226,7 @@ func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
 		w.text.owe(owedForHarm)
 	case slow:
 		w.text.delayed()
-	case fast && w.answered:
+	case fast && w.answered && !readsSettings.MatchString(w.sql):
 		w.text.owe(-1)
 	}
 }

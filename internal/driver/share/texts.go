@@ -3,6 +3,7 @@ package share
 import (
 	"hash/maphash"
 	"math/rand/v2"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -23,6 +24,9 @@ const (
 	owedForHarm    = 1000 // a large answer, or a read that was slow in a group and again alone
 	mostOwed       = 20_000
 )
+
+// readsSettings matches the texts that may show the lock_timeout of a group. They are never trusted.
+var readsSettings = regexp.MustCompile(`(?i)lock_timeout|pg_(show_all_)?settings|current_setting"?\s*\(\s*[^'\s]`)
 
 // texts remembers what recent texts owe. Each entry has the high bits of a hash, and the number in the low
 // bits. A text that has no entry owes owedAtFirst.
