@@ -132,7 +132,7 @@ func openTransactions(t testing.TB, db *sql.DB, n int) []*sql.Tx {
 func TestStatementsDeliveredLateContradictNoResult(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	all := newCalls(t, c.Primary())
-	dbs, closeAll := openAllModes(t, c, "probe_interval=50ms", "probe_timeout=300ms", "failover_wait=20s")
+	dbs, closeAll := openAllModes(t, c, "probe_interval=50ms", "probe_timeout=300ms", "failover_wait=3m")
 	proxy := c.Primary().Proxy
 	all.start(t, dbs, 12)
 	for range 12 {

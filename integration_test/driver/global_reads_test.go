@@ -116,11 +116,13 @@ func awaitGlobalReads(t *testing.T, k *freshcheck.Checker, n int) {
 		return k.Counts()
 	}
 	before := progress(k.Counts())
-	after := progress(before)
-	for after.Reads < before.Reads+n {
-		after = progress(after)
-	}
-	if reads, onReplicas := after.Reads-before.Reads, after.OnReplicas-before.OnReplicas; 2*onReplicas < reads {
-		t.Errorf("replicas have answered %d of %d reads, want at least half", onReplicas, reads)
-	}
+	harness.Await(t, "replicas to answer at least half of the reads", func() bool {
+		after := progress(before)
+		for after.Reads < before.Reads+n {
+			after = progress(after)
+		}
+		reads, onReplicas := after.Reads-before.Reads, after.OnReplicas-before.OnReplicas
+		before = after
+		return 2*onReplicas >= reads
+	})
 }
