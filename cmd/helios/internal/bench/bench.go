@@ -73,6 +73,7 @@ the time of database/sql itself.
 			b := &bench{concurrency: []int{1, 8, 32}, subscribers: []int{20, 100}}
 			fs.BoolVar(&b.canned, "canned", false, "use a server in memory; without DSN")
 			fs.BoolVar(&b.local, "local", false, "start a cluster on this machine; without DSN")
+			fs.BoolVar(&b.oneServer, "one-server", false, "start no replica (driver --local)")
 			fs.StringVar(&b.workload, "workload", "all", "`LIST` of workloads, separated by commas")
 			fs.Var(&b.concurrency, "concurrency", "`LIST` of numbers of concurrent goroutines")
 			fs.DurationVar(&b.duration, "duration", 5*time.Second, "`DURATION` of each measurement, for all its drivers together")
@@ -97,6 +98,7 @@ the time of database/sql itself.
 type bench struct {
 	canned, local, asJSON   bool
 	short, concurrencySet   bool
+	oneServer               bool
 	workload, laps, profile string
 	concurrency             numbers
 	subscribers             numbers
@@ -193,6 +195,8 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 		return nil, refuse("--link needs --local, and must not be negative")
 	case b.lag < 0 || (b.lag > 0 && !b.local):
 		return nil, refuse("--lag needs --local, and must not be negative")
+	case b.oneServer && (!b.local || b.lag > 0):
+		return nil, refuse("--one-server needs --local, and excludes --lag")
 	case b.conns < 1 || b.conns > maxConns:
 		return nil, refuse("--conns must be from 1 to %d", maxConns)
 	case b.goroutines < 1 || b.goroutines > maxGoroutines:
@@ -205,6 +209,9 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 	}
 	if i := slices.IndexFunc(b.workloads, func(w workload) bool { return w.local }); i >= 0 && !b.local {
 		return nil, refuse("--workload %s needs --local", b.workloads[i].name)
+	}
+	if i := slices.IndexFunc(b.workloads, func(w workload) bool { return w.local }); i >= 0 && b.oneServer {
+		return nil, refuse("--workload %s needs a replica", b.workloads[i].name)
 	}
 	if want == 1 {
 		return nil, nil
@@ -270,7 +277,7 @@ func (b *bench) openTarget(ctx context.Context, s cli.Streams, cfg *helios.Confi
 	case b.canned:
 		b.target, err = memoryTarget(b.conns)
 	case b.local:
-		b.target, err = localTarget(ctx, b.conns, b.link, s.Err)
+		b.target, err = localTarget(ctx, b.conns, b.oneServer, b.link, s.Err)
 	default:
 		b.target, err = dsnTarget(ctx, cfg, b.conns, s.Err)
 	}

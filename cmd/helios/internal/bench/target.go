@@ -66,14 +66,18 @@ func memoryTarget(conns int) (*benchTarget, error) {
 	}, nil
 }
 
-// localTarget starts a primary and a replica on this machine. close stops them. Each round trip takes
-// longer by link.
-func localTarget(ctx context.Context, conns int, link time.Duration, says io.Writer) (*benchTarget, error) {
+// localTarget starts a primary on this machine, and a replica unless oneServer is true. close stops them.
+// Each round trip takes longer by link.
+func localTarget(ctx context.Context, conns int, oneServer bool, link time.Duration, says io.Writer) (*benchTarget, error) {
 	const drivers, spare = 5, 20
 	const least = 100 // a standby does not start with less than the value of initdb
-	fmt.Fprintln(says, "bench: starting a primary and a replica in a temporary directory")
+	replicas, servers := 1, "a primary and a replica"
+	if oneServer {
+		replicas, servers = 0, "a server"
+	}
+	fmt.Fprintf(says, "bench: starting %s in a temporary directory\n", servers)
 	cluster, err := pgtest.Start(ctx, pgtest.Options{
-		Replicas: 1, Proxied: link > 0, Settings: map[string]string{"max_connections": strconv.Itoa(max(drivers*conns+spare, least))},
+		Replicas: replicas, Proxied: link > 0, Settings: map[string]string{"max_connections": strconv.Itoa(max(drivers*conns+spare, least))},
 	})
 	if err != nil {
 		return nil, err
