@@ -181,7 +181,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 			Log: s.log, BeforeConnect: s.beforeConnect, AfterConnect: s.afterConnect, Hooks: s.hooks,
 			ProbeInterval: cfg.ProbeInterval, ProbeTimeout: cfg.ProbeTimeout, FailoverWait: cfg.FailoverWait,
 			MaxLag: cfg.MaxLag, Zone: cfg.Zone, Balance: cfg.Balance, ReplicasOnly: cfg.replicasOnly(), PrimaryOnly: cfg.primaryOnly(),
-			Pooler: front.Mode(cfg.Pooler), SleepAfter: cfg.SleepAfter,
+			Pooler: front.Mode(cfg.Pooler), SleepAfter: cfg.SleepAfter, NoFallback: cfg.ReplicaFallback == FallbackError,
 			Pool: pool.Config{
 				MaxConns: cfg.PoolMaxConns, MinConns: cfg.PoolMinConns, MaxDials: cfg.MaxDials,
 				MaxIdle: cfg.PoolMaxConnIdleTime, MaxLifetime: cfg.PoolMaxConnLifetime, Jitter: cfg.PoolMaxConnLifetimeJitter,
@@ -194,7 +194,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		},
 		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, GlobalCatchUp: cfg.globalCatchUp(), SessionTimeout: cfg.SessionTimeout,
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
-		Target: cfg.TargetSessionAttrs.String(), NoFallback: cfg.ReplicaFallback == FallbackError, TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
+		Target: cfg.TargetSessionAttrs.String(), TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
 		ShareReads: cfg.ShareReads == ShareOn, ConnString: cfg.connString, PingTimeout: cfg.PoolPingTimeout,
 	}

@@ -303,6 +303,6 @@ func sameNode(a, b *Node) bool {
 	sameAddress := a.Name == b.Name && a.Zone == b.Zone && a.Weight == b.Weight
 	sameServer := a.SystemID == b.SystemID && a.Version == b.Version && a.StartedAt.Equal(b.StartedAt)
 	sameRole := a.Role == b.Role && a.Timeline == b.Timeline && a.ReadOnly == b.ReadOnly
-	sameState := a.State == b.State && (a.Reason == b.Reason || a.State == StateDown)
+	sameState := a.State == b.State && a.Queued == b.Queued && (a.Reason == b.Reason || a.State == StateDown)
 	return sameAddress && sameServer && sameRole && sameState
 }

@@ -95,6 +95,10 @@ type Node struct {
 	InsertLSN  wal.LSN // primary: end of its WAL, also of the part that is not flushed; 0 if not known
 	XMin, XMax uint64  // bounds of the snapshot of the last probe; 0 if not known
 
+	// Queued is set if the node is down only because its probes wait in the queue of a pooler. That says nothing about
+	// the server. It is not set if other nodes or companions show that the server has lost its role.
+	Queued bool
+
 	heardAt    time.Time   // when the newest accepted observation arrived, failed probes included
 	doubted    time.Time   // when Doubt was last called; answers to older probes do not remove the doubt
 	replayedAt time.Time   // when the node first reported ReplayLSN
@@ -123,7 +127,9 @@ func (n *Node) OnTimeline(t wal.Timeline) bool { return t != 0 && n.Timeline == 
 type Observation struct {
 	Node string    // Node.Name
 	At   time.Time // when the answer arrived, on the observer's clock
-	Err  error     // why there was no answer; if it is set, all fields below are ignored
+	Err  error     // why there was no answer; if it is set, all fields below are ignored, except Queued
+
+	Queued bool // with Err: as in Node
 
 	Role       Role
 	SystemID   uint64

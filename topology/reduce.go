@@ -30,7 +30,7 @@ func reduce(prev *View, o *Observation) *View {
 	n.heardAt = o.At
 	switch {
 	case o.Err != nil:
-		n.State, n.Reason = StateDown, o.Err.Error()
+		n.State, n.Reason, n.Queued = StateDown, o.Err.Error(), o.Queued
 		n.stopped = errors.Is(o.Err, syscall.ECONNREFUSED) || errors.Is(o.Err, syscall.ENOENT)
 	case o.At.Add(-o.RTT).Before(n.doubted):
 		return prev // the probe was sent before the failure or the promotion that set n.doubted
@@ -45,7 +45,7 @@ func reduce(prev *View, o *Observation) *View {
 func (n *Node) update(o *Observation) {
 	n.updatePosition(o)
 	n.Role, n.State, n.Reason, n.stopped = o.Role, StateUp, "", false
-	n.ReadOnly, n.RTT, n.SeenAt = o.ReadOnly, o.RTT, o.At
+	n.ReadOnly, n.RTT, n.SeenAt, n.Queued = o.ReadOnly, o.RTT, o.At, false
 	if o.SystemID != 0 {
 		n.SystemID = o.SystemID
 	}
@@ -196,6 +196,9 @@ func nextView(prev *View, nodes []Node) *View {
 		v.refuseNode(i)
 	}
 	v.choosePrimary(prev)
+	for i := range nodes {
+		nodes[i].Queued = nodes[i].Queued && !v.superseded(i)
+	}
 	v.chooseSettings(prev)
 	return v
 }

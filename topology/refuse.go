@@ -47,6 +47,13 @@ func (v *View) refusal(i int) string {
 	}
 }
 
+// superseded reports whether node i, which does not answer, must not be used if it is still as in its last answer.
+func (v *View) superseded(i int) bool {
+	n := &v.Nodes[i]
+	replaced := n.Role == RolePrimary && v.Primary >= 0 && !n.SameServer(&v.Nodes[v.Primary])
+	return replaced || v.refusal(i) != ""
+}
+
 // otherBranch returns why n must be refused if its timeline has the same number as one of the
 // cluster's timelines, but began at another position. It returns "" if the positions are equal or
 // not known.

@@ -1,10 +1,8 @@
 package watch
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -13,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -57,6 +54,11 @@ type Prober struct {
 	// Answered, if not nil, is called with each answer before it is added to the board. An error makes the
 	// probe fail, and closes its connection.
 	Answered func(conn *pgconn.PgConn, o *topology.Observation) error
+
+	// Queues, if not nil, is called when a probe takes long. It reports whether the probe may wait in the queue of a
+	// pooler, see [topology.Node.Queued]. Unless the probe has just used or completed a login, it must find out before ctx ends
+	// whether the pooler is alive.
+	Queues func(ctx context.Context, node string, loggedIn bool) bool
 
 	// Heard, if not nil, is called with the result of every probe, after it was added to the
 	// board. There is no call if the node accepts no further connection. Calls for different
@@ -168,9 +170,14 @@ type watcher struct {
 	asker  *asker    // nil while there is no connection
 	failed bool      // the last probe failed
 	crisis time.Time // start of the time without a primary; zero while there is one
+
+	place     place
+	questions sync.WaitGroup
 }
 
 func (w *watcher) run(ctx context.Context) {
+	defer w.questions.Wait()
+	defer w.leave()
 	defer w.hangUp()
 	for ctx.Err() == nil {
 		begun := time.Now()
@@ -225,9 +232,26 @@ func orDefault(d, otherwise time.Duration) time.Duration {
 	return d
 }
 
-// probe sends one probe, and adds the result to the board. If the probe fails on the open connection, it
-// tries a new one: the old session may have been terminated although the node is well.
+// probe sends one probe, and adds the result to the board.
 func (w *watcher) probe(ctx context.Context) {
+	o, err := topology.Observation{}, errAskAgain
+	if w.place.question != nil {
+		o, err = w.keepPlace(ctx)
+	}
+	if errors.Is(err, errAskAgain) {
+		o, err = w.askTwice(ctx)
+	}
+	if !isQueued(err) {
+		w.leave()
+	}
+	if ctx.Err() == nil { // otherwise the prober was stopped, which says nothing about the node
+		w.report(ctx, o, err)
+	}
+}
+
+// askTwice sends a probe. If it fails on the open connection, askTwice tries a new one: the old session may have been
+// terminated although the node is well.
+func (w *watcher) askTwice(ctx context.Context) (topology.Observation, error) {
 	var o topology.Observation
 	var err error
 	left := w.timeout()
@@ -242,9 +266,7 @@ func (w *watcher) probe(ctx context.Context) {
 			o, err = w.ask(ctx, left, connect)
 		}
 	}
-	if ctx.Err() == nil { // otherwise the prober was stopped, which says nothing about the node
-		w.report(ctx, o, err)
-	}
+	return o, err
 }
 
 func (p *Prober) timeout() time.Duration { return orDefault(p.Timeout, DefaultTimeout) }
@@ -264,49 +286,16 @@ func (w *watcher) prepare(ctx context.Context) (connectFunc, error) {
 	return connect, nil
 }
 
-// ask sends a probe within limit, after a call of connect unless that is nil. After an error there is no connection.
-func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectFunc) (topology.Observation, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("no answer within %v", w.timeout()))
-	defer cancel()
-	if connect != nil {
-		conn, err := connect(ctx)
-		if err != nil {
-			return topology.Observation{}, cmp.Or(context.Cause(ctx), err)
-		}
-		w.asker = &asker{conn: conn}
-	}
-	w.asker.proof = front.Proof(w.proof.Load())
-	o, err := w.asker.ask(ctx)
-	if err != nil {
-		w.hangUp()
-		if ctx.Err() != nil {
-			err = front.Unanswered{Cause: context.Cause(ctx)}
-		}
-		return o, err
-	}
-	if worse := uint32(w.asker.proof); worse > w.proof.Load() {
-		w.proof.Store(worse)
-		w.Kick("")
-	}
-	w.asker.applyBeacon(&o)
-	closed := ctx.Err() != nil // the end of the context has closed the socket
-	o.Node = w.node
-	if w.Answered != nil {
-		begun := time.Now()
-		err = w.Answered(w.asker.conn, &o)
-		o.RTT += time.Since(begun) // the board computes from it when the probe was sent
-	}
-	if closed || err != nil {
-		w.hangUp()
-	}
-	return o, err
+func (w *watcher) hangUp() {
+	w.close(w.asker)
+	w.asker = nil
 }
 
-func (w *watcher) hangUp() {
-	if w.asker != nil {
-		w.beacons.withdraw(w.asker.made)
-		w.asker.close()
-		w.asker = nil
+// close closes the connection of a, which may be nil.
+func (w *watcher) close(a *asker) {
+	if a != nil {
+		w.beacons.withdraw(a.made)
+		a.close()
 	}
 }
 
@@ -323,7 +312,7 @@ func (w *watcher) report(ctx context.Context, o topology.Observation, err error)
 		w.log().DebugContext(ctx, "no connection left for the probe", "node", w.node, "error", err)
 		return
 	default:
-		o.Err = brief(err)
+		o.Err, o.Queued = brief(err), isQueued(err)
 		if !w.failed {
 			w.log().WarnContext(ctx, "node does not answer", "node", w.node, "error", o.Err)
 		}

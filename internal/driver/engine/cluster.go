@@ -35,7 +35,6 @@ type Config struct {
 	ReadFunctions, WriteFunctions []string
 
 	Target                 string // the value of target_session_attrs
-	NoFallback             bool   // replica_fallback=error
 	TrackAll               bool
 	RetryOff               bool
 	ShareReads             bool

@@ -28,6 +28,7 @@ type frame struct {
 	identify     bool        // after: ask for the transaction ID
 	durability   bool        // after: ask whether the COMMIT will wait for its flush
 	end          pool.Helper // after: the COMMIT; HelperNone for none
+	endApart     bool        // the COMMIT is sent when the statement was answered
 	commitLSN    bool        // after: ask for the position of the commit
 	separateSync bool        // the statement has its own Sync, which commits it
 }
@@ -42,6 +43,9 @@ type frame struct {
 //
 // A statement that cannot run in a block has its own Sync. Most writes without a session ask for no
 // position, see package ledger.
+//
+// A write that joins the queue of a pooler is sent as with resolve=all. If the server has failed behind
+// the pooler, the write can then run on the next primary.
 func (r *run) autocommit() frame {
 	q := &r.q
 	r.deferredOn = 0
@@ -52,16 +56,16 @@ func (r *run) autocommit() frame {
 		return frame{primaryLSN: r.place.unlocated != 0 || r.place.checkVisible, snapshotLSN: q.tracked}
 	}
 	config := r.dc.cluster.config
-	eager, all := config.LSN == ledger.Eager, config.ResolveAll
+	eager, all := config.LSN == ledger.Eager, config.ResolveAll || r.place.node.Queued()
 	routes := r.dc.cluster.nodes.Routes()
 	switch {
 	case r.place.node != routes.Primary:
 		return frame{}
 	case q.stmt.ByCatalog && q.atomic() && config.LSN != ledger.Off:
-		return frame{begin: "BEGIN", identify: true, durability: true, end: pool.HelperCommit, commitLSN: true}
+		return frame{begin: "BEGIN", identify: true, durability: true, end: pool.HelperCommit, endApart: all, commitLSN: true}
 	case q.batch != nil && q.mode == pgx.QueryExecModeSimpleProtocol && q.stmt.Count > 1 && !q.stmt.TxControl:
 		// pgx sends one text, which is a transaction block (exec_simple_query in postgres.c).
-		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
+		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, endApart: all, commitLSN: eager}
 	case !eager && !all:
 		return frame{}
 	}
@@ -75,7 +79,7 @@ func (r *run) autocommit() frame {
 	case (q.atomic() || (all && r.fitsBlock())) && q.stmt.Verb != "LOCK":
 		// LOCK gets no BEGIN, because it must fail outside a transaction block of the application. In a
 		// block of the driver it would succeed and lock nothing.
-		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, commitLSN: eager}
+		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, endApart: all, commitLSN: eager}
 	case !eager, q.stmt.Is(router.CopiesWithClient), q.stmt.Is(router.EndsWithSession):
 		return frame{}
 	case q.stmt.TxControl:
@@ -174,7 +178,7 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	call.Check, call.CheckApart = f.check, f.checkApart
 	call.ReadLSN, call.Begin = f.primaryLSN, f.begin
 	call.Look, call.Identify = f.snapshotLSN, f.identify
-	call.CommitApart = f.end != pool.HelperNone && r.dc.cluster.config.ResolveAll
+	call.CommitApart = f.endApart
 	call.Assign = call.CommitApart && q.stmt.Is(router.MayNotify)
 	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
 	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.

@@ -41,7 +41,7 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 				continue // the read can use a replica
 			}
 		}
-		if !c.worthWaiting(q, err) {
+		if !c.worthWaiting(r, q, err) {
 			return withNodes(err, r)
 		}
 		if errors.Is(err, errStillBehind) && q.level.Kind != LevelBounded {
@@ -67,13 +67,16 @@ func withNodes(err error, r *nodes.Routes) error {
 }
 
 // worthWaiting reports whether q should wait after the error err, because a node may become
-// suitable within failover_wait. With replica_fallback=error, a read waits in two cases: until a
-// replica has caught up, or until a primary has returned the position of earlier writes. The read
-// does not wait if there is no replica, or if the application must first close the results
-// of a write.
-func (c *chooser) worthWaiting(q *query, err error) bool {
+// suitable within failover_wait. With replica_fallback=error, a read waits in three cases: until a
+// replica has caught up, until a primary has returned the position of earlier writes, or for the queue
+// of a pooler. The read does not wait if there is no replica, or if the application must first close
+// the results of a write.
+func (c *chooser) worthWaiting(r *nodes.Routes, q *query, err error) bool {
 	if errors.Is(err, fault.ErrNoReplica) && c.config.NoFallback {
-		return errors.Is(err, errStillBehind) || (errors.Is(err, ledger.ErrUnknownPosition) && !q.session.HasOpenWrite())
+		if errors.Is(err, ledger.ErrUnknownPosition) {
+			return !q.session.HasOpenWrite()
+		}
+		return errors.Is(err, errStillBehind) || r.AwaitsQueue(err)
 	}
 	return errors.Is(err, fault.ErrNoPrimary) || errors.Is(err, fault.ErrNoReplica) || errors.Is(err, fault.ErrSplitBrain)
 }

@@ -5,13 +5,16 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 )
 
 // A Path says how connections reach a server. It is immutable.
@@ -36,16 +39,17 @@ type Answer struct {
 
 // A Trail records how one connection is made.
 type Trail struct {
+	dial    pgconn.DialFunc
 	dialled atomic.Pointer[string]
 	records atomic.Int32
 }
 
 // Follow changes config, so that the result records its connection.
 func Follow(config *pgconn.Config) *Trail {
-	t, dial, lookup := new(Trail), config.DialFunc, config.LookupFunc
+	t, lookup := &Trail{dial: config.DialFunc}, config.LookupFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		t.dialled.Store(&addr)
-		return dial(ctx, network, addr)
+		return t.dial(ctx, network, addr)
 	}
 	config.LookupFunc = func(ctx context.Context, host string) ([]string, error) {
 		ips, err := lookup(ctx, host)
@@ -57,6 +61,33 @@ func Follow(config *pgconn.Config) *Trail {
 
 // Records returns the number of addresses that the name of the host had.
 func (t *Trail) Records() int { return int(t.records.Load()) }
+
+// Knock reports whether the program at the dialled address answers an SSLRequest before ctx ends. A pooler needs no
+// server for that. A login may need one: for auth_query, and for the parameters that the first client of a pool gets
+// (finish_client_login in PgBouncer's objects.c).
+func (t *Trail) Knock(ctx context.Context) bool {
+	addr, network := t.dialled.Load(), "tcp"
+	if addr == nil {
+		return false
+	}
+	if strings.HasPrefix(*addr, "/") {
+		network = "unix"
+	}
+	socket, err := t.dial(ctx, network, *addr)
+	if err != nil {
+		return false
+	}
+	defer socket.Close()                                      //nolint:errcheck // it was only asked
+	defer context.AfterFunc(ctx, func() { socket.Close() })() //nolint:errcheck // it is closed to end the read
+	request, err := new(pgproto3.SSLRequest).Encode(nil)
+	if err == nil {
+		_, err = socket.Write(request)
+	}
+	if err == nil {
+		_, err = io.ReadFull(socket, request[:1])
+	}
+	return err == nil
+}
 
 // Path returns the path of conn, which has got the answer a. stated is the mode of poolers that the DSN names.
 func (t *Trail) Path(conn *pgconn.PgConn, a Answer, stated Mode) Path {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -153,9 +154,11 @@ func TookTooLong(err error) bool {
 	return ok && answer.Code == OwnCode && answer.Message == "query timeout"
 }
 
-// Unanswered is the error of a probe that was logged in, and got no answer in time. Behind a pooler that says
-// nothing about the server: the probe may have waited for a free session (query_wait_timeout in doc/config.md).
-type Unanswered struct{ Cause error }
-
-func (u Unanswered) Error() string { return u.Cause.Error() }
-func (u Unanswered) Unwrap() error { return u.Cause }
+// IsBusy is like IsTemporary, but only for the refusals that say nothing about the server, and leave other
+// connections to the pooler working.
+func IsBusy(err error) bool {
+	answer, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && IsTemporary(err) && slices.ContainsFunc(
+		[]string{"no more connections", "client connections exceeded", "query_wait_timeout", "query_timeout", "pooler is shutting down", `database "`},
+		func(start string) bool { return strings.HasPrefix(answer.Message, start) })
+}

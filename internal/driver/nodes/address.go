@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,6 +30,8 @@ type address struct {
 	needed  atomic.Bool                    // whether a statement waits for a node; the prober then does not pause
 	refusal atomic.Pointer[pgconn.PgError] // the server's error for the prober's last attempt to connect; nil if there was none
 	warned  atomic.Int64                   // Unix time in ns of the last warning that the node accepts no further connection
+
+	loginEnds sync.Mutex // held while login and refusal are replaced
 }
 
 // dialTimeout is the time limit for one connection attempt, including authentication, if the DSN
@@ -48,7 +51,7 @@ func (n *Node) openAddress(a Address, ordinal int) {
 		return pgconn.ConnectConfig(ctx, &config.Config)
 	}}
 	cfg := n.set.cfg.Pool
-	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dial, n.dialLimit()
+	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dialInTime, cmp.Or(max(n.config.ConnectTimeout, 0), queueLimit)
 	cfg.Clean = func(ctx context.Context, conn *pool.Conn) error { return n.restore(ctx, conn, n.dialLimit()) }
 	n.pool = pool.New(cfg)
 }
@@ -76,6 +79,17 @@ func (n *Node) baseConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 		}
 	}
 	return config, nil
+}
+
+// dialInTime is dial with its time limit.
+func (n *Node) dialInTime(ctx context.Context) (*pool.Conn, error) {
+	limited, cancel := n.limitDial(ctx)
+	defer cancel()
+	conn, err := n.dial(limited)
+	if cause := context.Cause(limited); err != nil && cause != nil && ctx.Err() == nil && !errors.Is(err, cause) {
+		err = fmt.Errorf("%w: %w", cause, err)
+	}
+	return conn, err
 }
 
 // dial makes one connection for the pool. It records a failure in the node's fitness.

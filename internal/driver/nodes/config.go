@@ -33,6 +33,7 @@ type Config struct {
 	Zone                                              string
 	Balance                                           router.Balance
 	ReplicasOnly                                      bool // whether target_session_attrs excludes the primary
+	NoFallback                                        bool // replica_fallback=error
 	PrimaryOnly                                       bool // whether target_session_attrs excludes replicas
 
 	Pooler     front.Mode

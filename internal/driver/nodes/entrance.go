@@ -225,9 +225,9 @@ func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 	for _, n := range all {
 		p, started := n.path.Load(), n.started.Load()
 		switch {
-		case n.isDown() && silent[n] < silentSearches:
+		case n.isSilent() && silent[n] < silentSearches:
 			e.silent[n] = silent[n] + 1
-		case n.isDown():
+		case n.isSilent():
 			gone[n] = errors.New("it does not answer")
 		case p == nil:
 		case e.absent[p.Addr] > 1 && !e.rotating:

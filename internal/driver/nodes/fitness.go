@@ -199,7 +199,9 @@ func (f *fitness) connectedSince(t time.Time) bool {
 // probed weighs the result of a probe. v is the node in the newest view, and r has the
 // current routes.
 func (f *fitness) probed(o *topology.Observation, v *topology.Node, r *Routes) {
-	f.breaker.Probe(o.Err)
+	if !o.Queued {
+		f.breaker.Probe(o.Err)
+	}
 	f.awaitTrial()
 	f.setLag(v.Lag)
 	if o.Err != nil || !o.Replayed || f.pooled.Load() {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
-	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -19,8 +18,6 @@ func (s *Set) heard(o *topology.Observation) {
 		return
 	}
 	n.fitness.probed(o, v, r)
-	_, unanswered := errors.AsType[front.Unanswered](o.Err)
-	n.probeQueued.Store(unanswered)
 	if o.Err == nil {
 		n.cancels.Needed.Store(o.Synchronous)
 	}
@@ -69,8 +66,16 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 	if old != nil {
 		was = old.State
 	}
+	n.queued.Store(now.Queued)
 	n.down.Store(now.State == topology.StateDown)
 	n.fitness.viewed(old, now, time.Now())
+	if silentIn(now) && !silentIn(old) {
+		pause := s.cfg.ProbeTimeout
+		if was == topology.StateDown {
+			pause *= 2 // the next probe may find it queued again, and takes its whole time for that
+		}
+		s.running.Go(func() { s.fenceIfStillDown(n, pause) })
+	}
 	if was == now.State {
 		return
 	}
@@ -84,18 +89,15 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 			return
 		}
 		n.abortAll(fault.Unsent(n.name, errors.New(now.Reason)))
-	case topology.StateDown:
-		s.running.Go(func() { s.fenceIfStillDown(n) })
-	case topology.StateUnknown:
+	case topology.StateDown, topology.StateUnknown:
 	}
 }
 
-// fenceIfStillDown waits for the time of one more probe. If the node is still down,
+// fenceIfStillDown waits for pause, the time of one more probe. If the node is still down, and not queued,
 // fenceIfStillDown closes the connections to it. Otherwise their statements would wait until TCP
-// gives up. If the node has accepted a connection in the meantime, or may only be busy,
-// fenceIfStillDown waits once more.
-func (s *Set) fenceIfStillDown(n *Node) {
-	timer := time.NewTimer(s.cfg.ProbeTimeout)
+// gives up. If the node has accepted a connection in the meantime, fenceIfStillDown waits once more.
+func (s *Set) fenceIfStillDown(n *Node, pause time.Duration) {
+	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	for {
 		since := time.Now()
@@ -105,10 +107,10 @@ func (s *Set) fenceIfStillDown(n *Node) {
 			return
 		}
 		v := In(s.board.Peek(), n.name)
-		if v == nil || v.State != topology.StateDown {
+		if !silentIn(v) {
 			return
 		}
-		if !n.fitness.connectedSince(since) && !n.mayBeBusy() {
+		if !n.fitness.connectedSince(since) {
 			n.abortAll(fault.Unsent(n.name, fmt.Errorf("node is down: %s", v.Reason)))
 			return
 		}
@@ -119,7 +121,8 @@ func (s *Set) fenceIfStillDown(n *Node) {
 // followPrimaryLocked acts on a change of the primary.
 func (s *Set) followPrimaryLocked(before, after *Routes) {
 	view, held := after.View, before.View.Told.Hold && before.ReadablePrimary == after.Primary
-	if after.Primary == nil || before.Primary == after.Primary || held || s.resumesLocked(after.Primary) {
+	same := before.Primary == after.Primary && (!before.Guess || s.lastPrimary == after.Primary)
+	if after.Primary == nil || after.Guess || same || held || s.resumesLocked(after.Primary) {
 		return
 	}
 	s.fenceFormerPrimaryLocked(after)
@@ -127,7 +130,7 @@ func (s *Set) followPrimaryLocked(before, after *Routes) {
 	s.primaryChanges.Add(1)
 	for i := range view.Nodes { // statements on nodes that are down cannot succeed any more
 		v := &view.Nodes[i]
-		if v.State == topology.StateDown && s.nodes[v.Name] != nil {
+		if silentIn(v) && s.nodes[v.Name] != nil {
 			s.nodes[v.Name].abortAll(fault.Unsent(v.Name, fmt.Errorf("node is down and %s took over", after.Primary.name)))
 		}
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
-	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/topology/watch"
 )
 
@@ -49,6 +48,7 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 		n.entrance.start()
 	}
 	trail := front.Follow(&config.Config)
+	n.trail.Store(trail)
 	return func(ctx context.Context) (*pgconn.PgConn, error) {
 		conn, err := n.connectOwn(ctx, config, map[string]string{"statement_timeout": "0", "default_transaction_deferrable": "off"})
 		if n.astray.Store(false); err == nil {
@@ -92,9 +92,14 @@ var LoginPauses = wait.Backoff{First: 100 * time.Millisecond, Longest: 10 * time
 
 // loginEnded stores the result of an attempt of the prober to connect to n.
 func (s *Set) loginEnded(n *Node, begun time.Time, err error) {
+	n.loginEnds.Lock()
+	defer n.loginEnds.Unlock()
+	last := n.login.Load()
+	if err != nil && begun.Before(last.begun) { // it has waited in the queue of a pooler
+		return
+	}
 	refusal, _ := errors.AsType[*pgconn.PgError](err)
 	n.refusal.Store(refusal)
-	last := n.login.Load()
 	d := &login{begun: begun, ended: time.Now(), err: err, accepted: last.accepted || err == nil, next: make(chan struct{})}
 	switch {
 	case fault.Permanent(err) != nil:
@@ -172,7 +177,7 @@ func (s *Set) TurnedAway(r *Routes, t *Patience) (news <-chan struct{}, why erro
 	var causes []error
 	for i := range r.View.Nodes {
 		n := r.byName[r.View.Nodes[i].Name]
-		if n == nil || r.View.Nodes[i].State != topology.StateDown {
+		if n == nil || !silentIn(&r.View.Nodes[i]) {
 			return r.Replaced, nil
 		}
 		last := n.login.Load()

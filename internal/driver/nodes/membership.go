@@ -121,7 +121,7 @@ func (s *Set) takeOut(n *Node) error {
 	delete(s.nodes, n.name)
 	s.rebuildLocked(s.View())
 	s.mu.Unlock()
-	if n.down.Load() {
+	if n.isSilent() {
 		n.abortAll(fault.Unsent(n.name, errors.New("node is down and was removed from the cluster")))
 	}
 	return nil

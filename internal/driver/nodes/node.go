@@ -32,6 +32,7 @@ type server struct {
 	load    *router.Backend
 	fitness *fitness    // decides which reads avoid the node
 	down    atomic.Bool // true while the node does not answer probes
+	queued  atomic.Bool // see Queued
 }
 
 // newNode returns a node without connections. ordinal is the number of nodes that s had before.

@@ -30,7 +30,7 @@ type way struct {
 	askedAt  atomic.Int64               // when Vouches has last started a probe, as Set.Elapsed
 	plain    atomic.Bool                // whether a pooler has refused the driver's own startup parameters
 
-	probeQueued atomic.Bool // whether the last probe was logged in, and got no answer
+	trail atomic.Pointer[front.Trail] // of the prober's last attempt to connect
 
 	mu        sync.Mutex
 	timelines map[int64]wal.Timeline // guarded by mu; behind a pooler: of each replica that probes have reached, by start time
@@ -45,17 +45,6 @@ func (n *Node) Address() (entrance, server string) {
 }
 
 func (n *Node) isDown() bool { return n.down.Load() }
-
-// mayBeBusy reports whether n is the last primary, and seems to be down only because its probes wait in the queue of a
-// pooler. Its writes may still commit, so their connections stay open until another node takes over. A read on a replica
-// can run elsewhere instead.
-func (n *Node) mayBeBusy() bool {
-	p, view := n.path.Load(), n.set.View()
-	if p == nil || !p.Pooler.Found || !n.probeQueued.Load() {
-		return false
-	}
-	return view.LastPrimary >= 0 && view.Nodes[view.LastPrimary].Name == n.name
-}
 
 // leadsTo reports whether n stands for the server that a search has found.
 func (n *Node) leadsTo(f *find) bool {

@@ -14,7 +14,7 @@ type Routes struct {
 	View            *topology.View
 	Primary         *Node         // nil if no node accepts writes
 	Replaced        chan struct{} // closed when there are newer routes
-	Guess           bool          // true if no node answers probes; Primary is then the last known primary
+	Guess           bool          // true if Primary is only the last known primary: it is queued, or no node answers probes
 	ReadablePrimary *Node         // set instead of Primary while the primary may answer only reads, for example during a hold
 	Replicas        []*Node       // replicas for reads
 	Current         []*Node       // replicas that are known to be on the cluster's timeline
@@ -69,6 +69,7 @@ func (s *Set) rebuildLocked(view *topology.View) {
 			r.addReplica(n, v)
 		}
 	}
+	s.queueLocked(r)
 	if view.Settled && r.Primary == nil && !view.Split && !view.Told.Hold && allDown(view) {
 		s.guessLocked(r)
 	}
@@ -78,10 +79,10 @@ func (s *Set) rebuildLocked(view *topology.View) {
 	}
 }
 
-// allDown reports whether no node answers.
+// allDown reports whether no node answers, not even its pooler.
 func allDown(view *topology.View) bool {
 	for i := range view.Nodes {
-		if view.Nodes[i].State != topology.StateDown {
+		if !silentIn(&view.Nodes[i]) {
 			return false
 		}
 	}
@@ -123,7 +124,7 @@ func (r *Routes) addReplica(n *Node, v *topology.Node) {
 // there is a max_lag, known to lag by no more than that.
 func (r *Routes) Healthy(maxLag time.Duration) int {
 	switch {
-	case r.Guess: // no node answers probes
+	case r.Guess && allDown(r.View):
 		return 0
 	case maxLag == 0:
 		return len(r.Replicas)

@@ -66,7 +66,7 @@ func New(cfg Config) *Set {
 	s.board = topology.NewBoard(declared...)
 	s.prober = &watch.Prober{
 		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Prepare: s.prepareProbe, Answered: s.answered, Heard: s.heard, Log: cfg.Log,
-		Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
+		Queues: s.queues, Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
 	}
 	if cfg.ReplicasOnly {
 		s.prober.Crisis = cfg.ProbeInterval // the DSN may name only replicas, so a missing primary is no reason to probe faster

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,8 @@ type Patience struct {
 	Stalls   int       // number of failures on other nodes than replicas; the pauses grow with it
 	Last     error     // error of the last attempt; nil if there was none
 
-	since time.Time // when the statement first found no node; zero if it has always found one
+	since    time.Time // when the statement first found no node; zero if it has always found one
+	queuedAt time.Time // when it first waited for the queue of a pooler; zero if it never has
 }
 
 // retryPauses are the pauses before the next attempt. Polling is needed because some changes cause no
@@ -24,7 +26,7 @@ type Patience struct {
 var retryPauses = wait.Backoff{First: 5 * time.Millisecond, Longest: 160 * time.Millisecond}
 
 // Wait pauses before the next attempt, at most until changed is closed. When failover_wait has passed,
-// it returns the error in the parameter why.
+// it returns the error in the parameter why. That time begins anew while the statement waits for the queue of a pooler.
 func (s *Set) Wait(ctx context.Context, t *Patience, changed <-chan struct{}, why error) error {
 	now := time.Now()
 	s.Routes().need()
@@ -33,6 +35,13 @@ func (s *Set) Wait(ctx context.Context, t *Patience, changed <-chan struct{}, wh
 		t.Deadline = now.Add(s.cfg.FailoverWait)
 		s.waits.Add(1)
 		s.ProbeAll() // a probe may find a suitable node now
+	}
+	if s.Routes().AwaitsQueue(why) {
+		t.queuedAt = cmp.Or(t.queuedAt, now)
+		if now.Sub(t.queuedAt) < queueLimit {
+			t.Deadline = now.Add(retryPauses.Longest + s.cfg.FailoverWait)
+			return s.Pause(ctx, retryPauses.Longest, changed, why)
+		}
 	}
 	if !now.Before(t.Deadline) {
 		if t.Last != nil && !errors.Is(why, t.Last) {

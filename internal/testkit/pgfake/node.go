@@ -38,6 +38,9 @@ type Node struct {
 	counters   Counters
 	sessions   map[*session]bool
 	heldResets []*Conn // connections that were reset while the node was dark
+
+	queue        time.Duration // see Queue
+	queuesLogins bool
 }
 
 // Counters count events on a node since its creation or ResetLog.

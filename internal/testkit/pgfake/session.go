@@ -27,6 +27,7 @@ type session struct {
 
 	prepared map[string]*prepared
 	portals  map[string]*portal
+	served   bool // the transaction has had its turn, see Node.Queue
 	skipping bool // messages are ignored after an error, until the next Sync
 	counted  int  // the client's calls of Write that are already counted as round trips
 	mute     bool // the client receives nothing any more
@@ -76,7 +77,7 @@ func (s *session) serve() {
 	}
 	for {
 		msg, err := s.backend.Receive()
-		if err != nil || s.awake() != nil {
+		if err != nil || s.awaitTurn(false) != nil || s.awake() != nil {
 			s.sendTermination()
 			return
 		}
@@ -156,6 +157,9 @@ func (s *session) startup() error {
 		}
 		switch msg := msg.(type) {
 		case *pgproto3.StartupMessage:
+			if err := s.awaitTurn(true); err != nil {
+				return err
+			}
 			return s.acceptClient(msg.Parameters)
 		case *pgproto3.CancelRequest:
 			s.node.cancelRequest(int(msg.ProcessID), msg.SecretKey)
@@ -255,6 +259,7 @@ func (s *session) report() {
 func (s *session) ready() error {
 	if s.tx.status == 'I' {
 		clear(s.settings.local)
+		s.served = false
 	}
 	s.report()
 	s.backend.Send(&pgproto3.ReadyForQuery{TxStatus: s.tx.status})

@@ -22,6 +22,9 @@ const Insert = "INSERT INTO t VALUES (1)"
 // Returning is a write that returns rows.
 const Returning = "INSERT INTO t VALUES (1) RETURNING id"
 
+// onlyOnPrimary precedes statements for the primary behind a pooler.
+const onlyOnPrimary = "SELECT 1 OPERATOR(pg_catalog./) (NOT pg_catalog.pg_is_in_recovery())::pg_catalog.int4"
+
 // AnswerReads registers the answers to the queries [Visible] and [Where]. It also answers
 // the query that a reset sends after a function of unknown effect. The database has no dblink, and
 // the user must not set up a replication origin.
@@ -33,6 +36,11 @@ func (s *Stage) AnswerReads() {
 			return pgfake.Row(int64(n.Position().LSN)), true
 		case Where:
 			return pgfake.Row(n.Name), true
+		case onlyOnPrimary:
+			if n.IsPrimary() {
+				return pgfake.Row(1), true
+			}
+			return pgfake.Reply{Fault: pgfake.Fail("22012", "division by zero")}, true
 		default:
 			return pgfake.Reply{}, false
 		}
