@@ -148,8 +148,10 @@ func (b *Backend) suits(need *Need) bool {
 	if need.MaxLag <= 0 {
 		return true
 	}
-	lag, known := b.Lag()
-	return !known || lag <= need.MaxLag
+	if lag, known := b.Lag(); known {
+		return lag <= need.MaxLag
+	}
+	return !need.KnownLag
 }
 
 // rampScale stands for a chance of 100 %.

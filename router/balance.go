@@ -110,6 +110,7 @@ func (s *Set) nth(n int) int {
 type Need struct {
 	Replayed wal.LSN       // WAL position that the node must have replayed; 0 for any
 	MaxLag   time.Duration // maximum lag, if the lag is known; 0 for any
+	KnownLag bool          // with MaxLag: an unknown lag counts as too high
 	Zone     string        // preferred zone; "" for none
 	Now      int64         // Unix time in ns for slow start and HoldOff; 0 to ignore both
 	Tried    Set           // indexes of backends that must not be chosen

@@ -56,8 +56,8 @@ const (
 	// MayNotify means that the text may send a notification. A transaction that does nothing else gets its
 	// ID only during its commit (PreCommit_Notify in async.c).
 	MayNotify
-	// NeedsSession means that the text leaves or uses state of the server session that outlasts its transaction.
-	// What functions of the application do is not known.
+	// NeedsSession means that the text may leave or use state of the server session that outlasts its transaction,
+	// see [Statement.NeedsSessionWith]. What functions of the application do is not known.
 	NeedsSession
 	// ChangesRows means that the first statement is INSERT, UPDATE, DELETE or MERGE.
 	ChangesRows
@@ -99,13 +99,14 @@ func (s *Statement) findTraits() uint32 {
 	set(OnlyLocks, locks)
 	set(MayLeaveNoLock, locks && single && s.hasName(lockFunctions[2:]...))
 	set(Opaque, s.isOpaque())
-	set(OutlastsDiscard, s.UsesState && (s.Verb == "LOAD" || (s.Count > 1 && s.mentions("load")) || s.mentions(lasting...)))
+	loads := s.Verb == "LOAD" || (s.Count > 1 && s.mentions("load"))
+	set(OutlastsDiscard, (s.UsesState && (loads || s.mentions(lasting...))) || (all&Opaque != 0 && s.hasBlockInOtherLanguage()))
 	leavesState := s.Count <= 1 && (s.UsesState || s.TxControl)
 	selectsState := leavesState && s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary "))
 	set(NeedsLaterStatements, selectsState || (leavesState && s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET")))
 	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || (s.SetsLocal && s.setsBuiltInParameter()))
 	set(MayNotify, all&Opaque != 0 || (s.Class >= Write && s.hasName("notify", "pg_notify")))
-	set(NeedsSession, s.needsSession())
+	set(NeedsSession, s.NeedsSessionWith(nil, false))
 	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
 	set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
 	set(ReadsLastValue, s.UsesState && s.hasName("lastval", "currval"))
@@ -147,50 +148,6 @@ func (s *Statement) mayCommitEarly() bool {
 	default:
 		return true
 	}
-}
-
-func (s *Statement) needsSession() bool {
-	switch {
-	case !s.UsesState || s.EndsWithTx:
-		return false
-	case s.Count > 1:
-		return s.anyPart((*Statement).needsSession)
-	case s.hasVerb("UNLISTEN", "RESET"): // they leave nothing
-		return false
-	case s.Verb == "SET":
-		return !s.hasWords("set", "transaction") && !s.hasWords("set", "constraints")
-	case s.Verb == "CREATE" && s.hasWords("on", "commit", "drop"):
-		return false
-	default:
-		return !s.hasName("pg_backend_pid") || s.without("pg_backend_pid").needsSession()
-	}
-}
-
-// anyPart reports whether f returns true for one of the statements of the text, or if they cannot be told apart.
-func (s *Statement) anyPart(f func(*Statement) bool) bool {
-	var start int32
-	for t := range s.tokens() {
-		if t.kind == semicolon {
-			if f(Classify(s.SQL[start:t.start])) {
-				return true
-			}
-			start = t.end
-		}
-	}
-	return start == 0 || f(Classify(s.SQL[start:]))
-}
-
-// hasWords reports whether the keywords occur in this order, without others between them.
-func (s *Statement) hasWords(words ...string) bool {
-	matched := 0
-	for t := range s.tokens() {
-		if !s.isOneOf(t, words[matched]) {
-			matched = 0
-		} else if matched++; matched == len(words) {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *Statement) isOpaque() bool {

@@ -57,10 +57,12 @@ func TestTraitsIgnoreCommentsAndStrings(t *testing.T) {
 		{"SELECT pg_advisory_lock(1)", OnlyLocks | NeedsLaterStatements, MayLeaveNoLock},
 		{`SELECT pg_catalog."pg_advisory_unlock"(1)`, OnlyLocks | MayLeaveNoLock, 0},
 		{"SELECT pg_try_advisory_lock(1), set_config('a.b', '', false)", TouchesState, OnlyLocks | MayLeaveNoLock},
+		{"DO $$ $_SHARED{a} = 1 $$ LANGUAGE plperl", OutlastsDiscard, 0},
+		{"DO LANGUAGE 'plpgsql' $$BEGIN END$$; CREATE FUNCTION f() RETURNS int LANGUAGE plperl AS ''", 0, OutlastsDiscard},
 		{"SELECT setseed(0)", OutlastsDiscard, 0},
 	} {
 		s := Classify(tt.sql)
-		for trait := EndsWithSession; trait <= NeedsLaterStatements; trait <<= 1 {
+		for trait := EndsWithSession; trait <= ReadsLastValue; trait <<= 1 {
 			if got := s.Is(trait); (got && tt.lacks&trait != 0) || (!got && tt.has&trait != 0) {
 				t.Errorf("Classify(%q).Is(%#x) = %t, want %t", tt.sql, trait, got, !got)
 			}
