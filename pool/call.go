@@ -24,6 +24,7 @@ type Call struct {
 	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, in its own transaction
 	Begin       string    // the BEGIN of a transaction; "" for none
 	LimitLocks  bool      // with Batch: the server ends the transaction if it waits 20 ms for a lock
+	NoLastValue bool      // with Main: send DISCARD SEQUENCES first, in its transaction
 	Main        *Prepared // the application's statement, for which Bind was called; nil if there is none
 	Batch       []*Bound  // instead of Main: several statements, executed in one transaction; not read after Send
 	Text        string    // instead of Main: a text with several statements, for the simple protocol
@@ -41,6 +42,10 @@ type Call struct {
 	OfOthers     bool // for Committed, instead of Shown: set Relaxed if other sessions may have another synchronous_commit by default
 	ApartFromEnd bool // Main has its own Sync, which commits Main; the later helpers are executed even if Main fails
 	Whole        bool // Next returns the results only after the end of the call
+
+	// MaySilence and RunsCode mean that the text, or code that it calls, may switch warnings off until the end of its
+	// transaction. The Confirm of that transaction, which may be in a later call, takes this into account.
+	MaySilence, RunsCode bool
 
 	// EarlyAnswer has no effect.
 	//
@@ -60,8 +65,9 @@ type Call struct {
 	HasPosition    bool                      // HelperPosition was answered
 	Recovering     bool                      // answer to HelperPosition: the node is in recovery
 	Position       wal.LSN                   // answer to HelperPosition: queries on the node see all commits up to this position
-	Started        int64                     // answer to HelperPosition behind a pooler: start time of the server in Unix microseconds
+	Started        int64                     // answer to HelperPosition and HelperCommitted behind a pooler: start time of the server in Unix microseconds
 	CommitLSN      wal.LSN                   // a position at or after the end of the commit record; 0 if it is not known
+	InsertLSN      wal.LSN                   // likewise, and after all commits of others that have not waited for their flush
 	CommitTimeline wal.Timeline              // timeline of CommitLSN
 	Snapshot       []byte                    // answer to HelperShown: snapshot of the primary in the format of pg_current_snapshot; valid until the next Call
 	Sight          Sight                     // answer to HelperSight: upper bound of the WAL that Main has read
@@ -95,6 +101,7 @@ type Call struct {
 	size       int             // about the number of bytes of Batch
 	copying    bool            // Main is a COPY FROM STDIN, which was refused
 	confirmed  bool            // helperConfirm was executed; the next Sync commits it
+	silenced   bool            // helperMessage is due, because the commit may not have been able to warn
 	sentBefore int64           // bytes sent on the connection before this call
 	endReason  *pgconn.PgError // the error or warning with which the server ended the session
 	lastWords  *pgconn.PgError // like endReason, but nil unless the server has certainly rolled back the open transaction
@@ -119,7 +126,7 @@ const (
 )
 
 // maxSteps is the maximum number of steps in a call.
-const maxSteps = 22
+const maxSteps = 24
 
 // A step is a part of a call that has its own answer.
 type step struct {

@@ -55,6 +55,7 @@ type Conn struct {
 
 	deallocates bool // the session may have made or dropped prepared statements
 	opaque      bool // the session executed code whose effects the driver does not know
+	unknown     bool // that code may be in any language
 	lasting     bool // the session has state that only closing the connection removes
 
 	// Schema is the version of the schema for which the connection's statements were prepared. Only
@@ -265,6 +266,10 @@ func (c *Conn) DirtyStatements() { c.dirty, c.deallocates = true, true }
 // DirtyOpaque notes that the session has executed code whose effects the driver does not know,
 // such as a function of the application. The reset then checks for more kinds of state.
 func (c *Conn) DirtyOpaque() { c.dirty, c.opaque = true, true }
+
+// DirtyUnknown is like DirtyOpaque, for code that may be in a language with variables of the session, such as
+// PL/Perl. If the database has such code, the connection is closed instead of reset.
+func (c *Conn) DirtyUnknown() { c.dirty, c.opaque, c.unknown = true, true, true }
 
 // DirtyLasting notes that the session has state that no reset removes. The connection is closed
 // instead.

@@ -3,6 +3,7 @@ package pool
 import (
 	"encoding/binary"
 
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -71,6 +72,15 @@ const (
 	helperEnd
 	// helperLockTimeout limits each wait for a lock until the next Sync, see Call.LimitLocks.
 	helperLockTimeout
+	// helperDiscardSequences makes lastval and currval fail until the next nextval, see Call.NoLastValue.
+	helperDiscardSequences
+	// helperStandbys asks whether commits wait for standbys. It follows a commit with Call.MaySilence.
+	helperStandbys
+	// helperSilentCode is like helperStandbys, for Call.RunsCode. It also asks whether a function or procedure of the
+	// application may switch warnings off.
+	helperSilentCode
+	// helperMessage is like helperConfirm, whatever client_min_messages is. It follows if one of the last two says yes.
+	helperMessage
 
 	helperCount
 )
@@ -112,6 +122,11 @@ var helperSQL = [helperCount]string{
 	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT pg_catalog.pg_is_in_recovery())::pg_catalog.int4`,
 	helperLockTimeout:   `SELECT pg_catalog.set_config('lock_timeout', '20', true)`,
 	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
+	helperStandbys:      standbysSQL,
+	helperSilentCode: standbysSQL + ` AND EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ILIKE '%client_min_messages%'` +
+		` AND prosrc ~* $$client_min_messages(?!\W*(to\W+)?(debug|log|info|notice|warning))$$)`,
+	helperMessage:          `SELECT pg_catalog.pg_logical_emit_message(true, 'helios', pg_catalog.set_config('client_min_messages', 'warning', true))`,
+	helperDiscardSequences: `DISCARD SEQUENCES`,
 	HelperLocks: `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_locks` +
 		` WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`,
 }
@@ -119,6 +134,12 @@ var helperSQL = [helperCount]string{
 // committedSQL is the query of HelperCommitted.
 const committedSQL = `SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_wal_insert_lsn(),` +
 	` pg_catalog.current_setting('synchronous_commit'), pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn())`
+
+// startedSQL is a further column for positions behind a pooler, where each answer may come from another server.
+const startedSQL = `, pg_catalog.pg_postmaster_start_time()`
+
+// standbysSQL is the query of helperStandbys.
+const standbysSQL = `SELECT NOT pg_catalog.texteq(pg_catalog.current_setting('synchronous_standby_names'), '')`
 
 // warningsOff is true if client_min_messages suppresses warnings.
 const warningsOff = `pg_catalog.texteq(pg_catalog.current_setting('client_min_messages'), 'error')`
@@ -131,6 +152,20 @@ type helpers struct {
 	silent        bool                // the last answer has shown that warnings are off, and that there are synchronous standbys
 	commit        CommitMode          // of the connection, unless a session has changed it
 	sendsWarnings bool                // the server sends warnings, unless a session has changed client_min_messages
+	silence       Helper              // the question whether the current transaction may have had no warnings; HelperNone if it had them
+}
+
+// noteSilence follows Call.MaySilence and Call.RunsCode until the end of their transaction.
+func (c *Conn) noteSilence(r *Call) {
+	if c.txStatus == 'I' {
+		c.helpers.silence = HelperNone
+	}
+	switch {
+	case r.MaySilence:
+		c.helpers.silence = helperStandbys
+	case r.RunsCode && c.helpers.silence == HelperNone:
+		c.helpers.silence = helperSilentCode
+	}
 }
 
 // A CommitMode says what a commit waits for. It follows from synchronous_commit.
@@ -190,7 +225,8 @@ type Sight struct {
 // readSight reads the answer to HelperSight. A standby shows a commit a moment before it updates
 // its replay position (ApplyWalRecord in xlogrecovery.c). If the standby has received WAL beyond
 // this position, the query may also have seen the next record. The bound is then one byte after the
-// replay position. A node reaches this bound only when it has replayed the next record.
+// replay position. A node reaches this bound only when it has replayed the next record. WAL from an archive
+// does not count as received, so the same holds if the receive position is missing or lower.
 func readSight(row [][]byte, segmentSize uint64) Sight {
 	s := Sight{Recovering: row[0][0] != 0, At: binaryLSN(row[1])}
 	if !s.Recovering {
@@ -198,10 +234,54 @@ func readSight(row [][]byte, segmentSize uint64) Sight {
 		return s
 	}
 	s.Replayed = s.At
-	if s.At != 0 && binaryLSN(row[2]) > s.At {
+	if s.At != 0 && binaryLSN(row[2]) != s.At {
 		s.At++
 	}
 	return s
+}
+
+// takeSight stores the answer to HelperSight in the call.
+func (c *Conn) takeSight(row [][]byte) {
+	if len(row) != 6 || len(row[0]) != 1 {
+		return
+	}
+	s := &c.call.Sight
+	*s = readSight(row, c.call.SegmentSize)
+	s.XMin, s.XMax = binaryUint64(row[4]), binaryUint64(row[5])
+	if s.Recovering && c.proof != front.ByWAL { // the bound of the snapshot is exact
+		s.At, s.Replayed = s.Replayed, 0
+	}
+}
+
+// LookAhead reports whether the Sight of a call with Look is known, although Next has not returned all rows yet. That
+// is so if the rest of the answer has already arrived, without an error. LookAhead never waits.
+func (c *Conn) LookAhead() bool {
+	r := &c.call
+	if c.owed == 0 {
+		return r.Err == nil
+	}
+	if c.owed > 1 || r.n < 2 || r.steps[r.n-2] != (step{kind: stepHelper, helper: HelperSight}) {
+		return false
+	}
+	var lastRow []byte
+	for rest := c.in.buf[c.in.rp:c.in.wp]; ; {
+		size := messageSize(rest)
+		if size < headerSize || size > len(rest) || rest[0] == 'E' { // ErrorResponse
+			return false
+		}
+		switch rest[0] {
+		case kindDataRow:
+			lastRow = rest[headerSize:size]
+		case kindReady:
+			var columns [6][]byte
+			row, err := readRow(columns[:0], lastRow)
+			if err == nil {
+				c.takeSight(row)
+			}
+			return r.Sight.At != 0
+		}
+		rest = rest[size:]
+	}
 }
 
 // An Identity identifies the transaction of a write. The zero Identity means that the driver has

@@ -18,7 +18,8 @@ func TestSightIncludesAllThatAQueryMayHaveSeen(t *testing.T) {
 	}{
 		"a standby that has replayed all":           {[][]byte{{1}, lsn(0x1000100), lsn(0x1000100), nil}, Sight{At: 0x1000100, Recovering: true, Replayed: 0x1000100}},
 		"a standby at work":                         {[][]byte{{1}, lsn(0x1000100), lsn(0x1000200), nil}, Sight{At: 0x1000101, Recovering: true, Replayed: 0x1000100}},
-		"a standby that reads an archive":           {[][]byte{{1}, lsn(0x1000100), nil, nil}, Sight{At: 0x1000100, Recovering: true, Replayed: 0x1000100}},
+		"a standby that reads an archive":           {[][]byte{{1}, lsn(0x1000100), nil, nil}, Sight{At: 0x1000101, Recovering: true, Replayed: 0x1000100}},
+		"a standby that has stopped streaming":      {[][]byte{{1}, lsn(0x1000100), lsn(0x1000000), nil}, Sight{At: 0x1000101, Recovering: true, Replayed: 0x1000100}},
 		"a standby that has replayed nothing":       {[][]byte{{1}, nil, lsn(0x1000200), nil}, Sight{Recovering: true}},
 		"a primary":                                 {[][]byte{{0}, lsn(0x1000100), nil, file}, Sight{At: 0x1000100, Timeline: 2}},
 		"a primary whose next record starts a page": {[][]byte{{0}, lsn(0x1002018), nil, file}, Sight{At: 0x1002000, Timeline: 2}},

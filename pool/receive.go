@@ -180,7 +180,7 @@ func (c *Conn) takeComplete(tag []byte) {
 		if s.helper == r.End {
 			r.EndTag = endTag(tag)
 		}
-		r.confirmed = r.confirmed || s.helper == helperConfirm
+		r.confirmed = r.confirmed || s.helper == helperConfirm || s.helper == helperMessage
 		r.at++
 	case stepBegin:
 		r.at++
@@ -338,6 +338,10 @@ func (c *Conn) takeNotification(m *pgproto3.NotificationResponse) {
 
 // takeHelperRow stores the answer to h in the call.
 func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
+	if c.pooled && len(row) > 4 && (h == HelperCommitted || h == HelperShown || h == helperOfOthers) {
+		c.call.Started = int64(binaryUint64(row[4])) + postgresEpoch
+		row = slices.Delete(row, 4, 5)
+	}
 	switch h {
 	case HelperPosition:
 		if len(row) == 5 {
@@ -385,16 +389,14 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 			}
 		}
 	case HelperSight:
-		if len(row) == 6 && len(row[0]) == 1 {
-			c.call.Sight = readSight(row, c.call.SegmentSize)
-			c.call.Sight.XMin, c.call.Sight.XMax = binaryUint64(row[4]), binaryUint64(row[5])
-			if c.proof != front.ByWAL {
-				c.call.Sight.Replayed = 0
-			}
+		c.takeSight(row)
+	case helperStandbys, helperSilentCode:
+		if r := &c.call; len(row) == 1 && len(row[0]) == 1 && row[0][0] != 0 && !r.Unconfirmed {
+			r.silenced, r.Unconfirmed, r.due, r.confirmed = true, true, true, false
 		}
 	case HelperLocks:
 		c.call.Unlocked = len(row) == 1 && len(row[0]) == 1 && row[0][0] != 0
-	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperPrimary, helperEnd, helperCount:
+	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperPrimary, helperEnd, helperDiscardSequences, helperMessage, helperCount:
 	}
 }
 
@@ -425,10 +427,10 @@ func (c *Conn) takeCommitMode(setting []byte) CommitMode {
 // is certainly after the commit record.
 func (c *Conn) readCommitPosition(row [][]byte) {
 	r, mode := &c.call, c.takeCommitMode(row[2])
-	r.CommitLSN = binaryLSN(row[0])
+	r.CommitLSN, r.InsertLSN = binaryLSN(row[0]), binaryLSN(row[1]).EndOfRecord(r.SegmentSize)
 	r.Inserted = r.Relaxed || r.Commit == CommitUnflushed || mode == CommitUnflushed
 	if r.Inserted {
-		r.CommitLSN = binaryLSN(row[1]).EndOfRecord(r.SegmentSize)
+		r.CommitLSN = r.InsertLSN
 	}
 	r.CommitTimeline = fileTimeline(row[3])
 }

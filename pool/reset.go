@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/safecancel"
 	"github.com/heliosdb/helios/internal/wait"
 )
@@ -30,12 +31,25 @@ const resetSession = `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE 
 //     privilege for the function, but the function accepts only superusers
 //     (replorigin_check_prerequisites in origin.c).
 //
-// Other state stays, because no query finds it: a backup in progress, a loaded library, and
-// variables of PL/Perl, PL/Python and similar languages.
+// Other state stays, because no query finds it: a backup in progress, and a loaded library.
 const lookFurther = `; SELECT pg_catalog.setseed(pg_catalog.hashtextextended(pg_catalog.gen_random_uuid()::pg_catalog.text, 0) / 9223372036854775808.0),` +
 	` (SELECT extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension WHERE extname = 'dblink'),` +
 	` pg_catalog.has_function_privilege('pg_catalog.pg_replication_origin_session_reset()', 'EXECUTE')` +
 	` AND (pg_catalog.current_setting('is_superuser') = 'on' OR pg_catalog.current_setting('server_version_num')::pg_catalog.int4 >= 140000)`
+
+// otherLanguages is a further column of lookFurther. It is true if the database has a language like PL/Perl.
+const otherLanguages = `, EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanispl AND lanname <> 'plpgsql')`
+
+// mayHaveVariables is true if a function in such a language may have left variables, which only the end of the session
+// removes. PL/Perl, PL/Tcl and PLV8 define their parameters when a session loads them (_PG_init in plperl.c,
+// pltcl.c and plv8.cc). PL/Python shares data through GD, SD and global names
+// (https://www.postgresql.org/docs/current/plpython-sharing.html).
+const mayHaveVariables = `SELECT EXISTS (SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = prolang` +
+	` WHERE p.oid >= 16384 AND provolatile <> 'i' AND lanispl AND lanname <> 'plpgsql' AND CASE` +
+	` WHEN lanname LIKE 'plperl%' THEN pg_catalog.current_setting('plperl.use_strict', true) IS NOT NULL` +
+	` WHEN lanname LIKE 'pltcl%' THEN pg_catalog.current_setting('pltcl.start_proc', true) IS NOT NULL` +
+	` WHEN lanname = 'plv8' THEN pg_catalog.current_setting('plv8.start_proc', true) IS NOT NULL` +
+	` WHEN lanname LIKE 'plpython%' THEN prosrc ~ $$\m(GD|SD|global)\M$$ ELSE true END)`
 
 // closeLinks closes the connections that dblink keeps in the session. %[1]s is the schema of
 // dblink. The unnamed connection is closed separately, because dblink_get_connections does not
@@ -78,7 +92,7 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 	case c.lasting, c.pooled && c.deallocates:
 		return errLasting
 	case c.pooled: // a reset may reach any session of the server
-		c.dirty, c.opaque = false, false
+		c.dirty, c.opaque, c.unknown = false, false, false
 		return nil
 	}
 	if err := c.resetState(ctx); err != nil {
@@ -88,7 +102,7 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 	if err := c.prepareSession(ctx, afterConnect); err != nil {
 		return err
 	}
-	c.dirty, c.deallocates, c.opaque = false, false, false
+	c.dirty, c.deallocates, c.opaque, c.unknown = false, false, false, false
 	return nil
 }
 
@@ -125,12 +139,19 @@ func (c *Conn) resetState(ctx context.Context) error {
 
 // resetOpaque executes reset, and also resets state that unknown code may have left.
 func (c *Conn) resetOpaque(ctx context.Context, reset string) error {
-	row, err := c.ask(ctx, reset+lookFurther)
+	reset += lookFurther
+	if c.unknown {
+		reset += otherLanguages
+	}
+	row, err := c.ask(ctx, reset)
 	switch {
 	case err != nil:
 		return err
-	case len(row) != 3:
+	case len(row) < 3:
 		return fmt.Errorf("the server answered the reset of a session with %q", row)
+	}
+	if len(row) > 3 && row[3] == "t" && c.mayBeTrue(ctx, mayHaveVariables) {
+		return errLasting
 	}
 	if schema := row[1]; schema != "" {
 		if err := c.runText(ctx, fmt.Sprintf(closeLinks, schema)); err != nil && !refusesDo(err) {
@@ -246,6 +267,12 @@ func (c *Conn) ask(ctx context.Context, text string) (row []string, err error) {
 			return row, nil
 		}
 	}
+}
+
+// mayBeTrue executes a query for one boolean. Without an answer, the result is true.
+func (c *Conn) mayBeTrue(ctx context.Context, text string) bool {
+	row, err := c.ask(ctx, front.ReadCommitted+text)
+	return err != nil || len(row) != 1 || row[0] != "f"
 }
 
 // run sends the call and reads it to its end. It returns the server's error, if there is one.

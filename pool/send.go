@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 )
 
 // This file buffers and sends the messages of a call.
@@ -104,6 +105,9 @@ func (c *Conn) sendMain(r *Call) {
 		}
 		c.sendBatch(r)
 	} else {
+		if r.NoLastValue {
+			c.sendStep(r, helperDiscardSequences)
+		}
 		c.add(r, step{kind: stepMain})
 		c.sendPrepared(r.Main)
 	}
@@ -114,6 +118,7 @@ func (c *Conn) sendMain(r *Call) {
 
 // sendAfter sends the helpers after the statement, and the last Sync.
 func (c *Conn) sendAfter(r *Call) {
+	c.noteSilence(r)
 	if r.Look {
 		c.sendStep(r, HelperSight)
 	}
@@ -148,6 +153,9 @@ func (c *Conn) sendEnd(r *Call) {
 	if r.Locks {
 		c.sendStep(r, HelperLocks)
 	}
+	if r.Confirm && c.helpers.silence != HelperNone {
+		c.sendStep(r, c.helpers.silence) // last, because the user may not be allowed to read pg_proc
+	}
 	if r.n == 0 || r.steps[r.n-1].kind < stepSync {
 		c.sendSync(r)
 	}
@@ -159,10 +167,14 @@ func (c *Conn) sendDue() error {
 	r := &c.call
 	r.due = false
 	c.written()
-	if r.Unconfirmed {
+	switch {
+	case r.silenced:
+		c.sendStep(r, helperMessage)
+		c.sendSync(r)
+	case r.Unconfirmed:
 		c.sendStep(r, helperConfirm)
 		c.sendSync(r)
-	} else {
+	default:
 		c.sendEnd(r)
 	}
 	return unfinished(c.out.send())
@@ -252,7 +264,10 @@ func (c *Conn) sendHelper(h Helper) {
 func (c *Conn) helperText(h Helper) string {
 	sql := c.proof.Rewrite(helperSQL[h], h == HelperSight)
 	if c.pooled && h == HelperPosition {
-		sql += `, pg_catalog.pg_postmaster_start_time()`
+		sql += startedSQL
+	}
+	if further, asksCommit := strings.CutPrefix(helperSQL[h], committedSQL); c.pooled && asksCommit {
+		sql = c.proof.Rewrite(committedSQL+startedSQL+further, false)
 	}
 	return sql
 }

@@ -35,17 +35,30 @@ func (c *Conn) AskState(ctx context.Context, all bool) (locks, other bool, err e
 	return row[0] == "f", all && (row[2] == "t" || row[1] != c.user), nil
 }
 
-// settingOfCodeSQL looks at the functions and procedures of the application (FirstNormalObjectId in transam.h) that
-// change settings. It is true if one of them computes the name of a setting, or has a name whose setting has a value.
-const settingOfCodeSQL = `SELECT EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* $$set_config|\mset\s+(session\s+)?"?\w+"?\.$$` +
-	` AND (prosrc ~* $$set_config\s*\((?!\s*'[\w.]+'\s*,)$$` +
-	` OR EXISTS (SELECT FROM pg_catalog.regexp_matches(prosrc, $$[\w.]+\.\w+$$, 'g') name WHERE pg_catalog.current_setting(name[1], true) <> '')))`
+// codeSQL has the functions and procedures of the application (FirstNormalObjectId in transam.h).
+const codeSQL = `SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384`
+
+// viewsSQL has its views that call set_config, whose OID is 2078 (pg_proc.dat).
+const viewsSQL = `SELECT pg_catalog.replace(pg_catalog.pg_get_ruledef(oid), '::text', '') FROM pg_catalog.pg_rewrite` +
+	` WHERE oid >= 16384 AND ev_action::pg_catalog.text LIKE '%:funcid 2078 %'`
+
+// settingOfCodeSQL looks at the code that a query returns. It is true if some of it changes settings, and computes the name
+// of one, or has a name whose setting has a value.
+func settingOfCodeSQL(code string) string {
+	return `SELECT EXISTS (SELECT FROM (` + code + `) code (prosrc) WHERE prosrc ~* $$set_config|\mset\s+(session\s+)?"?\w+"?\.$$` +
+		` AND (prosrc ~* $$set_config\s*\((?!\s*'[\w.]+'\s*,)$$` +
+		` OR EXISTS (SELECT FROM pg_catalog.regexp_matches(prosrc, $$[\w.]+\.\w+$$, 'g') name WHERE pg_catalog.current_setting(name[1], true) <> '')))`
+}
 
 // MayHaveSettingOfCode reports whether a function or procedure may have left a setting with a dot in its name. The server
 // does not list such settings. If it does not answer, the result is true. No transaction must be open.
 func (c *Conn) MayHaveSettingOfCode(ctx context.Context) bool {
-	row, err := c.ask(ctx, settingOfCodeSQL)
-	return err != nil || len(row) != 1 || row[0] != "f"
+	return c.mayBeTrue(ctx, settingOfCodeSQL(codeSQL))
+}
+
+// MayHaveSettings is like MayHaveSettingOfCode, but also looks at views, and at all that AskState calls other state.
+func (c *Conn) MayHaveSettings(ctx context.Context) bool {
+	return c.mayBeTrue(ctx, settingOfCodeSQL(codeSQL+" UNION ALL "+viewsSQL)+" OR "+otherStateSQL)
 }
 
 // Parameter returns the last value that the server has reported for a parameter, such as TimeZone.
