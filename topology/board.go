@@ -167,6 +167,10 @@ func (b *Board) measure(v *View, o *Observation) {
 	case n.Role == RoleReplica && n.State == StateUp:
 		n.Lag, n.Behind = b.primary.distance(n.ReplayLSN, o.At)
 	}
+	if v.Primary >= 0 { // the answer of a replica can show that the flush position has covered all commits
+		p := &v.Nodes[v.Primary]
+		b.primary.addCommits(p.SeenAt.Add(-p.RTT), v.EndOfCommits())
+	}
 }
 
 // Doubt merges evidence from a statement that failed with err. If a primary refused a write
@@ -211,7 +215,13 @@ func (b *Board) Remove(name string) error {
 // SamplePrimary notes that the primary reached position lsn. The parameter at is when the statement
 // that returned lsn was sent. It can be called for every write: it keeps one sample every few
 // milliseconds and drops the others.
-func (b *Board) SamplePrimary(at time.Time, lsn wal.LSN) { b.primary.sample(at, lsn) }
+func (b *Board) SamplePrimary(at time.Time, lsn wal.LSN) { b.primary.sample(at, lsn, lsn) }
+
+// SamplePositions is like SamplePrimary, with the primary's insert position too. That covers the commits of
+// sessions with synchronous_commit = off.
+func (b *Board) SamplePositions(at time.Time, lsn, inserted wal.LSN) {
+	b.primary.sample(at, lsn, inserted)
+}
 
 // PrimaryAt returns a position that covers every write acknowledged before t. A replica that has
 // replayed this position returns data at least as fresh as t. PrimaryAt returns false if the

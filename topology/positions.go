@@ -17,17 +17,29 @@ const sampleEvery = 5 * time.Millisecond
 type positions struct {
 	next    atomic.Int64 // Unix time in ns until which the method sample does nothing
 	mu      sync.Mutex
-	history lag.History // guarded by mu
+	history lag.History // guarded by mu; what replicas can have
+	commits lag.History // guarded by mu; also covers commits that were not flushed
 }
 
 // sample is like add, but never waits. It drops the position if the last one is recent, or if the
 // lock is taken.
-func (p *positions) sample(at time.Time, lsn wal.LSN) {
+func (p *positions) sample(at time.Time, lsn, inserted wal.LSN) {
 	if lsn == 0 || at.UnixNano() < p.next.Load() || !p.mu.TryLock() {
 		return
 	}
 	defer p.mu.Unlock()
 	p.addLocked(at, lsn)
+	p.commits.Add(at, max(lsn, inserted))
+}
+
+// addCommits records that lsn covers all commits before the time at. It may replace a higher position.
+func (p *positions) addCommits(at time.Time, lsn wal.LSN) {
+	if lsn == 0 {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.commits.Add(at, lsn)
 }
 
 // add records that the primary has reached lsn. The parameter at is the time when lsn was read, or
@@ -50,7 +62,7 @@ func (p *positions) addLocked(at time.Time, lsn wal.LSN) {
 func (p *positions) forget() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.history = lag.History{}
+	p.history, p.commits = lag.History{}, lag.History{}
 	p.next.Store(0)
 }
 
@@ -59,7 +71,7 @@ func (p *positions) forget() {
 func (p *positions) at(t time.Time) (wal.LSN, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.history.At(t)
+	return p.commits.At(t)
 }
 
 // distance returns how far a replica is behind the primary, if it has replayed up to lsn. The first

@@ -51,3 +51,16 @@ func (v *View) Index(name string) int {
 	}
 	return -1
 }
+
+// EndOfCommits returns a position after all commits on the primary, which v must have. With synchronous_commit = off,
+// they may be after the flush position. But other WAL can stay unflushed for seconds, and no replica would have it.
+// So the insert position counts only if no replica shows that it has all transactions that have ended.
+func (v *View) EndOfCommits() wal.LSN {
+	p := &v.Nodes[v.Primary]
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.Role == RoleReplica && n.State == StateUp && n.XMin >= p.XMax && n.ReceiveLSN <= p.CurrentLSN {
+			return p.CurrentLSN
+		}
+	}
+	return max(p.CurrentLSN, p.InsertLSN)
+}

@@ -73,6 +73,12 @@ func (l *Ledger) askForCommits(ctx context.Context) (commits, error) {
 		}
 		return commits{}, errors.Join(ErrUnknownPosition, err)
 	}
+	if !isProbed(l.nodes.View(), n, call) {
+		if n.Probe(); own {
+			g.unflushed.Store(true)
+		}
+		return commits{}, ErrUnknownPosition
+	}
 	end := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 	if end.Timeline != l.nodes.View().Timeline {
 		l.nodes.ProbeAll()

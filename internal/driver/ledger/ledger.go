@@ -40,6 +40,7 @@ type Ledger struct {
 	asking   chan struct{} // has an element while learnPosition asks for the position of the shared session
 	baseline session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
 	start    session.State // the state at the start; baseline leaves it out if all replicas had it
+	cluster  atomic.Uint64 // the system identifier of start; 0 before it is known
 	verdict  verdict
 	global   global
 	lost     atomic.Uint64 // number of returned ErrWriteLost

@@ -105,8 +105,9 @@ var errNotReplicated = errors.New("the transaction committed locally, but may no
 // of the statement's commit is in call.
 func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
 	t := session.Token{SystemID: l.nodes.View().SystemID, Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	known := isProbed(l.nodes.View(), n, call)
 	changed := func(o *Ledger) {
-		if !o.understands(l) {
+		if !known || !o.understands(l) {
 			o.catalog.SchemaChanged(session.Token{})
 			return
 		}
@@ -146,6 +147,12 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		l.wroteAtUnknownLSN(n, s, pool.CommitReplicated, tables)
 		return nil
 	}
+	if !isProbed(view, n, call) {
+		if n.Probe(); earlier == 0 {
+			l.wroteAtUnknownLSN(n, s, call.Commit, tables)
+		}
+		return nil
+	}
 	timeline := call.CommitTimeline
 	if timeline == 0 {
 		timeline = view.Timeline
@@ -173,8 +180,18 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		}
 	}
 	l.nodes.PrimarySnapshot().Update(call.CommitTimeline, call.Snapshot)
-	l.nodes.SamplePrimary(asked.askedAt, call.CommitLSN)
+	l.nodes.SamplePrimary(asked.askedAt, call.CommitLSN, call.InsertLSN)
 	return nil
+}
+
+// isProbed reports whether the position in call is from the server that view has for n. The connections to a pooler
+// stay open when it is turned to another cluster, whose positions mean nothing to the known replicas.
+func isProbed(view *topology.View, n *nodes.Node, call *pool.Call) bool {
+	if call.Started == 0 {
+		return true
+	}
+	v := nodes.In(view, n.Name())
+	return v != nil && v.State != topology.StateRefused && v.StartedAt.UnixMicro() == call.Started
 }
 
 // Read makes later reads of the session see what a read on n has seen. It records an upper
@@ -191,7 +208,8 @@ func (l *Ledger) Read(n *nodes.Node, tenure uint64, s *session.State, sight *poo
 // recordRead does the work of Read. It reports whether it has recorded the snapshot of a replica.
 func recordRead(view *topology.View, node string, tenure uint64, s *session.State, sight *pool.Sight) (onReplica bool) {
 	at := wal.Position{Timeline: sight.Timeline, LSN: sight.At}
-	if v := nodes.In(view, node); sight.Recovering && v != nil && v.Role == topology.RoleReplica {
+	v := nodes.In(view, node)
+	if sight.Recovering && v != nil && v.Role == topology.RoleReplica {
 		at.Timeline = v.Timeline
 		if !v.OnTimeline(view.Timeline) && view.History.Holds(at, view.Timeline) != wal.Kept {
 			at.Timeline = 0 // the replica may follow the newer timeline, or has WAL that the newer timeline lacks
@@ -201,15 +219,26 @@ func recordRead(view *topology.View, node string, tenure uint64, s *session.Stat
 		s.ReadAtUnknownLSN()
 		return false
 	}
-	s.SawOn(session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN}, tenure)
-	if sight.Recovering {
-		s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
+	seen := session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN}
+	if !sight.Recovering {
+		s.SawOn(seen, tenure)
+		return false
 	}
-	return sight.Recovering
+	s.SawOnReplica(seen, tenure, v.StartedAt)
+	s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
+	return true
 }
 
-// WroteAtUnknownLSN records a successful write on n whose position is not known. Reads without a
-// session of their own learn of it only if the write had none either.
+// BeginRead is called if the application gets rows before the position of their read is known. Until
+// session.State.EndRead is called, the session reads on the primary. BeginRead returns false if reads must not use it.
+func (l *Ledger) BeginRead(s *session.State) bool {
+	if l.cfg.PrimaryReads {
+		s.BeginRead()
+	}
+	return l.cfg.PrimaryReads
+}
+
+// WroteAtUnknownLSN records a successful write on n whose position is not known.
 func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode) {
 	l.ranUnknownCode(n)
 	l.wroteAtUnknownLSN(n, s, mode, router.Tables{})
@@ -219,9 +248,10 @@ func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.Co
 	unflushed := mayBeUnflushed(mode)
 	l.verdict.wrote(mode, session.Token{})
 	s.WroteAtUnknownLSN(unflushed, tables)
-	if s == &l.shared {
-		l.tellWrite(n, session.Token{}, unflushed, tables)
+	if s != &l.shared {
+		l.shared.MustSee(unflushed, true, tables)
 	}
+	l.tellWrite(n, session.Token{}, unflushed, tables)
 }
 
 // MayHaveWritten records a write on n with an unknown outcome. Before the application repeats the

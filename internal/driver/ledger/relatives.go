@@ -11,7 +11,6 @@ import (
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
-	"github.com/heliosdb/helios/wal"
 )
 
 // started holds the clusters of this process that have executed a statement and are not closed. A
@@ -75,7 +74,7 @@ func (l *Ledger) relativesArePending() bool {
 	started.mu.Lock()
 	defer started.mu.Unlock()
 	return slices.ContainsFunc(started.clusters, func(o *Ledger) bool {
-		return o != l && l.mayShareDatabase(o) && o.nodes.View().SystemID == l.nodes.View().SystemID && o.pending.open(&o.shared)
+		return o != l && l.mayShareDatabase(o) && o.nodes.View().SystemID == l.nodes.View().SystemID && o.shared.MustLocate()
 	})
 }
 
@@ -150,7 +149,8 @@ func (l *Ledger) raiseBaseline(view *topology.View) {
 	if view.Primary < 0 || !l.cfg.PrimaryReads {
 		return
 	}
-	at := endOfCommits(view)
+	defer l.cluster.Store(view.SystemID)
+	at := view.EndOfCommits()
 	l.start.Advance(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: at})
 	if l.nodes.Proof() == front.NoProof {
 		l.shared.ReadAtUnknownLSN()
@@ -164,15 +164,18 @@ func (l *Ledger) raiseBaseline(view *topology.View) {
 	}
 }
 
-// endOfCommits returns a position after all commits on the primary of view. With synchronous_commit = off, they
-// may be after the flush position. But other WAL can stay unflushed for seconds, and no replica would have it.
-// So the insert position counts only if no replica shows that it has all transactions that have ended.
-func endOfCommits(view *topology.View) wal.LSN {
-	p := &view.Nodes[view.Primary]
-	for i := range view.Nodes {
-		if v := &view.Nodes[i]; nodes.IsUpReplica(v) && v.XMin >= p.XMax && v.ReceiveLSN <= p.CurrentLSN {
-			return p.CurrentLSN
-		}
+// followsCluster reports whether the baseline is that of the cluster of view. When the addresses have moved to another
+// cluster, its primary has the earlier writes at other positions. Reads then start again like those of a new process.
+func (l *Ledger) followsCluster(view *topology.View) bool {
+	id := l.cluster.Load()
+	return id == view.SystemID || id == 0 || l.enterCluster(view)
+}
+
+func (l *Ledger) enterCluster(view *topology.View) bool {
+	started.mu.Lock()
+	defer started.mu.Unlock()
+	if view.SystemID != l.cluster.Load() && view.SystemID == l.nodes.View().SystemID {
+		l.raiseBaseline(view)
 	}
-	return max(p.CurrentLSN, p.InsertLSN)
+	return view.SystemID == l.cluster.Load()
 }

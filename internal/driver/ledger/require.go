@@ -45,11 +45,15 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 			return 0, err
 		}
 	}
+	hasPrimary := r.Primary != nil || r.ReadablePrimary != nil
+	if !l.followsCluster(r.View) || (hasPrimary && s.HasOpenRead()) {
+		return 0, errNoPosition
+	}
 	enough, unlocated := l.affecting(r.View, read)
 	var all wal.LSN
 	switch {
 	case !unlocated || read.Located:
-	case r.Primary != nil || r.ReadablePrimary != nil:
+	case hasPrimary:
 		return 0, errNoPosition
 	case s.MustLocate() || (s == &l.shared && l.relativesArePending()):
 		if all = l.verdict.allWrites(r.View); all == 0 {
@@ -107,8 +111,12 @@ func (l *Ledger) Lost(view *topology.View, s *session.State) error {
 	return nil
 }
 
-// awaitsVerdict reports whether s would report a loss that the next bulletin may disprove.
+// awaitsVerdict reports whether s would report a loss that the next bulletin or probe may disprove.
 func (l *Ledger) awaitsVerdict(view *topology.View, s *session.State) bool {
+	if s.AwaitsReplica(view) && l.verdict.mayWait(view) {
+		l.nodes.ProbeAll()
+		return true
+	}
 	if !l.verdict.isDue(view) {
 		return false
 	}
@@ -131,9 +139,9 @@ func (l *Ledger) LocateOnPrimary(s *session.State) uint64 {
 }
 
 // Locate finds out the positions of all writes of the session so far, and reports whether it has
-// succeeded. It fails while the application reads the results of a write that has not ended.
+// succeeded. It fails while the application reads results whose position is not known yet.
 func (l *Ledger) Locate(ctx context.Context, s *session.State, turn time.Duration) bool {
-	return !s.HasOpenWrite() && l.learnPosition(ctx, s, turn) == nil
+	return !s.HasOpenWrite() && !s.HasOpenRead() && l.followsCluster(l.nodes.View()) && l.learnPosition(ctx, s, turn) == nil
 }
 
 // learnPosition is for a session with writes whose positions are unknown. It asks the primary for a
@@ -196,7 +204,7 @@ func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
 		return err
 	}
 	if s.LocatedUpTo() < count {
-		return ErrUnknownPosition // the answer came from another timeline than that of the cluster
+		return ErrUnknownPosition // the answer came from another timeline than that of the cluster, or from an unknown server
 	}
 	return nil
 }

@@ -21,13 +21,13 @@ type verdict struct {
 	awaited     atomic.Pointer[awaitedVerdict] // nil until a statement has waited for a bulletin
 }
 
-// An awaitedVerdict is a timeline that probes have found before companions have announced it.
+// An awaitedVerdict is a timeline that probes have found before companions have announced it, or replicas have told that they follow it.
 type awaitedVerdict struct {
 	timeline wal.Timeline
 	since    time.Time
 }
 
-// longestVerdict is how long statements wait for companions to announce a new timeline.
+// longestVerdict is how long statements wait for that.
 const longestVerdict = 2 * time.Second
 
 var errNoVerdict = fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, noVerdictError{}))
@@ -36,7 +36,7 @@ var errNoVerdict = fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, noV
 type noVerdictError struct{}
 
 func (noVerdictError) Error() string {
-	return "companions have not said yet whether the failover has lost commits"
+	return "companions or replicas have not told yet whether the failover has lost commits"
 }
 func (noVerdictError) Unwrap() error { return ErrNewerTimeline }
 
@@ -61,9 +61,11 @@ func (v *verdict) answered(q Question, call *pool.Call, t session.Token) {
 
 // isDue reports whether companions are about to announce the timeline of view.
 func (v *verdict) isDue(view *topology.View) bool {
-	if view.Told.Epoch == 0 || view.Told.Timeline >= view.Timeline {
-		return false
-	}
+	return view.Told.Epoch != 0 && view.Told.Timeline < view.Timeline && v.mayWait(view)
+}
+
+// mayWait reports whether statements may still wait for news of the timeline of view.
+func (v *verdict) mayWait(view *topology.View) bool {
 	a := v.awaited.Load()
 	if a == nil || a.timeline != view.Timeline {
 		v.awaited.CompareAndSwap(a, &awaitedVerdict{view.Timeline, time.Now()})
@@ -87,7 +89,8 @@ func (v *verdict) keeps(view *topology.View, old wal.Timeline) bool {
 // on a replica after the switch point remains a loss.
 func (v *verdict) excuses(view *topology.View, s *session.State, loss *session.Loss) bool {
 	read := s.OnReplica().Load()
-	return v.keeps(view, loss.Timeline()) && view.History.Holds(wal.Position{Timeline: read.Timeline, LSN: read.At}, view.Timeline) != wal.Lost
+	unconfirmed := loss.Shown() && view.History.Holds(wal.Position{Timeline: read.Timeline, LSN: read.At}, view.Timeline) == wal.Lost
+	return v.keeps(view, loss.Timeline()) && !unconfirmed
 }
 
 // allWrites returns a position that covers all acknowledged writes while a new primary is being promoted, or 0.

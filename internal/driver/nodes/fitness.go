@@ -128,8 +128,8 @@ func (f *fitness) viewed(before, after *topology.Node, now time.Time) {
 	}
 }
 
-// setLag notes the replica's lag, which the balancer compares with max_lag. A replica with an
-// unknown lag (-1) still gets reads.
+// setLag notes the replica's lag, which the balancer compares with max_lag. For an unknown
+// lag (-1), see Set.Pick.
 func (f *fitness) setLag(lag time.Duration) { f.load.SetLag(f.listed.Load().or(lag)) }
 
 // failed weighs a connection that could not be made or that broke.

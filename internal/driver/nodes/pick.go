@@ -30,6 +30,8 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 	}
 	var need router.Need // assigned field by field, because a struct literal costs a copy
 	need.Zone, need.MaxLag, need.Now, need.MaxWeight = s.cfg.Zone, s.cfg.MaxLag, s.clock.now(), r.heaviest
+	// A lag is unknown if the replica lacks even the first known position of the primary. A read with a position needs that too.
+	need.KnownLag = want.FallsBack && want.MinLSN == 0 && r.Primary != nil
 	if len(want.Tried) > 0 || want.Prove || want.Tenure != 0 || need.Now != 0 {
 		want.exclude(nodes, &need)
 	}

@@ -200,8 +200,10 @@ func (s *Set) ProbeAll() { s.prober.Kick("") }
 // PrimaryAt returns a position that is after everything that the primary had committed at time t.
 func (s *Set) PrimaryAt(t time.Time) (lsn wal.LSN, known bool) { return s.board.PrimaryAt(t) }
 
-// SamplePrimary records a position that the primary had at time t or later.
-func (s *Set) SamplePrimary(t time.Time, lsn wal.LSN) { s.board.SamplePrimary(t, lsn) }
+// SamplePrimary records a position that the primary had at time t or later, and its insert position.
+func (s *Set) SamplePrimary(t time.Time, lsn, inserted wal.LSN) {
+	s.board.SamplePositions(t, lsn, inserted)
+}
 
 // PrimarySnapshot returns the newest known snapshot of the primary.
 func (s *Set) PrimarySnapshot() *snapshot.Primary { return &s.snapshot }

@@ -14,19 +14,27 @@ type Loss struct {
 	at       wal.Position // the session had written or read up to this position
 	next     wal.Switch   // the start of the timeline that does not contain it
 	onlyRead bool         // whether the session has only read the lost data, and not written it
+	shown    bool         // whether a replica may have shown the lost data
 }
 
-// lossOf describes a position that the current timeline does not contain. The argument written is the
-// end of the session's own writes.
-func lossOf(history wal.History, at wal.Position, written wal.LSN, now wal.Timeline) *Loss {
-	kept := history.Holds(wal.Position{Timeline: at.Timeline, LSN: written}, now) == wal.Kept
-	for _, s := range history {
-		if s.Timeline > at.Timeline && s.Timeline <= now && at.LSN > s.LSN {
-			return &Loss{at, s, kept}
+// loss describes that the timeline now does not contain cur.
+func (cur *seenPosition) loss(view *topology.View, now wal.Timeline) *Loss {
+	holds := func(lsn wal.LSN) wal.Verdict {
+		return view.History.Holds(wal.Position{Timeline: cur.timeline, LSN: lsn}, now)
+	}
+	read, _ := cur.replicas.unproven(view)
+	l := &Loss{at: cur.position(), onlyRead: holds(wal.LSN(cur.written.Load())) == wal.Kept, shown: holds(read) == wal.Lost}
+	for _, s := range view.History {
+		if s.Timeline > l.at.Timeline && s.Timeline <= now && l.at.LSN > s.LSN {
+			l.next = s
+			break
 		}
 	}
-	return &Loss{at: at, onlyRead: kept}
+	return l
 }
+
+// Shown reports whether a replica may have shown the lost data to the session.
+func (l *Loss) Shown() bool { return l.shown }
 
 // OnlyRead reports whether the session has only read the lost data, and not written it.
 func (l *Loss) OnlyRead() bool { return l.onlyRead }
@@ -69,13 +77,16 @@ func (s *State) RequiredLSN(view *topology.View) (wal.LSN, wal.Verdict, *Loss) {
 			return at.LSN, wal.Kept, nil
 		}
 		next := wal.Switch{Timeline: view.Timeline, LSN: fork}
-		return fork, s.dropLost(cur, wal.Position(next)), &Loss{at, next, wal.LSN(cur.written.Load()) <= fork}
+		return fork, s.dropLost(cur, wal.Position(next)), &Loss{at: at, next: next, onlyRead: wal.LSN(cur.written.Load()) <= fork}
 	}
-	if old := cur.lostOlder(view.History); old != nil {
-		return at.LSN, s.dropLost(cur, at), lossOf(view.History, old.position(), wal.LSN(old.written.Load()), cur.timeline)
+	if old := cur.lostOlder(view); old != nil {
+		return at.LSN, s.dropLost(cur, at), old.loss(view, cur.timeline)
 	}
-	verdict, written := view.History.Holds(at, view.Timeline), wal.LSN(cur.written.Load())
-	if verdict != wal.Lost {
+	switch verdict := view.History.Holds(cur.atRisk(view), view.Timeline); {
+	case verdict == wal.Kept && view.History.Holds(at, view.Timeline) == wal.Lost: // replicas have shown it on the new timeline
+		s.advance(Token{SystemID: cur.systemID, Timeline: view.Timeline, LSN: at.LSN}, 0)
+		return s.RequiredLSN(view)
+	case verdict != wal.Lost:
 		return at.LSN, verdict, nil
 	}
 	kept := wal.Position{Timeline: view.Timeline, LSN: at.LSN}
@@ -84,7 +95,7 @@ func (s *State) RequiredLSN(view *topology.View) (wal.LSN, wal.Verdict, *Loss) {
 			kept.LSN = min(kept.LSN, begin.LSN)
 		}
 	}
-	return kept.LSN, s.dropLost(cur, kept), lossOf(view.History, at, written, view.Timeline)
+	return kept.LSN, s.dropLost(cur, kept), cur.loss(view, view.Timeline)
 }
 
 // KeptLSN returns the position on the timeline of view that a read must see so that it sees everything
@@ -140,6 +151,7 @@ func (s *State) dropLost(cur *seenPosition, at wal.Position) wal.Verdict {
 func (s *State) replaceSeen(cur *seenPosition, at wal.Position, older *seenPosition) bool {
 	next := &seenPosition{systemID: cur.systemID, timeline: at.Timeline}
 	next.lsn.Store(uint64(at.LSN))
+	next.certain.Store(uint64(at.LSN))
 	next.written.Store(min(cur.written.Load(), uint64(at.LSN)))
 	next.older.Store(older)
 	if !s.seen.CompareAndSwap(cur, next) {
@@ -147,6 +159,7 @@ func (s *State) replaceSeen(cur *seenPosition, at wal.Position, older *seenPosit
 	}
 	if cur.timeline == next.timeline {
 		Raise(&next.lsn, cur.lsn.Load()) // it may have grown in the meantime
+		Raise(&next.certain, next.lsn.Load())
 		Raise(&next.written, cur.written.Load())
 	}
 	return true

@@ -5,6 +5,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/snapshot"
 	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -31,6 +32,7 @@ type State struct {
 	lastUnflushed atomic.Uint64 // the last of them that may have been committed without waiting for its flush
 	lastOwn       atomic.Uint64 // the last of them that the session has made itself
 	openWrites    atomic.Int64  // writes whose results the application reads before the write has ended
+	openReads     atomic.Int64  // reads whose rows the application reads before their position is known
 
 	// onReplica contains the newest data that the session has read on replicas. The primary may not show
 	// this data yet, because its commit still waits for standbys.
@@ -46,6 +48,8 @@ type seenPosition struct {
 	timeline wal.Timeline
 	lsn      atomic.Uint64 // upper bound of what the session has written or read; only grows
 	written  atomic.Uint64 // upper bound of what it has written, as far as it is known; only grows
+	certain  atomic.Uint64 // like lsn, without the reads on replicas, whose timeline may be a newer one
+	replicas replicaReads
 
 	// older is the position on an older timeline. It is nil if there is none, or if the newer timeline
 	// is known to contain that position.
@@ -85,6 +89,14 @@ func (s *State) SawWrite(t Token, tables router.Tables) {
 // advance is like Advance. The parameter written is the end of the session's own writes, or 0 after
 // a read.
 func (s *State) advance(t Token, written uint64) {
+	s.raise(t, func(cur *seenPosition) {
+		Raise(&cur.certain, uint64(t.LSN))
+		Raise(&cur.written, written)
+	})
+}
+
+// raise moves the position of the session to t, unless it is on a newer timeline. note records the source of t.
+func (s *State) raise(t Token, note func(*seenPosition)) {
 	if t.Timeline == 0 || t.LSN == 0 {
 		return
 	}
@@ -92,15 +104,15 @@ func (s *State) advance(t Token, written uint64) {
 		cur := s.seen.Load()
 		switch {
 		case cur == nil || t.Timeline > cur.timeline || t.SystemID != cur.systemID:
-			if s.seen.CompareAndSwap(cur, cur.successor(t, written)) {
+			next := cur.successor(t)
+			if note(next); s.seen.CompareAndSwap(cur, next) {
 				return
 			}
 		case t.Timeline < cur.timeline:
 			return // only the newest timeline counts
 		default:
-			Raise(&cur.lsn, uint64(t.LSN))
-			Raise(&cur.written, written)
-			if s.seen.Load() == cur {
+			note(cur)
+			if Raise(&cur.lsn, uint64(t.LSN)); s.seen.Load() == cur {
 				return
 			}
 		}
@@ -198,6 +210,7 @@ func (s *State) Clone() *State {
 	c.unlocated.Store(s.unlocated.Load())
 	c.Cover()
 	c.openWrites.Store(s.openWrites.Load())
+	c.openReads.Store(s.openReads.Load())
 	c.byTable = s.byTable.clone()
 	s.lead.mu.Lock()
 	defer s.lead.mu.Unlock()
@@ -217,6 +230,15 @@ func (s *State) EndWrite() {
 	s.openWrites.Add(-1)
 }
 
+// BeginRead records that the application has rows of a read whose position is not known yet, until EndRead.
+func (s *State) BeginRead() { s.openReads.Add(1) }
+
+// HasOpenRead reports whether there is such a read.
+func (s *State) HasOpenRead() bool { return s.openReads.Load() > 0 }
+
+// EndRead is called when the session has recorded what such a read has seen.
+func (s *State) EndRead() { s.openReads.Add(-1) }
+
 // Located records that the session's position covers the writes up to the number n, a result of Cover.
 func (s *State) Located(n uint64) {
 	s.byTable.locate(n, uint64(s.Token().LSN))
@@ -231,10 +253,9 @@ func (s *State) OnReplica() *snapshot.Newest { return &s.onReplica }
 
 // successor returns the position that replaces cur when the session has seen t, which is on a newer
 // timeline. cur may be nil.
-func (cur *seenPosition) successor(t Token, written uint64) *seenPosition {
+func (cur *seenPosition) successor(t Token) *seenPosition {
 	next := &seenPosition{systemID: t.SystemID, timeline: t.Timeline}
 	next.lsn.Store(uint64(t.LSN))
-	next.written.Store(written)
 	if cur != nil && cur.systemID == t.SystemID {
 		next.older.Store(cur)
 	}
@@ -246,6 +267,8 @@ func (cur *seenPosition) clone() *seenPosition {
 	c := &seenPosition{systemID: cur.systemID, timeline: cur.timeline}
 	c.lsn.Store(cur.lsn.Load())
 	c.written.Store(cur.written.Load())
+	c.certain.Store(cur.certain.Load())
+	cur.replicas.copyTo(&c.replicas)
 	c.older.Store(cur.older.Load())
 	return c
 }
@@ -257,10 +280,10 @@ func (cur *seenPosition) position() wal.Position {
 
 // lostOlder returns a position on an older timeline that the timeline of cur does not contain, or
 // nil if there is none. It removes the older positions once all of them are known to be contained.
-func (cur *seenPosition) lostOlder(history wal.History) *seenPosition {
+func (cur *seenPosition) lostOlder(view *topology.View) *seenPosition {
 	first, undecided := cur.older.Load(), false
 	for old := first; old != nil; old = old.older.Load() {
-		switch history.Holds(old.position(), cur.timeline) {
+		switch view.History.Holds(old.atRisk(view), cur.timeline) {
 		case wal.Lost:
 			return old
 		case wal.Undecided:
