@@ -17,7 +17,8 @@ import (
 func TestACancelledWaitForAStandbyIsUnknownWithoutWarningsToo(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
-	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int)"))
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t (n int);
+		CREATE PROCEDURE quiet() LANGUAGE plpgsql AS $$ BEGIN SET LOCAL client_min_messages = error; INSERT INTO t VALUES (1); END $$`))
 	pgtest.OK(t, c.Configure(ctx, c.Primary(), map[string]string{"synchronous_standby_names": "nobody"}))
 	killer := c.Primary().Conn(t)
 
@@ -49,6 +50,11 @@ func TestACancelledWaitForAStandbyIsUnknownWithoutWarningsToo(t *testing.T) {
 		"by the session, several":      {nil, session("SET client_min_messages = error", "BEGIN; "+write+"; COMMIT")},
 		"by the transaction":           {nil, inTransaction(t, ctx, "SET LOCAL client_min_messages = error", write)},
 		"by the transaction, lsn=lazy": {[]string{"lsn=lazy"}, inTransaction(t, ctx, "SET LOCAL client_min_messages = error", write)},
+		"by a block":                   {nil, session("DO $$ BEGIN SET LOCAL client_min_messages = error; " + write + "; END $$")},
+		"by a procedure":               {nil, session("CALL quiet()")},
+		"by a procedure in a block":    {[]string{"lsn=lazy"}, session("DO $$ BEGIN CALL quiet(); END $$")},
+		"by the text":                  {nil, session("SET LOCAL client_min_messages = error; " + write)},
+		"by the statement":             {nil, session("INSERT INTO t SELECT length(set_config('client_min_messages', 'error', true))")},
 		"by the DSN, a transaction":    {[]string{silently}, inTransaction(t, ctx, write)},
 	} {
 		db := open(t, c, append(tt.params, "resolve=off")...)

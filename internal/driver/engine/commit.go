@@ -142,8 +142,8 @@ func (t *tx) commit(ctx context.Context) error {
 		return pgx.ErrTxCommitRollback
 	}
 	t.invalidatePrepared(n, call)
-	t.stateOnReplica = t.onReplica && t.setsSession
 	if !t.wrote {
+		t.stateOnReplica = t.onReplica && t.leftSetting(ctx, conn)
 		return nil
 	}
 	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})

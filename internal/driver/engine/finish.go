@@ -17,14 +17,29 @@ import (
 )
 
 // announce is called before the application gets the first result of a call. From then on, it may know of a
-// write, and expect to read it elsewhere.
+// write or a row, and expect to read it elsewhere.
 func (r *run) announce() {
+	if r.q.tracked && !r.released {
+		r.announceRead()
+	}
 	switch {
 	case !r.conn.Result().Whole || r.place.replica || r.released:
 	case r.conn.Idle():
 		r.recorded, r.result = true, r.outcome(r.conn.Result())
 	default:
 		r.openIn = r.dc.cluster.ledger.BeginWrite(r.place.node, r.q.session)
+	}
+}
+
+// announceRead records what a read of a session has seen, if the end of its answer has already arrived.
+func (r *run) announceRead() {
+	switch call, book := r.conn.Result(), r.dc.cluster.ledger; {
+	case !call.Look:
+	case r.conn.LookAhead():
+		r.sighted = true
+		book.Read(r.place.node, r.tenure, r.q.session, &call.Sight)
+	default:
+		r.openRead = book.BeginRead(r.q.session)
 	}
 }
 
@@ -49,6 +64,12 @@ func (r *run) finish(ctx context.Context, err error) error {
 	for _, s := range r.openIn {
 		s.EndWrite()
 	}
+	if r.openRead {
+		if err != nil { // its position has not arrived
+			r.dc.cluster.ledger.SawOutside(r.q.session)
+		}
+		r.q.session.EndRead()
+	}
 	r.trace.end(ctx, err)
 	return err
 }
@@ -72,7 +93,7 @@ func (r *run) outcome(call *pool.Call) error {
 	if tx != nil && call.Identify {
 		tx.identity = call.Identity
 	}
-	if call.Look {
+	if call.Look && !r.sighted {
 		c.ledger.Read(r.place.node, r.tenure, q.session, &call.Sight)
 	}
 	switch {

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/driver/front"
-	"github.com/heliosdb/helios/router"
 )
 
 // A pgxTracer tells the observer of a connection what pgx executes, and notes the names of prepared statements. It
@@ -55,20 +54,6 @@ func executedText(conn *pgx.Conn, sql string, args []any) string {
 // unknownText stands for a statement that may do anything.
 const unknownText = "CALL unknown()"
 
-// checkPooler returns a context that has ended if a pooler is in the way of one of the texts.
-func checkPooler(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
-	p := front.PoolerOf(conn)
-	if !p.Shares {
-		return ctx
-	}
-	for _, sql := range texts {
-		if stmt := router.Classify(sql); stmt.Is(router.NeedsSession) {
-			return p.Stop(ctx, stmt.Reason)
-		}
-	}
-	return ctx
-}
-
 // endCall is the counterpart of beginCall.
 func endCall(conn *pgx.Conn) {
 	if w := ObserverOf(conn); w != nil {
@@ -82,7 +67,7 @@ func (t pgxTracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx
 	if t.next != nil {
 		ctx = t.next.TraceQueryStart(ctx, conn, data)
 	}
-	return checkPooler(ctx, conn, data.SQL)
+	return checkPooler(ctx, conn, &pgx.QueuedQuery{SQL: data.SQL, Arguments: data.Args})
 }
 
 // TraceQueryEnd implements pgx.QueryTracer.
@@ -95,15 +80,15 @@ func (t pgxTracer) TraceQueryEnd(ctx context.Context, conn *pgx.Conn, data pgx.T
 
 // TraceBatchStart implements pgx.BatchTracer.
 func (t pgxTracer) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
-	texts, executed := make([]string, data.Batch.Len()), make([]string, data.Batch.Len())
+	executed := make([]string, data.Batch.Len())
 	for i, q := range data.Batch.QueuedQueries {
-		texts[i], executed[i] = q.SQL, executedText(conn, q.SQL, q.Arguments)
+		executed[i] = executedText(conn, q.SQL, q.Arguments)
 	}
 	beginCall(ctx, conn, executed...)
 	if next, ok := t.next.(pgx.BatchTracer); ok {
 		ctx = next.TraceBatchStart(ctx, conn, data)
 	}
-	return checkPooler(ctx, conn, texts...)
+	return checkPooler(ctx, conn, data.Batch.QueuedQueries...)
 }
 
 // TraceBatchQuery implements pgx.BatchTracer.

@@ -30,6 +30,7 @@ type frame struct {
 	end          pool.Helper // after: the COMMIT; HelperNone for none
 	endApart     bool        // the COMMIT is sent when the statement was answered
 	commitLSN    bool        // after: ask for the position of the commit
+	noLastValue  bool        // before: discard the values of sequences that another client has left
 	separateSync bool        // the statement has its own Sync, which commits it
 }
 
@@ -130,13 +131,15 @@ func (r *run) heldFrame() frame {
 // send prepares the statement, sends it in the frame f, and waits for its first event.
 func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 	if r.conn.Pooled() && r.q.stmt.Is(router.NeedsSession) {
-		return pool.EventEnd, &argumentError{r.conn.Path().Pooler.Refuse(r.q.stmt.Reason)}
+		if err := r.refusedByPooler(); err != nil {
+			return pool.EventEnd, &argumentError{err}
+		}
 	}
 	r.watchdog = r.place.node.Watch(r.conn)
 	if !r.q.stmt.Is(router.ReadsLastValue) {
 		return r.sendCall(ctx, f)
 	}
-	discarded, err := r.isolateSequences(ctx)
+	discarded, err := r.isolateSequences(ctx, f)
 	if err != nil {
 		return pool.EventEnd, err
 	}
@@ -187,7 +190,10 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
 	call.Shown = r.place.checkVisible || (f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested())
 	call.Relaxed = r.mayCoverUnflushed(f)
-	call.Confirm = q.writes() && r.mustConfirmCommit()
+	call.Confirm, call.NoLastValue = q.writes() && r.mustConfirmCommit(), f.noLastValue
+	if q.setsLocal() && !f.durability && r.dc.tx == nil { // the question for the durability switches warnings on
+		call.MaySilence, call.RunsCode = q.stmt.SetsLocal && q.maySilence(), q.maySetInCode()
+	}
 	switch {
 	case q.batch != nil:
 		call.Batch = q.batch.bound
@@ -246,6 +252,9 @@ func (r *run) markState() {
 		r.conn.Dirty()
 		if stmt.Is(router.Opaque) {
 			r.conn.DirtyOpaque()
+		}
+		if r.q.runsUnknownCode() {
+			r.conn.DirtyUnknown()
 		}
 		if stmt.Is(router.OutlastsDiscard) {
 			r.conn.DirtyLasting()

@@ -36,8 +36,12 @@ func (w *lastWrites) areOn(conn *pool.Conn, number uint64) bool {
 // those of this Conn, it discards them, and returns true. The statement then fails, unless it calls nextval itself.
 //
 // From then on, all writes of the cluster keep their connection until their Conn is released.
-func (r *run) isolateSequences(ctx context.Context) (discarded bool, err error) {
+func (r *run) isolateSequences(ctx context.Context, f *frame) (discarded bool, err error) {
 	dc := r.dc
+	if r.conn.Pooled() && r.conn.TxStatus() == 'I' { // another round trip would reach another session
+		f.noLastValue = true
+		return true, nil
+	}
 	own := dc.writes.areOn(r.conn, dc.number)
 	if (own && dc.held == r.conn) || r.conn.TxStatus() == 'E' {
 		return false, nil

@@ -53,6 +53,7 @@ type tx struct {
 	setsLocal      bool // changed synchronous_commit for the transaction
 	hidesSet       bool // left a trigger that does so during the commit
 	setsSession    bool // changed a setting of the server session
+	ranCode        bool // ran code that may have done so
 	stateOnReplica bool // changed a setting on a replica; the setting is lost after the COMMIT
 
 	footprint router.Footprint // of all statements so far; valid once touched is set
@@ -299,7 +300,9 @@ func (t *tx) beforeSend(q *query) {
 	t.begun = true
 	t.wrote = t.wrote || q.writes()
 	t.setsLocal, t.hidesSet = t.setsLocal || q.setsLocal(), t.hidesSet || q.hidesSet
-	t.setsSession = t.setsSession || (q.stmt.SetsLocal && q.stmt.UsesState && !q.stmt.EndsWithTx)
+	if t.onReplica && q.setsLocal() && !q.stmt.EndsWithTx {
+		t.noteSettings(q)
+	}
 	t.invalidates = t.invalidates || (q.stmt.Invalidates && q.stmt.Class != router.Session)
 	if t.asksIdentity(q) {
 		t.identity = pool.Identity{} // the known position may be before the WAL of this statement
@@ -308,6 +311,23 @@ func (t *tx) beforeSend(q *query) {
 	}
 	t.session = q.session
 	t.addFootprint(q)
+}
+
+// noteSettings records whether q may change a setting beyond the transaction.
+func (t *tx) noteSettings(q *query) {
+	switch stmt := q.stmt; {
+	case stmt.Verb == "DO": // the server keeps its code nowhere, and does not list the settings of the application
+		t.setsSession = t.setsSession || setsUnlisted.MatchString(stmt.SQL)
+	case stmt.SetsLocal && stmt.UsesState:
+		t.setsSession = t.setsSession || stmt.Verb == "RESET" || stmt.NeedsSessionWith(q.args, true)
+	}
+	t.ranCode = t.ranCode || q.maySetInCode()
+}
+
+// leftSetting reports whether the committed transaction may have changed a setting of its server session. Behind a
+// pooler, no caller can rely on what a function has set.
+func (t *tx) leftSetting(ctx context.Context, conn *pool.Conn) bool {
+	return t.setsSession || (t.ranCode && !conn.Pooled() && conn.MayHaveSettings(ctx))
 }
 
 // addFootprint adds the tables that q writes to those of the transaction. A read shows what others have written.
