@@ -55,7 +55,7 @@ type Catalog struct {
 	known         [nameKinds]map[string]verdict // by name, and by schema.name
 
 	generation uint64
-	facts      func(Reference) (Fact, bool) // replaces known; nil unless the catalog is a result of With
+	facts      func(Use) (Fact, bool) // replaces known; nil unless the catalog is a result of With
 }
 
 // NewCatalog returns a catalog that knows only the given functions. Functions in reads count as
@@ -97,15 +97,6 @@ func (c *Catalog) Doubt() *Catalog {
 // find returns what is known of a name. schema is "" if the text has none. The result is false if
 // the database was not asked for the name yet.
 func (c *Catalog) find(kind NameKind, schema, name string) (verdict, bool) {
-	if kind == FunctionName {
-		if v, found := c.configured(schema, name); found {
-			return v, true
-		}
-	}
-	if c.facts != nil {
-		f, _ := c.facts(Reference{Name{kind, name}, schema})
-		return f.verdict(), true // applyFacts notes unknown names
-	}
 	v, asked := c.known[kind][name]
 	if schema != "" && asked {
 		v = c.known[kind][schema+"."+name]

@@ -59,6 +59,9 @@ type Fact struct {
 
 	Use    Footprint // of a query that uses the name
 	Change Footprint // of a statement whose target has the name
+
+	// Source is for the owner of the fact, for example to find its age. See [Statement.Sources].
+	Source any
 }
 
 // With returns a catalog with the configured functions of c that learns everything else from facts. This
@@ -66,6 +69,12 @@ type Fact struct {
 // that use no name get the given generation. The operator :: stands for the casts between built-in types,
 // which a statement can call without naming anything.
 func (c *Catalog) With(generation uint64, facts func(Reference) (Fact, bool)) *Catalog {
+	return c.WithUses(generation, func(use Use) (Fact, bool) { return facts(use.Reference) })
+}
+
+// WithUses is like With, but tells facts how the text uses the name. Fact.Change then needs to cover only the events of
+// this use.
+func (c *Catalog) WithUses(generation uint64, facts func(Use) (Fact, bool)) *Catalog {
 	return &Catalog{reads: c.reads, writes: c.writes, generation: generation, facts: facts}
 }
 
@@ -121,7 +130,7 @@ func (c *classifier) applyFacts() {
 	r := useReader{src: c.scan.src}
 	r.read()
 	if r.tokens > 2 || len(r.uses) > 0 { // a text such as SELECT 1 needs no cast
-		r.add(OperatorName, "", "::", false)
+		r.add(OperatorName, "", "::", 0)
 	}
 	none := Tables{Generation: c.catalog.generation}
 	all := Footprint{Reads: none, Writes: none, Reveals: r.queries || (r.returning && r.looks)}
@@ -141,6 +150,15 @@ func (c *classifier) applyFacts() {
 	c.s.Footprint = all
 }
 
+// fact asks for the fact about a name, and notes its source.
+func (c *classifier) fact(use Use) (Fact, bool) {
+	f, known := c.catalog.facts(use)
+	if f.Source != nil {
+		c.s.sources = append(c.s.sources, f.Source)
+	}
+	return f, known
+}
+
 // applyFact returns the fact about a name. It raises the class, unless the classifier has judged the name as a call.
 func (c *classifier) applyFact(use Use) Fact {
 	if use.Kind == FunctionName {
@@ -148,7 +166,7 @@ func (c *classifier) applyFact(use Use) Fact {
 			return f
 		}
 	}
-	f, known := c.catalog.facts(use.Reference)
+	f, known := c.fact(use)
 	switch {
 	case !known:
 		c.s.pending = true

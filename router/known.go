@@ -14,6 +14,15 @@ func (c *classifier) find(kind NameKind) verdict {
 }
 
 func (c *classifier) findNamed(kind NameKind, schema, name string) verdict {
+	if kind == FunctionName {
+		if v, found := c.catalog.configured(schema, name); found {
+			return v
+		}
+	}
+	if c.catalog.facts != nil {
+		f, _ := c.fact(Use{Reference: Reference{Name{kind, name}, schema}})
+		return f.verdict() // applyFacts notes unknown names
+	}
 	v, asked := c.catalog.find(kind, schema, name)
 	if !asked {
 		c.s.wants(Name{kind, name})

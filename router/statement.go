@@ -106,12 +106,17 @@ type Statement struct {
 
 	hash    uint64        // of SQL; set by a Cache
 	unknown *unknownNames // nil if there are none
+	sources []any         // of the facts that have classified it
 	pending bool          // a result of Catalog.With does not know all names yet
 	edition uint32        // number of the Cache's catalog that has determined the class
 	traits  atomic.Uint32 // of type Trait; 0 before the first call of Is
 	learned atomic.Bool   // a standby has refused it
 	recent  atomic.Bool   // used since the Cache last searched for a place
 }
+
+// Sources returns each [Fact.Source] that the classifier has got for the text, also with an unknown name. The caller must
+// not change the slice.
+func (s *Statement) Sources() []any { return s.sources }
 
 // Learned reports whether a standby has refused this text.
 func (s *Statement) Learned() bool { return s.learned.Load() }

@@ -15,8 +15,21 @@ type Reference struct {
 // A Use is a place where a text may name a relation, a type, a function or an operator.
 type Use struct {
 	Reference
-	Target bool // whether it is the target of INSERT, UPDATE, DELETE or MERGE
+	Target bool   // whether it is the target of INSERT, UPDATE, DELETE or MERGE
+	Events Events // what the text may do to the rows of a target; 0 for other names
 }
+
+// Events is a set of the ways to change a row. It decides which triggers and actions of foreign keys run.
+type Events uint8
+
+// The events.
+const (
+	Inserts Events = 1 << iota
+	Deletes
+	Updates
+
+	allEvents = Inserts | Deletes | Updates
+)
 
 // Uses returns the names that the body of a function in SQL or PL/pgSQL uses. Some may be those of columns
 // or variables. If the body has a command whose effects do not follow from these names, such as EXECUTE,
@@ -36,7 +49,7 @@ type useReader struct {
 
 	before, prev, cur, next token
 	frames                  []frame // with the flags inFrom, inCast and inColumns
-	target                  bool    // whether the next name is a target
+	target                  Events  // not 0 if the next name is a target
 	declares                bool    // whether cur is among the declarations of a block in PL/pgSQL
 	first                   word    // of the current statement; noWord before it
 
@@ -61,14 +74,23 @@ func (r *useReader) is(t token, keywords ...string) bool {
 
 func (r *useReader) frame() *frame { return &r.frames[len(r.frames)-1] }
 
-func (r *useReader) add(kind NameKind, schema, text string, target bool) {
-	use := Use{Reference{Name{kind, text}, schema}, target}
+func (r *useReader) add(kind NameKind, schema, text string, events Events) {
+	use := Use{Reference{Name{kind, text}, schema}, events != 0, events}
 	if r.seen == nil {
 		r.seen = map[Use]bool{}
 	}
 	if !r.seen[use] {
 		r.seen[use] = true
 		r.uses = append(r.uses, use)
+	}
+}
+
+// alsoDoes adds events to the earlier targets that have one of the events in of.
+func (r *useReader) alsoDoes(of, events Events) {
+	for _, use := range r.uses {
+		if use.Events&of != 0 {
+			r.add(RelationName, use.Schema, use.Text, events)
+		}
 	}
 }
 
@@ -87,7 +109,7 @@ func (r *useReader) read() {
 		case closing:
 			r.frames = r.frames[:max(len(r.frames)-1, 1)]
 		case operator:
-			r.add(OperatorName, "", strings.ReplaceAll(operatorName(r.text(r.cur)), "!=", "<>"), false)
+			r.add(OperatorName, "", strings.ReplaceAll(operatorName(r.text(r.cur)), "!=", "<>"), 0)
 		case name, quoted, escapedName:
 			r.name()
 		}
@@ -137,7 +159,7 @@ func (r *useReader) name() {
 		outer, schema = schema, r.identifier()
 		r.advance()
 		if r.next.kind == operator && inOperator {
-			r.add(OperatorName, schema, r.text(r.next), false)
+			r.add(OperatorName, schema, r.text(r.next), 0)
 		}
 		if !r.next.isName() {
 			return
@@ -149,27 +171,27 @@ func (r *useReader) name() {
 		r.cur.word = noWord
 	}
 	switch w := r.cur.word; {
-	case r.target && (!bare || !r.is(r.cur, "ONLY")):
-		r.add(RelationName, schema, r.identifier(), true)
-		r.target = false
+	case r.target != 0 && (!bare || !r.is(r.cur, "ONLY")):
+		r.add(RelationName, schema, r.identifier(), r.target)
+		r.target = 0
 		return
 	case lead.kind == cast, lead.word == wordAs && *r.frame()&inCast != 0:
-		r.add(RelationName, schema, r.identifier(), false)
+		r.add(RelationName, schema, r.identifier(), 0)
 	case lead.kind == dot && r.next.kind != open: // (x).f may mean f(x)
-		r.add(FunctionName, "", r.identifier(), false)
+		r.add(FunctionName, "", r.identifier(), 0)
 	case r.next.kind == open:
 		if (!bare || w < listWord) && !r.readsOwnSetting(schema) {
-			r.add(FunctionName, schema, r.identifier(), false)
+			r.add(FunctionName, schema, r.identifier(), 0)
 		}
 	case r.beginsRelation(lead) && (!bare || !r.is(r.cur, "SELECT", "WITH", "TABLE", "ONLY", "LATERAL")):
-		r.add(RelationName, schema, r.identifier(), false)
+		r.add(RelationName, schema, r.identifier(), 0)
 	case r.declares && schema != "" && r.text(r.next) == "%" && r.is(r.afterNext(), "TYPE"): // table.column%TYPE
-		r.add(RelationName, outer, schema, false)
+		r.add(RelationName, outer, schema, 0)
 	case isType, r.next.isText(r.src) && (!bare || w < listWord): // the type of a constant stands before it
-		r.add(RelationName, schema, r.identifier(), false)
+		r.add(RelationName, schema, r.identifier(), 0)
 	}
 	if schema != "" && r.next.kind != open {
-		r.add(AttributeName, "", r.identifier(), false)
+		r.add(AttributeName, "", r.identifier(), 0)
 	}
 	if bare {
 		r.keyword()
@@ -210,22 +232,28 @@ func (r *useReader) keyword() {
 	for _, k := range keywordOperators {
 		if r.is(r.cur, k.keywords...) {
 			for _, operator := range k.operators {
-				r.add(OperatorName, "", operator, false)
+				r.add(OperatorName, "", operator, 0)
 			}
 		}
 	}
 	switch {
 	case w == wordFrom, r.is(r.cur, "JOIN", "USING"):
 		*r.frame() |= inFrom
-		r.target = w == wordFrom && r.prev.word == wordDelete
+		r.expect(Deletes, w == wordFrom && r.prev.word == wordDelete)
+	case w == wordInto && r.prev.word == wordMerge:
+		r.target = allEvents
 	case w == wordInto:
-		r.target = r.prev.word == wordInsert || r.prev.word == wordMerge
-		r.other = r.other || !r.target // SELECT INTO
+		r.expect(Inserts, r.prev.word == wordInsert)
+		r.other = r.other || r.target == 0 // SELECT INTO
 	case (w == wordUpdate || w == wordShare) && (r.prev.word == wordFor || r.prev.word == wordKey):
 		r.queries = true
-		r.target = w == wordUpdate && r.prev.word == wordFor && r.next.isName() && !r.is(r.next, afterLock...) // OPEN c FOR UPDATE t SET …
+		r.expect(Updates, w == wordUpdate && r.prev.word == wordFor && r.next.isName() && !r.is(r.next, afterLock...)) // OPEN c FOR UPDATE t SET …
+	case w == wordUpdate && r.next.word == wordSet && r.is(r.prev, "DO"): // ON CONFLICT
+		r.alsoDoes(Inserts, Updates)
 	case w == wordUpdate:
-		r.target = r.next.word != wordSet || !r.is(r.prev, "DO", "THEN")
+		r.expect(Updates, r.next.word != wordSet || !r.is(r.prev, "THEN"))
+	case r.prev.word == wordFor && r.is(r.cur, "PORTION"): // it inserts the rest of each period
+		r.alsoDoes(allEvents, allEvents)
 	case w == wordConflict: // it is not reserved
 		r.looks = true
 	case w == wordSelect, w == wordTable:
@@ -236,6 +264,14 @@ func (r *useReader) keyword() {
 	case r.is(r.cur, "RETURNING"):
 		*r.frame() &^= inFrom
 		r.returning = true
+	}
+}
+
+// expect notes whether the next name is a target.
+func (r *useReader) expect(events Events, isTarget bool) {
+	r.target = 0
+	if isTarget {
+		r.target = events
 	}
 }
 

@@ -128,6 +128,10 @@ var writeLinks = []part{
 	{name: "ON DELETE SET NULL", takes: "DELETE", gives: "UPDATE", base: newParent, tie: references + "{new} (n) ON DELETE SET NULL"},
 	{name: "ON UPDATE SET DEFAULT", takes: "UPDATE", base: newParent, tie: references + "{new} (n) ON UPDATE SET DEFAULT"},
 	{
+		name: "SET NULL before a cascade", takes: "DELETE", gives: "UPDATE", tie: references + "{a} (n) ON UPDATE CASCADE",
+		base: newParent + "CREATE TABLE {a} (id int, n int UNIQUE REFERENCES {new} (n) ON DELETE SET NULL)",
+	},
+	{
 		name: "two cascades", takes: "UPDATE", tie: references + "{a} (n) ON UPDATE CASCADE",
 		base: newParent + "CREATE TABLE {a} (id int, n int UNIQUE REFERENCES {new} (n) ON UPDATE CASCADE)",
 	},

@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"context"
 	"log/slog"
 	"strings"
 	"sync"
@@ -27,7 +26,8 @@ const maxNames = 8192
 type Config struct {
 	// Functions has the functions of the DSN. If it is nil, the database is never asked, and only the text decides.
 	Functions *router.Catalog
-	Tables    bool // whether the tables of statements are needed
+	Tables    bool          // whether the tables of statements are needed
+	Timeout   time.Duration // the longest wait of a statement
 	Log       *slog.Logger
 }
 
@@ -35,48 +35,49 @@ type Config struct {
 type Catalog struct {
 	cfg        Config
 	nodes      *nodes.Set
+	maxAge     time.Duration // of a check on which a statement relies
 	statements *router.Cache
 	anywhere   *router.Cache // for connections with an unknown search_path
+	blind      *router.Cache // knows no name
+	hopeful    *router.Cache // takes each name for harmless
 	onChange   func()
 
 	version atomic.Uint64 // counts changes of the schema by this program, and of the meaning of a name
-	trusted atomic.Uint64 // the generation of the facts if they are known to be recent; otherwise 0
-	doubted atomic.Bool   // whether doubts has changed since a round has last read it
-	failing atomic.Bool   // whether the last look-up has failed or is late
+	altered atomicMoment  // the last change of the schema by this program; written under mu
+	doubted atomicMoment  // the same, or the last code of unknown effect; written under mu
+	written atomicMoment  // the oldest confirmation of a name with entry.written; written under mu
+	begun   atomicMoment  // when the last round began; written under mu
+	spent   atomicMoment  // see affordsRound
+	running atomic.Bool   // whether the last round has not ended
+	failing atomic.Bool   // whether the last round has failed
 	full    atomic.Bool   // whether there are maxNames names
 	seen    session.State // position up to which a replica has the definitions as they are known
 	changed session.State // position of the last change of the schema by this program
-	wake    chan struct{} // has an element if the goroutine has something to do
+	wake    chan struct{} // has an element if a round is due
 	begin   sync.Once
 
 	mu         sync.Mutex
 	names      map[name]*entry // guarded by mu
-	generation uint64          // guarded by mu; changes when a fact may have changed
-	doubts     uint64          // guarded by mu; counts events after which a check must confirm the facts
-	confirmed  uint64          // guarded by mu; the value of doubts when the last check began
-	outdated   bool            // guarded by mu; whether this program has changed the schema since the last check
-	roundEnded chan struct{}   // guarded by mu; closed after the running or next look-up
-}
-
-// A name is a reference in a statement.
-type name struct {
-	router.Reference
-	anywhere bool // whether it may mean an object in any schema
-}
-
-// An entry is what is known of a name.
-type entry struct {
-	fact  router.Fact
-	known bool
-	used  bool // whether a statement has needed it since the last call of dropUnused
+	ticked     moment          // guarded by mu; the last result of tickLocked
+	roundEnded chan struct{}   // guarded by mu; closed after the running or next round
 }
 
 // New returns a catalog that knows no names yet.
 func New(set *nodes.Set, cfg Config) *Catalog {
+	const small = statementCacheSize / 8
 	c := &Catalog{
-		cfg: cfg, nodes: set, statements: router.NewCache(statementCacheSize), anywhere: router.NewCache(statementCacheSize / 8),
-		onChange: func() {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, generation: 1, roundEnded: make(chan struct{}),
+		cfg: cfg, nodes: set, maxAge: keptFor, statements: router.NewCache(statementCacheSize),
+		anywhere: router.NewCache(small), blind: router.NewCache(small), hopeful: router.NewCache(small),
+		onChange: func() {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, roundEnded: make(chan struct{}),
 	}
+	if cfg.Tables {
+		c.maxAge = trustedFor
+	}
+	if cfg.Functions != nil {
+		c.blind.Use(cfg.Functions.With(0, func(router.Reference) (router.Fact, bool) { return router.Fact{}, false }))
+		c.hopeful.Use(cfg.Functions.With(0, func(router.Reference) (router.Fact, bool) { return router.Fact{Exists: true}, true }))
+	}
+	c.written.set(always)
 	c.reclassifyLocked()
 	return c
 }
@@ -85,19 +86,26 @@ func New(set *nodes.Set, cfg Config) *Catalog {
 // trusts its facts again. It must be called before the catalog is used.
 func (c *Catalog) OnChange(f func()) { c.onChange = f }
 
+func (c *Catalog) now() moment { return moment(c.nodes.Elapsed()) }
+
+// tickLocked is like now, but never returns a moment twice. So it orders rounds and events, also with a coarse clock.
+func (c *Catalog) tickLocked() moment {
+	c.ticked = max(c.now(), c.ticked+1)
+	return c.ticked
+}
+
 // reclassifyLocked makes the caches classify each text again when it is needed.
 func (c *Catalog) reclassifyLocked() {
 	if c.cfg.Functions == nil {
 		return
 	}
-	c.statements.Use(c.cfg.Functions.With(c.generation, func(r router.Reference) (router.Fact, bool) { return c.fact(name{r, false}) }))
+	c.statements.Use(c.cfg.Functions.WithUses(generation, func(u router.Use) (router.Fact, bool) { return c.fact(name{u.Reference, u.Events, false}) }))
 	// A connection with its own search_path may also have temporary objects, so its tables stay unknown.
-	c.anywhere.Use(c.cfg.Functions.With(0, func(r router.Reference) (router.Fact, bool) { return c.fact(name{r, r.Schema == ""}) }))
+	c.anywhere.Use(c.cfg.Functions.WithUses(0, func(u router.Use) (router.Fact, bool) { return c.fact(name{u.Reference, u.Events, u.Schema == ""}) }))
 }
 
-// fact returns what is known of a name. An unknown name is looked up.
+// fact returns what is known of a name, however old that is.
 func (c *Catalog) fact(n name) (fact router.Fact, known bool) {
-	c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c}).run) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.names[n]
@@ -106,74 +114,22 @@ func (c *Catalog) fact(n name) (fact router.Fact, known bool) {
 			return fact, false
 		}
 		n.Text, n.Schema = strings.Clone(n.Text), strings.Clone(n.Schema) // else the map would keep the whole statement in memory
-		e = new(entry)
+		e = &entry{name: n}
 		c.names[n] = e
 		c.full.Store(len(c.names) >= maxNames)
 	}
-	e.used = true
-	if !e.known || c.outdated {
-		c.request()
-		return fact, false
-	}
-	return e.fact, true
+	fact = e.fact
+	fact.Source = e
+	return fact, e.known
 }
 
-// request wakes the goroutine.
-func (c *Catalog) request() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
-
-// Classify returns the class of sql with what is known now. ownPath means that the connection may have
-// another search_path than a new one.
+// Classify returns the class of sql with the last known facts, however old they are. It starts no look-up. ownPath means
+// that the connection may have another search_path than a new one.
 func (c *Catalog) Classify(sql string, ownPath bool) *router.Statement {
 	if ownPath {
 		return c.anywhere.Get(sql)
 	}
 	return c.statements.Get(sql)
-}
-
-// Await waits for the look-up of the unknown names in a result of Classify, and returns the new result. It waits at
-// most for probe_timeout, and for half of the time that ctx has left.
-func (c *Catalog) Await(ctx context.Context, stmt *router.Statement, ownPath bool) *router.Statement {
-	if !c.worthWaiting() {
-		return stmt
-	}
-	limit, cancel := c.nodes.ProbeContext()
-	defer cancel()
-	if deadline, ok := ctx.Deadline(); ok {
-		var stop context.CancelFunc
-		ctx, stop = context.WithTimeoutCause(ctx, time.Until(deadline)/2, errTimeout)
-		defer stop()
-	}
-	for r := c.nodes.Routes(); !c.nodes.IsKnown(r) && c.nodes.AwaitKnown(ctx, r) == nil; {
-		r = c.nodes.Routes()
-	}
-	for {
-		c.mu.Lock()
-		ended, useless := c.roundEnded, len(c.names) >= maxNames && !c.outdated
-		c.mu.Unlock()
-		if stmt = c.Classify(stmt.SQL, ownPath); !stmt.HasUnknown() || useless || !c.worthWaiting() {
-			return stmt
-		}
-		c.request()
-		select {
-		case <-ended:
-		case <-ctx.Done():
-			return stmt
-		case <-limit.Done():
-			c.failing.Store(true)
-			return stmt
-		}
-	}
-}
-
-// worthWaiting reports whether there may be a replica, and look-ups succeed.
-func (c *Catalog) worthWaiting() bool {
-	r := c.nodes.Routes()
-	return (len(r.Replicas) > 0 || !c.nodes.IsKnown(r)) && !c.failing.Load()
 }
 
 // Full reports whether there are so many names in use that new ones are not looked up.
@@ -184,11 +140,6 @@ func (c *Catalog) Len() int { return c.statements.Len() }
 
 // Version changes when prepared statements may have become invalid.
 func (c *Catalog) Version() uint64 { return c.version.Load() }
-
-// Trusts reports whether a set of tables is known, and was right less than a second ago.
-func (c *Catalog) Trusts(t router.Tables) bool {
-	return t.Generation != 0 && t.Generation == c.trusted.Load()
-}
 
 // Position returns the position that a replica must have replayed so that its functions, views and policies are
 // those that the catalog knows.
@@ -203,32 +154,28 @@ func (c *Catalog) MinLSN(view *topology.View, stmt *router.Statement) wal.LSN {
 }
 
 // Doubt is called after code of unknown effect, which may have changed the schema. No set of tables is
-// trusted until the next check.
+// trusted until its next check.
 func (c *Catalog) Doubt() {
-	if c.cfg.Functions == nil || !c.cfg.Tables || c.doubted.Load() {
+	begun := c.begun.get()
+	if !c.cfg.Tables || begun == never {
+		return
+	}
+	if last := c.doubted.get(); last > begun && c.now()-last < doubtPause/2 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.doubtLocked()
-}
-
-func (c *Catalog) doubtLocked() {
-	c.trusted.Store(0)
-	c.doubted.Store(true)
-	if c.doubts++; c.doubts == c.confirmed+1 {
-		c.request()
-	}
+	c.doubted.set(c.tickLocked())
 }
 
 // SchemaChanged is called after a change of the schema by this program, with its position if that is known.
-// No name counts as known until the next check.
+// All facts count as too old from then on.
 func (c *Catalog) SchemaChanged(at session.Token) {
 	c.changed.Advance(at)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.version.Add(1)
-	c.doubtLocked()
-	c.outdated = true
-	c.reclassifyLocked()
+	now := c.tickLocked()
+	c.doubted.set(now)
+	c.altered.set(now)
 }

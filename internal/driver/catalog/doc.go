@@ -1,8 +1,12 @@
 // Package catalog gives the class and the tables of a statement. It caches the results of package
-// router, and looks up in PostgreSQL's catalog what the names in the statements mean.
+// router, and looks up in PostgreSQL's catalog what the names in the statements mean. Only statements
+// cause look-ups.
 //
-//	catalog.go  which names are in use, and for how long their facts can be trusted
-//	follow.go   the goroutine that looks up new names, and checks the known ones for changes
+//	catalog.go  the names, and the events that make their facts old
+//	entry.go    one name, with the time of its last check
+//	check.go    when a statement asks for a check, and when it waits for it
+//	written.go  writes whose tables must be confirmed before a read relies on them
+//	follow.go   the goroutine that carries out the checks
 //	query.go    its query, which locks no table of the application
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to

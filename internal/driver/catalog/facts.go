@@ -11,11 +11,14 @@ import (
 // maxObjects is the maximum number of objects that are kept. Names that lead to further ones count as unknown code.
 const maxObjects = 50_000
 
+// generation is that of all known sets of tables. Each name has its own age instead, see entry.
+const generation = 1
+
 // A graph derives facts from objects. It does no I/O.
 type graph struct {
-	objects    map[key]*object
-	functions  *router.Catalog // has the functions of the DSN
-	generation uint64
+	objects   map[key]*object
+	fetched   map[key]bool    // the objects that are recent enough
+	functions *router.Catalog // has the functions of the DSN
 
 	needed  map[key]bool // all objects that were looked at
 	missing map[key]bool // those of them that must be fetched
@@ -23,12 +26,12 @@ type graph struct {
 
 // fact returns what a name does. complete is false if objects are missing for that.
 func (g *graph) fact(n name) (f router.Fact, complete bool) {
-	use := g.walk(n, false)
+	use := g.walk(n, 0)
 	f = router.Fact{Exists: use.exists, Class: use.class, Reason: use.reason, Use: use.footprint()}
-	if n.Kind != router.RelationName {
+	if n.events == 0 {
 		return f, !use.incomplete
 	}
-	change := g.walk(n, true)
+	change := g.walk(n, n.events)
 	f.Change = change.footprint()
 	return f, !use.incomplete && !change.incomplete
 }
@@ -53,9 +56,9 @@ type walk struct {
 // A step is one way to use an object.
 type step struct {
 	key
-	change   bool // a relation is written
-	anywhere bool // names in the bodies of functions may mean objects in any schema
-	called   bool // a function uses it
+	change   router.Events // how a relation is written; 0 if it is only read
+	anywhere bool          // names in the bodies of functions may mean objects in any schema
+	called   bool          // a function uses it
 
 	// implied is set for code that PostgreSQL may call because of the type of a value: a cast, the check of a
 	// domain, or a function of an operator class. Most statements with such a value do not call it, and its
@@ -65,12 +68,12 @@ type step struct {
 }
 
 // to returns the step from s to another object.
-func (s step) to(k key, change bool) step {
+func (s step) to(k key, change router.Events) step {
 	s.key, s.change = k, change
 	return s
 }
 
-func (g *graph) walk(n name, change bool) *walk {
+func (g *graph) walk(n name, change router.Events) *walk {
 	w := &walk{graph: g, seen: map[step]bool{}, bare: n.Schema == "" || n.Schema == "pg_catalog"}
 	w.visit(step{key: keyOf(n), change: change, anywhere: n.anywhere})
 	return w
@@ -82,7 +85,7 @@ func (w *walk) footprint() router.Footprint {
 			return router.Tables{}
 		}
 		slices.Sort(oids)
-		return router.Tables{Generation: w.generation, OIDs: slices.Compact(oids)}
+		return router.Tables{Generation: generation, OIDs: slices.Compact(oids)}
 	}
 	return router.Footprint{Reads: tables(w.reads, w.readsAll), Writes: tables(w.writes, w.writesAll), Reveals: w.reveals || w.readsAll, Derived: w.derived, Sets: w.sets, Locks: w.locks}
 }
@@ -117,8 +120,9 @@ func (w *walk) get(k key) *object {
 	switch {
 	case o == nil && len(w.objects)+len(w.missing) >= maxObjects:
 		w.unknownCode(" leads to too many objects to check")
-	case o == nil:
+	case o == nil, !w.fetched[k] && !k.isBuiltIn():
 		w.missing[k], w.incomplete = true, true
+		return nil
 	case o.stamp == "" && k.oid != 0:
 		w.unknownCode(" was dropped during its look-up")
 		return nil
@@ -151,42 +155,45 @@ func (w *walk) enter(description string, f func()) {
 func (w *walk) name(s step, o *object) {
 	l := &o.onUse
 	w.exists = w.exists || (len(w.seen) == 1 && o.stamp != "")
-	w.reveals = w.reveals || (s.called && len(l.relations) > 0 && !s.change)
+	w.reveals = w.reveals || (s.called && len(l.relations) > 0 && s.change == 0)
 	switch {
 	case o.opaque != "" || l.tooMany:
 		w.enter("name "+s.name.Text, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
 	case l.many:
-		w.readsAll, w.writesAll = true, w.writesAll || s.change
+		w.readsAll, w.writesAll = true, w.writesAll || s.change != 0
 		w.visit(step{key: keyOf(name{Reference: router.Reference{Name: router.Name{Kind: router.OperatorName, Text: anyType}}}), anywhere: true})
-	case s.change && len(l.relations) == 0: // the target may be created until the statement runs, or UPDATE was the name of a column
+	case s.change != 0 && len(l.relations) == 0: // the target may be created until the statement runs, or UPDATE was the name of a column
 		w.readsAll, w.writesAll = true, true
 	}
 	switch {
 	case s.name.Kind != router.OperatorName:
 		w.follow(s, l, s.change)
 	case s.name.Text == builtInCasts:
-		w.enter("a cast between built-in types", func() { w.follow(s, l, false) })
+		w.enter("a cast between built-in types", func() { w.follow(s, l, 0) })
 	case s.name.Text == anyType:
-		w.enter("the type of a column in some schema", func() { w.follow(s, l, false) })
+		w.enter("the type of a column in some schema", func() { w.follow(s, l, 0) })
 	default:
-		w.enter("operator "+s.name.Text, func() { w.follow(s, l, false) })
+		w.enter("operator "+s.name.Text, func() { w.follow(s, l, 0) })
 	}
 }
 
-// follow visits the linked objects. change means that their relations are written.
-func (w *walk) follow(s step, l *links, change bool) {
-	next := func(k kind, oids []uint32, change bool) {
+// follow visits the linked objects. change says how their relations are written.
+func (w *walk) follow(s step, l *links, change router.Events) {
+	if l.modifies {
+		change = allEvents
+	}
+	next := func(k kind, oids []uint32, change router.Events) {
 		for _, oid := range oids {
 			w.visit(s.to(key{kind: k, oid: oid}, change))
 		}
 	}
-	next(relation, l.relations, change || l.modifies)
+	next(relation, l.relations, change)
 	next(relation, l.children, s.change)
-	next(function, l.functions, false)
-	next(dataType, l.types, false)
+	next(function, l.functions, 0)
+	next(dataType, l.types, 0)
 	s.implied = true
-	next(dataType, l.held, false)
-	next(function, l.implied, false)
+	next(dataType, l.held, 0)
+	next(function, l.implied, 0)
 	if l.locks || l.modifies {
 		w.raise(router.Write, " locks or changes rows")
 	}
@@ -202,16 +209,16 @@ func (w *walk) object(s step, o *object) {
 	case function:
 		w.function(s, o)
 	case dataType:
-		w.follow(s, &o.onUse, false)
+		w.follow(s, &o.onUse, 0)
 		if !s.implied {
-			w.follow(s, &o.onChange, false) // the default of a domain
+			w.follow(s, &o.onChange, 0) // the default of a domain
 		}
 	}
 }
 
 // relation has the rules for tables, views and sequences.
 func (w *walk) relation(s step, o *object) {
-	if f, builtIn := router.BuiltIn(router.Name{Kind: router.RelationName, Text: o.name}, w.generation); builtIn {
+	if f, builtIn := router.BuiltIn(router.Name{Kind: router.RelationName, Text: o.name}, generation); builtIn {
 		w.raise(f.Class, " differs between servers")
 	}
 	switch {
@@ -225,7 +232,7 @@ func (w *walk) relation(s step, o *object) {
 		w.raise(router.Write, " is read by a volatile function")
 	}
 	if s.oid < firstUserOID || o.has("f") { // a foreign table may be one of this database
-		w.readsAll, w.writesAll = true, w.writesAll || s.change
+		w.readsAll, w.writesAll = true, w.writesAll || s.change != 0
 	}
 	if s.oid < firstUserOID {
 		return
@@ -234,11 +241,24 @@ func (w *walk) relation(s step, o *object) {
 	w.reads = append(w.reads, family...)
 	view := o.has("v")
 	w.derived = w.derived || len(o.onUse.relations)+len(o.onUse.functions) > 0
-	w.follow(s, &o.onUse, s.change && view) // a view's query, policies, and the tables that inherit
-	if s.change {
-		w.writes = append(w.writes, family...)
-		w.reveals = w.reveals || view || o.onChange.modifies
-		w.follow(s, &o.onChange, true) // triggers, rules, defaults, constraints, and actions of foreign keys
+	if o.has("p") && s.change&router.Updates != 0 { // a row that moves is deleted and inserted (ExecCrossPartitionUpdate in nodeModifyTable.c)
+		s.change = allEvents
+	}
+	var below router.Events
+	if view {
+		below = s.change
+	}
+	w.follow(s, &o.onUse, below) // a view's query, policies, and the tables that inherit
+	if s.change == 0 {
+		return
+	}
+	w.writes = append(w.writes, family...)
+	w.reveals = w.reveals || view || o.onChange.modifies
+	w.follow(s, &o.onChange, allEvents) // rules, defaults, constraints, and conditions of triggers
+	for _, t := range o.onChange.triggers {
+		if t.on&s.change != 0 {
+			w.visit(s.to(t.target, t.does))
+		}
 	}
 }
 
@@ -270,7 +290,7 @@ func (w *walk) function(s step, o *object) {
 		w.sets = w.sets || f.Class == router.Write
 		return
 	}
-	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, w.generation); found && (system || o.has(flagExtension)) {
+	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, generation); found && (system || o.has(flagExtension)) {
 		if !w.isJudged(s) {
 			w.raise(f.Class, " acts on one server, or asks about it")
 		}
@@ -293,7 +313,7 @@ func (w *walk) function(s step, o *object) {
 	}
 	s.anywhere, s.called = s.anywhere || o.has(flagOwnPath), true
 	w.reveals = w.reveals || len(o.onUse.relations) > 0
-	w.follow(s, &o.onUse, false) // BEGIN ATOMIC, defaults of arguments, and the parts of an aggregate
+	w.follow(s, &o.onUse, 0) // BEGIN ATOMIC, defaults of arguments, and the parts of an aggregate
 	w.body(s, o)
 }
 
@@ -317,7 +337,7 @@ func (w *walk) body(s step, o *object) {
 			if use.Target {
 				w.raise(router.Write, " changes rows")
 			}
-			w.visit(s.to(keyOf(name{use.Reference, s.anywhere && use.Schema == ""}), use.Target))
+			w.visit(s.to(keyOf(name{Reference: use.Reference, anywhere: s.anywhere && use.Schema == ""}), use.Events))
 		}
 	}
 }

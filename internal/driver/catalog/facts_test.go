@@ -9,13 +9,17 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-const testGeneration = 7
-
 // A database has the objects that the query would answer with.
 type database map[key]*object
 
 func named(k router.NameKind, text string) name {
 	return name{Reference: router.Reference{Name: router.Name{Kind: k, Text: text}}}
+}
+
+func target(text string, events router.Events) name {
+	n := named(router.RelationName, text)
+	n.events = events
+	return n
 }
 
 // addRelation adds a relation and its name.
@@ -36,8 +40,12 @@ func (d database) addFunction(oid uint32, text, flags, language, body string) {
 }
 
 func newGraph(objects database) *graph {
+	fetched := map[key]bool{}
+	for k := range objects {
+		fetched[k] = true
+	}
 	return &graph{
-		objects: objects, functions: router.NewCatalog([]string{"vouched"}, []string{"suspect"}), generation: testGeneration,
+		objects: objects, fetched: fetched, functions: router.NewCatalog([]string{"vouched"}, []string{"suspect"}),
 		needed: map[key]bool{}, missing: map[key]bool{},
 	}
 }
@@ -50,7 +58,7 @@ func (d database) fact(n name) router.Fact {
 			return f
 		}
 		for k := range g.missing {
-			g.objects[k] = cmp.Or(d[k], &object{})
+			g.objects[k], g.fetched[k] = cmp.Or(d[k], &object{}), true
 		}
 		clear(g.missing)
 	}
@@ -99,7 +107,7 @@ func shop() database {
 // describe returns a footprint as text.
 func describe(f router.Footprint) string {
 	tables := func(t router.Tables) string {
-		if t.Generation != testGeneration {
+		if t.Generation != generation {
 			return "all"
 		}
 		return fmt.Sprint(t.OIDs)
@@ -173,7 +181,7 @@ func TestWhatAWriteToARelationDoes(t *testing.T) {
 		"foreign table":            {"remote", "reads all writes all reveals"},
 		"table that may come soon": {"absent", "reads all writes all reveals"},
 	} {
-		if got := describe(shop().fact(named(router.RelationName, tt.target)).Change); got != tt.want {
+		if got := describe(shop().fact(target(tt.target, allEvents)).Change); got != tt.want {
 			t.Errorf("%s: a write to %s %s, want: %s", what, tt.target, got, tt.want)
 		}
 	}
@@ -196,7 +204,7 @@ func TestAFactIsIncompleteWhileAnObjectIsMissing(t *testing.T) {
 	} {
 		g := newGraph(shop())
 		delete(g.objects, tt.missing)
-		_, complete := g.fact(named(router.RelationName, tt.relation))
+		_, complete := g.fact(target(tt.relation, allEvents))
 		if want := map[key]bool{tt.missing: true}; complete || !maps.Equal(g.missing, want) {
 			t.Errorf("without %s: complete %v, missing %v, want false, %v", what, complete, g.missing, want)
 		}
@@ -211,5 +219,51 @@ func TestNamesBeyondTheLimitOfObjectsAreUnknownCode(t *testing.T) {
 	f, complete := g.fact(named(router.RelationName, "orders"))
 	if got, want := describe(f.Use), "reads all writes all reveals sets"; !complete || f.Class != router.Write || got != want {
 		t.Errorf("complete %v, class %v, %s, want true, %v, %s", complete, f.Class, got, router.Write, want)
+	}
+}
+
+func TestAWriteSetsOffOnlyTheTriggersOfItsKind(t *testing.T) {
+	// The values of tgtype are those of AFTER triggers for each row.
+	const onInsert, onDelete, onUpdate = "/5", "/9", "/17"
+	d := shop()
+	add := func(oid uint32, text, flags, onUse, onChange string) {
+		d.addRelation(oid, text, flags, readLinks(onUse), readLinks(onChange))
+	}
+	add(21000, "users", "r", "", ":deletes 21001"+onDelete+" :updates 21002"+onDelete)
+	add(21001, "feeds", "r", "", ":deletes 21003"+onDelete+" :updates 21004"+onUpdate)
+	add(21002, "notes", "r", "", ":deletes 21005"+onDelete+" :updates 21006"+onUpdate)
+	for oid := range uint32(4) {
+		add(21003+oid, fmt.Sprint("leaf", oid), "r", "", "")
+	}
+	add(21010, "logged", "r", "", ":fires 30003"+onInsert)
+	add(21011, "feed_view", "v", ":relid 21001", "")
+	add(21012, "parted", "p", ":child 21013", "")
+	add(21013, "part", "r", ":parent 21012", ":deletes 21003"+onDelete)
+	add(21014, "ruled", "r", "", ":commandType 3 :relid 21001")
+	d.addFunction(31000, "touch", "v", "plpgsql", "BEGIN UPDATE feeds SET n = 1; END")
+	facts := router.NewCatalog(nil, nil).WithUses(generation, func(u router.Use) (router.Fact, bool) {
+		return d.fact(name{Reference: u.Reference, events: u.Events}), true
+	})
+	for sql, want := range map[string]string{
+		"UPDATE users SET n = 1":                                           "[21000]",
+		"INSERT INTO users VALUES (1)":                                     "[21000]",
+		"DELETE FROM users":                                                "[21000 21001 21002 21003 21006]",
+		"UPDATE feeds SET n = 1":                                           "[21001 21004]",
+		"INSERT INTO feeds VALUES (1) ON CONFLICT DO NOTHING":              "[21001]",
+		"INSERT INTO feeds VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2": "[21001 21004]",
+		"MERGE INTO feeds USING orders ON true WHEN MATCHED THEN DELETE":   "[21001 21003 21004]",
+		"WITH d AS (DELETE FROM feeds) UPDATE feeds SET n = 1":             "[21001 21003 21004]",
+		"UPDATE feeds FOR PORTION OF valid FROM 1 TO 2 SET n = 1":          "[21001 21003 21004]",
+		"INSERT INTO logged VALUES (1)":                                    "[20002 21010]",
+		"DELETE FROM logged":                                               "[21010]",
+		"DELETE FROM feed_view":                                            "[21001 21003 21011]",
+		"INSERT INTO parted VALUES (1)":                                    "[21012]",
+		"UPDATE parted SET n = 1":                                          "[21003 21012]",
+		"INSERT INTO ruled VALUES (1)":                                     "[21001 21003 21004 21014]",
+		"SELECT touch()":                                                   "[21001 21004]",
+	} {
+		if writes := facts.Classify(sql).Footprint.Writes; writes.Generation == 0 || fmt.Sprint(writes.OIDs) != want {
+			t.Errorf("%s writes %v, want %s", sql, writes, want)
+		}
 	}
 }

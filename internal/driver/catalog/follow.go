@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -15,153 +16,177 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-const (
-	// trustedFor is the time from the beginning of a check in which the tables of statements count as known.
-	// DDL of other programs takes effect after this time at the latest.
-	trustedFor = 900 * time.Millisecond
-	// checkInterval is the time between two checks if the tables of statements are needed.
-	checkInterval = 400 * time.Millisecond
-	// doubtPause is the shortest time between two checks that no statement waits for.
-	doubtPause = 100 * time.Millisecond
-	// checkShare limits the time for such checks to this part of all time.
-	checkShare = 5
-	// keptFor is the time without use after which a name may be forgotten.
-	keptFor = time.Minute
-	// roundLimit is the time limit for one round, without the time to connect.
-	roundLimit = 5 * time.Second
-)
+// roundLimit is the time limit for one round, without the time to connect.
+const roundLimit = 5 * time.Second
 
 // retryPauses are the pauses after rounds that have failed.
 var retryPauses = wait.Backoff{First: 100 * time.Millisecond, Longest: 30 * time.Second}
+
+// reportedFailure is the number of failed rounds in a row that is logged. Single ones fail in each failover.
+const reportedFailure = 6
 
 var (
 	errTimeout = errors.New("the catalog was not read in time")
 	errBehind  = errors.New("the replica lacks a change of the schema by this program")
 )
 
-// A follower is the goroutine of a catalog. It works in rounds. A round checks the known objects for changes if
-// that is due, and looks up new names.
+// A follower is the goroutine of a catalog. It works in rounds, and only on request. A round reads the objects behind
+// some names, and derives their facts again.
 type follower struct {
 	*Catalog
-	objects   map[key]*object
-	link      link
-	checkedAt time.Time     // when the last check began
-	checkTook time.Duration // its duration
-	droppedAt time.Time     // when dropUnused was last called
-	failures  int           // rounds in a row
-	sleeps    uint64        // the value of nodes.Set.Sleeps at the last step
-	expiry    *time.Timer   // ends the trust
+	objects  map[key]*object
+	link     link
+	failures int  // rounds in a row
+	unseen   bool // whether an object has changed since Catalog.seen was last advanced
+
+	state      string // link.state after the last query on the primary
+	stateSince moment // the first round with this state
+	quiet      bool   // whether the last round had the state of the round before it
+}
+
+// A round is the check of some names.
+type round struct {
+	begun   moment
+	entries []*entry
+	written []*entry     // those of them that had entry.written
+	fetched map[key]bool // the objects that it has read
+}
+
+// primaryIn returns the node whose catalog is certainly the newest, or nil.
+func primaryIn(r *nodes.Routes) *nodes.Node {
+	if r.Guess {
+		return nil
+	}
+	return cmp.Or(r.Primary, r.ReadablePrimary)
 }
 
 // run returns when the nodes are closed.
 func (f *follower) run() {
-	f.objects, f.droppedAt = map[key]*object{}, time.Now()
-	f.expiry = time.AfterFunc(trustedFor, func() { f.trusted.Store(0) })
-	defer f.expiry.Stop()
+	f.objects = map[key]*object{}
 	defer f.link.close()
-	for ended := f.nodes.Context(); ended.Err() == nil; {
+	tidy := time.NewTicker(keptFor)
+	defer tidy.Stop()
+	ended := f.nodes.Context()
+	for ended.Err() == nil {
 		r := f.nodes.Routes()
-		pause, wake := f.step(r)
-		timer := time.NewTimer(pause)
+		if f.nodes.Asleep() {
+			f.rest()
+		}
 		select {
-		case <-timer.C:
-		case <-wake:
+		case <-f.wake:
+			f.step()
+		case <-tidy.C:
+			f.tidy()
 		case <-r.Replaced:
 		case <-ended.Done():
 		}
-		timer.Stop()
 	}
 }
 
-// A round is the work that is due at one moment.
-type round struct {
-	names           []name // all that are in use
-	unknown         []name
-	check           bool
-	doubts, version uint64 // their values at the beginning
-}
-
-// step performs a round if one is due. It returns the pause before the next step, and a channel that ends it.
-func (f *follower) step(r *nodes.Routes) (pause time.Duration, wake <-chan struct{}) {
-	f.dropAfterSleep()
-	f.dropUnused()
-	primary := cmp.Or(r.Primary, r.ReadablePrimary)
-	due, pause := f.plan(primary != nil && !r.Guess)
-	if len(r.Replicas) == 0 || len(due.names) == 0 { // nothing depends on the catalog
-		if f.link.close(); len(due.names) == 0 {
-			clear(f.objects)
-		}
-		f.endRound(false)
-		return keptFor, f.wake
+// step performs the round that statements have asked for. After a failure it pauses.
+func (f *follower) step() {
+	r := f.nodes.Routes()
+	due := f.plan()
+	var err error
+	if len(due.entries) > 0 {
+		err = f.performAnywhere(r, due)
 	}
-	if !due.check && len(due.unknown) == 0 {
-		f.endRound(false)
-		return pause, f.wake
-	}
-	n, replica := primary, r.Replicas[f.failures%len(r.Replicas)]
-	if n == nil || r.Guess {
-		n = replica
-	}
-	err := f.perform(n, n == primary, due)
-	if n == primary && pool.Counts(err) && len(due.unknown) > 0 { // the prober may not have noticed yet that it is down
-		due.check = false
-		err = f.perform(replica, false, due)
-	}
-	f.endRound(err != nil)
+	f.endRound(due, err != nil)
 	if err == nil {
-		f.failures = 0
-		return 0, nil
+		if len(due.entries) > 0 {
+			f.failures = 0
+		}
+		return
 	}
 	f.link.close()
 	if f.failures++; f.failures == reportedFailure && !f.nodes.Closed() {
-		f.cfg.Log.Warn("catalog not read: statements with unknown names run on the primary", "node", n.Name(), "error", err)
+		f.cfg.Log.Warn("catalog not read: statements with unknown names run on the primary", "node", f.link.nodeName(), "error", err)
 	}
-	return retryPauses.After(f.failures - 1), nil
+	f.nodes.Pause(f.nodes.Context(), retryPauses.After(f.failures-1), r.Replaced, errTimeout) //nolint:errcheck // run looks at the context
+	f.failing.Store(len(f.wake) > 0)                                                          // a statement after an idle time waits again
 }
 
-// reportedFailure is the number of failed rounds in a row that is logged. Single ones fail in each failover.
-const reportedFailure = 6
-
-// endRound lets the statements continue that wait for a round.
-func (f *follower) endRound(failed bool) {
+// plan begins a round. It has no entries unless a statement needs it.
+func (f *follower) plan() *round {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	now, before := f.tickLocked(), f.begun.get()
+	due := &round{begun: now, fetched: map[key]bool{}}
+	needed := f.isDue(f.written.get(), now)
+	for _, e := range f.names {
+		needed = needed || e.wanted.Load()
+	}
+	if !needed {
+		return due
+	}
+	f.begun.set(now) // before the query, see Doubt
+	f.running.Store(true)
+	if f.altered.get() > before {
+		f.spent.set(max(f.spent.get(), now) + alteredPause)
+	}
+	for _, e := range f.names {
+		habit := e.isHabit(now) && e.known && (now-e.checked.get() > headStart || e.checked.get() < f.doubted.get())
+		written := e.written.Swap(false)
+		if written {
+			due.written = append(due.written, e)
+		}
+		if habit || written || e.wanted.Load() {
+			due.entries = append(due.entries, e)
+		}
+	}
+	return due
+}
+
+// endRound lets the statements continue that wait for a round.
+func (f *follower) endRound(due *round, failed bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range due.entries {
+		e.wanted.Store(false)
+	}
+	for _, e := range due.written {
+		if e.confirmed.get() != due.begun {
+			e.written.Store(true)
+		}
+	}
+	f.findOldestWrittenLocked()
+	f.running.Store(false)
 	f.failing.Store(failed)
 	close(f.roundEnded)
 	f.roundEnded = make(chan struct{})
 }
 
-// plan returns the round that is due, and the time until the next check.
-func (f *follower) plan(hasPrimary bool) (due round, pause time.Duration) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	due.doubts, due.version = f.doubts, f.version.Load()
-	f.doubted.Store(false)
-	for n, e := range f.names {
-		due.names = append(due.names, n)
-		if !e.known {
-			due.unknown = append(due.unknown, n)
+func (f *follower) findOldestWrittenLocked() {
+	at := always
+	for _, e := range f.names {
+		if e.written.Load() {
+			at = min(at, e.confirmed.get())
 		}
 	}
-	interval := keptFor
-	switch {
-	case f.doubts != f.confirmed:
-		interval = doubtPause
-	case f.cfg.Tables:
-		interval = checkInterval
+	f.written.set(at)
+}
+
+// performAnywhere carries out a round on the primary, or on a replica if the primary cannot be reached.
+func (f *follower) performAnywhere(r *nodes.Routes, due *round) error {
+	err := errTimeout
+	if n := primaryIn(r); n != nil {
+		if err = f.perform(n, true, due); !pool.Counts(err) { // otherwise the prober may not have noticed yet that it is down
+			return err
+		}
 	}
-	if pause = time.Until(f.checkedAt.Add(max(interval, checkShare*f.checkTook))); !hasPrimary {
-		pause = keptFor // a replica does not show changes in time
+	if len(r.Replicas) == 0 {
+		return err
 	}
-	due.check = pause <= 0 || f.outdated
-	return due, min(pause, keptFor)
+	clear(due.fetched)
+	return f.perform(r.Replicas[f.failures%len(r.Replicas)], false, due)
 }
 
 // perform carries out a round on the node n.
-func (f *follower) perform(n *nodes.Node, primary bool, due round) error {
+func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 	limit := roundLimit
 	if !f.link.isOpen(n) {
 		limit += n.DialLimit()
+		f.state, f.quiet = "", false
 	}
 	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), limit, errTimeout)
 	defer cancel()
@@ -177,60 +202,99 @@ func (f *follower) perform(n *nodes.Node, primary bool, due round) error {
 		return err
 	}
 	defer f.link.release()
-	begun, changed := time.Now(), false
-	if due.check {
-		var err error
-		if changed, err = f.fetch(ctx, f.changeable()); err != nil {
-			return err
-		}
-		f.checkedAt, f.checkTook = begun, time.Since(begun)
+	if same, err := f.confirmByState(ctx, due); same || err != nil {
+		return err
 	}
-	if changed {
-		f.newGeneration()
-		due.unknown = due.names
-	}
-	facts, err := f.resolve(ctx, due.unknown, len(due.unknown) == len(due.names))
+	results, err := f.resolve(ctx, due)
 	if err != nil {
 		return err
 	}
-	f.publish(due, facts, begun, primary)
+	f.noteState(due)
+	f.publish(due, results)
 	return nil
 }
 
-// changeable returns the known objects that DDL can change.
-func (f *follower) changeable() (keys []key) {
-	for k := range f.objects {
-		if k.oid == 0 || k.oid >= firstUserOID {
+// confirmByState ends the round with a cheap question if no transaction has ended on the primary since the last
+// checks. It asks only if that was so the last time.
+func (f *follower) confirmByState(ctx context.Context, due *round) (same bool, err error) {
+	covered := func(e *entry) bool { return e.confirmed.get() >= f.stateSince }
+	if !f.quiet || !f.link.primary || slices.ContainsFunc(due.entries, func(e *entry) bool { return !covered(e) }) {
+		return false, nil
+	}
+	if state, err := f.link.askState(ctx); err != nil || state != f.state {
+		return false, err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range f.names {
+		if covered(e) {
+			e.checked.set(due.begun)
+			e.confirmed.set(due.begun)
+		}
+	}
+	return true, nil
+}
+
+// noteState records the state after the queries of a round.
+func (f *follower) noteState(due *round) {
+	state := f.link.state
+	f.quiet = state != "" && state == f.state && f.link.primary
+	if !f.quiet {
+		f.state, f.stateSince = state, due.begun+1 // the earlier queries of this round may have had another state
+	}
+}
+
+// A result is what a round has found for an entry.
+type result struct {
+	fact router.Fact
+	keys []key
+}
+
+// resolve returns the results for the entries of a round. It reads the objects that they have led to before in one
+// query, and further ones level by level.
+func (f *follower) resolve(ctx context.Context, due *round) (map[*entry]result, error) {
+	results, missing := make(map[*entry]result, len(due.entries)), map[key]bool{}
+	for _, e := range due.entries {
+		missing[keyOf(e.name)] = true
+		for _, k := range e.keys {
+			missing[k] = true
+		}
+	}
+	for len(results) < len(due.entries) {
+		if err := f.fetch(ctx, due, missing); err != nil {
+			return nil, err
+		}
+		g := graph{objects: f.objects, fetched: due.fetched, functions: f.cfg.Functions, missing: map[key]bool{}}
+		for _, e := range due.entries {
+			if _, done := results[e]; !done {
+				g.needed = map[key]bool{}
+				if fact, complete := g.fact(e.name); complete {
+					results[e] = result{fact, slices.Collect(maps.Keys(g.needed))}
+				}
+			}
+		}
+		missing = g.missing
+	}
+	return results, nil
+}
+
+// fetch reads objects from the database, except for known ones that DDL cannot change.
+func (f *follower) fetch(ctx context.Context, due *round, wanted map[key]bool) error {
+	var keys []key
+	for k := range wanted {
+		due.fetched[k] = true
+		if f.objects[k] == nil || !k.isBuiltIn() {
 			keys = append(keys, k)
 		}
 	}
-	return keys
-}
-
-// newGeneration ends the trust in all earlier sets of tables, and makes all names be resolved again.
-func (f *follower) newGeneration() {
-	f.mu.Lock()
-	f.trusted.Store(0)
-	f.generation++
-	for _, e := range f.names {
-		e.known = false // statements that are cached keep their class until publish
-	}
-	f.mu.Unlock()
-	f.onChange()
-}
-
-// fetch reads objects from the database, and reports whether one of them was known and has changed.
-func (f *follower) fetch(ctx context.Context, keys []key) (changed bool, err error) {
-	if len(keys) == 0 {
-		return false, nil
-	}
 	found, err := f.link.query(ctx, keys, f.objects)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if !f.link.primary && f.link.at.LSN < f.changed.KeptLSN(f.nodes.View()) {
-		return false, errBehind
+		return errBehind
 	}
+	changed := false
 	for i, k := range keys {
 		switch old := f.objects[k]; {
 		case found[i] != nil:
@@ -244,52 +308,39 @@ func (f *follower) fetch(ctx context.Context, keys []key) (changed bool, err err
 			f.objects[k] = &object{}
 		}
 	}
-	return changed, nil
+	if changed {
+		f.unseen = true
+		f.onChange() // also if no fact changes: a table with recorded writes may have become a partition
+	}
+	return nil
 }
 
-// resolve returns the facts about names. It fetches the objects that they lead to, one level after the other.
-// all means that these are all names, so that other objects can be forgotten.
-func (f *follower) resolve(ctx context.Context, names []name, all bool) (map[name]router.Fact, error) {
-	facts := make(map[name]router.Fact, len(names))
-	g := graph{objects: f.objects, functions: f.cfg.Functions, generation: f.generation, needed: map[key]bool{}} // only this goroutine writes generation
-	for open := slices.Clone(names); len(open) > 0; {
-		g.missing = map[key]bool{}
-		open = slices.DeleteFunc(open, func(n name) (complete bool) {
-			facts[n], complete = g.fact(n)
-			return complete
-		})
-		if _, err := f.fetch(ctx, slices.Collect(maps.Keys(g.missing))); err != nil {
-			return nil, err
-		}
+// publish makes the results of a round known.
+func (f *follower) publish(due *round, results map[*entry]result) {
+	differs := func(e *entry) bool { return e.known && !reflect.DeepEqual(e.fact, results[e].fact) } // only this goroutine writes these fields
+	wrong := slices.DeleteFunc(slices.Clone(due.entries), func(e *entry) bool { return !differs(e) })
+	for _, e := range wrong {
+		e.retire() // before onChange, so that a later write notices it, see Wrote
 	}
-	if all {
-		maps.DeleteFunc(f.objects, func(k key, _ *object) bool { return !g.needed[k] })
+	if len(wrong) > 0 {
+		f.onChange()
 	}
-	return facts, nil
-}
-
-// publish makes the result of a round known. begun is a time before its first query.
-func (f *follower) publish(due round, facts map[name]router.Fact, begun time.Time, onPrimary bool) {
+	f.advanceSeen(results)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	news := len(facts) > 0
-	if !onPrimary {
-		f.trusted.Store(0)
-	}
-	for n, fact := range facts {
-		if fact.Use.Derived && onPrimary {
-			f.seen.Advance(session.Token{SystemID: f.nodes.View().SystemID, Timeline: f.link.at.Timeline, LSN: f.link.at.LSN})
+	news := false
+	for e, r := range results {
+		if differs(e) {
+			old := e
+			e = &entry{name: old.name, firstUse: old.firstUse, lastUse: old.lastUse}
+			e.used.set(old.used.get())
+			f.names[e.name] = e
 		}
-		f.names[n].fact, f.names[n].known = fact, true
-	}
-	if due.check {
-		f.confirmed = due.doubts
-		if f.outdated && f.version.Load() == due.version {
-			f.outdated, news = false, true
-		}
-		if left := trustedFor - time.Since(begun); onPrimary && f.cfg.Tables && f.doubts == due.doubts && left > 0 {
-			f.expiry.Reset(left)
-			f.trusted.Store(f.generation)
+		news = news || !e.known
+		e.fact, e.known, e.keys = r.fact, true, r.keys
+		e.checked.set(due.begun)
+		if f.link.primary {
+			e.confirmed.set(due.begun)
 		}
 	}
 	if news {
@@ -297,46 +348,63 @@ func (f *follower) publish(due round, facts map[name]router.Fact, begun time.Tim
 	}
 }
 
-// dropAfterSleep forgets all names when the probes stop. Without replicas there are no checks, so the
-// first statement after the sleep must look them up again.
-func (f *follower) dropAfterSleep() {
-	sleeps := f.nodes.Sleeps()
-	if sleeps == f.sleeps {
-		return
+// advanceSeen makes reads that depend on definitions wait for a replica that has those in results.
+func (f *follower) advanceSeen(results map[*entry]result) {
+	for e, r := range results {
+		f.unseen = f.unseen || (r.fact.Use.Derived && e.confirmed.get() == never)
 	}
-	f.sleeps, f.checkedAt, f.failures = sleeps, time.Time{}, 0
-	clear(f.objects)
-	f.mu.Lock()
-	clear(f.names)
-	f.full.Store(false)
-	f.reclassifyLocked()
-	f.mu.Unlock()
-	f.newGeneration()
+	if f.unseen && f.link.primary {
+		f.seen.Advance(session.Token{SystemID: f.nodes.View().SystemID, Timeline: f.link.at.Timeline, LSN: f.link.at.LSN})
+		f.unseen = false
+	}
 }
 
-// dropUnused forgets the names that no statement has needed for keptFor, so that the checks cost nothing in an
-// idle program. Their changes are not noticed any more, so this counts as a change.
-func (f *follower) dropUnused() {
-	if time.Since(f.droppedAt) < keptFor {
-		return
-	}
-	f.droppedAt = time.Now()
-	if r := f.nodes.Routes(); r.Primary == nil || r.Guess || f.failures > 0 { // they might not be found again
+// rest closes the connection while the program is idle. Other catalogs may rely on the tables of its writes, and cannot
+// have them checked while the probes sleep. So these writes count for all tables.
+func (f *follower) rest() {
+	f.link.close()
+	if f.written.get() == always || !f.nodes.Asleep() {
 		return
 	}
 	f.mu.Lock()
-	before := len(f.names)
-	maps.DeleteFunc(f.names, func(_ name, e *entry) bool {
-		used := e.used
-		e.used = false
-		return !used
-	})
-	f.reclassifyLocked() // this marks the names that are still in use
-	f.full.Store(len(f.names) >= maxNames)
-	dropped := len(f.names) < before
+	for _, e := range f.names {
+		e.written.Store(false)
+	}
 	f.mu.Unlock()
+	f.onChange()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.findOldestWrittenLocked()
+}
+
+// tidy frees what was not used for keptFor: the connection, and names if there are many.
+func (f *follower) tidy() {
+	now := f.now()
+	if now-f.begun.get() > keptFor {
+		f.rest()
+	}
+	f.mu.Lock()
+	before, needed := len(f.names), map[key]bool{}
+	crowded := before > maxNames/2 || len(f.objects) > maxObjects/2
+	maps.DeleteFunc(f.names, func(_ name, e *entry) bool {
+		if crowded && now-e.used.get() > keptFor {
+			e.retire()
+			return true
+		}
+		for _, k := range e.keys {
+			needed[k] = true
+		}
+		return false
+	})
+	dropped := len(f.names) < before
 	if dropped {
-		f.newGeneration()
-		f.checkedAt = time.Time{}
+		f.full.Store(false)
+		f.reclassifyLocked()
+	}
+	f.mu.Unlock()
+	maps.DeleteFunc(f.objects, func(k key, _ *object) bool { return !needed[k] })
+	if dropped { // changes of their objects would not be noticed
+		f.version.Add(1)
+		f.onChange()
 	}
 }

@@ -33,7 +33,13 @@ type key struct {
 	name name
 }
 
-func keyOf(n name) key { return key{kind: kind(nameKinds[n.Kind]), name: n} }
+// isBuiltIn reports whether initdb has made the object, so that it does not change.
+func (k key) isBuiltIn() bool { return k.oid != 0 && k.oid < firstUserOID }
+
+func keyOf(n name) key {
+	n.events = 0
+	return key{kind: kind(nameKinds[n.Kind]), name: n}
+}
 
 // Names of operators that the query answers with calls that no text names. No real operator has such a name.
 const (
@@ -72,11 +78,23 @@ type links struct {
 	// The object has values of the types in held, and may call the functions in implied. See step.implied.
 	held, implied []uint32
 
+	triggers []trigger
+
 	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
 	locks    bool // there is a FOR UPDATE or the like
 	many     bool // a name has so many objects that plain tables were left out
 	tooMany  bool // even without them
 }
+
+// A trigger calls a function, or carries out the action of a foreign key on another table.
+type trigger struct {
+	on     router.Events
+	target key
+	does   router.Events // to the other table
+}
+
+// allEvents is for a write of unknown kind.
+const allEvents = router.Inserts | router.Deletes | router.Updates
 
 // newObject reads a row of the query, without its first column.
 func newObject(row [][]byte) *object {
@@ -142,6 +160,12 @@ func (l *links) add(field, value, rest string) {
 		}
 	case "maycall":
 		list = &l.implied
+	case "fires":
+		l.addTrigger(value, function, 0)
+	case "deletes":
+		l.addTrigger(value, relation, router.Deletes)
+	case "updates":
+		l.addTrigger(value, relation, router.Updates)
 	case "commandType": // CmdType in nodes.h
 		l.modifies = l.modifies || value != "1"
 	case "hasForUpdate":
@@ -158,6 +182,17 @@ func (l *links) add(field, value, rest string) {
 	case oid < firstUserOID && (field == "opfuncid" || field == "resulttype" || (field == "funcid" && harmlessCall.MatchString(rest))):
 	default:
 		*list = append(*list, uint32(oid))
+	}
+}
+
+// addTrigger notes a trigger. value has the OID of its target and its tgtype, such as 16385/9.
+func (l *links) addTrigger(value string, target kind, does router.Events) {
+	oidText, typeText, _ := strings.Cut(value, "/")
+	oid, _ := strconv.ParseUint(oidText, 10, 32)
+	bits, _ := strconv.ParseUint(typeText, 10, 8)
+	if oid != 0 {
+		on := router.Events(bits>>2) & allEvents // TRIGGER_TYPE_INSERT, _DELETE and _UPDATE in pg_trigger.h
+		l.triggers = append(l.triggers, trigger{on, key{kind: target, oid: uint32(oid)}, does})
 	}
 }
 

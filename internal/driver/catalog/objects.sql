@@ -125,8 +125,9 @@ SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relname
   (SELECT string_agg((SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = relid), ' ') FROM pg_partition_ancestors(r.oid)),
   (SELECT string_agg(':resulttype ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0),
   -- Internal triggers check constraints. Those for the actions of foreign keys write the other table (ri_triggers.c).
-  (SELECT string_agg(CASE WHEN NOT tgisinternal OR tgfoid >= 16384 THEN concat(':funcid ', tgfoid, ' ', tgqual::text)
-    WHEN tgfoid::regproc::text ~ 'RI_FKey_(cascade|setnull|setdefault)' THEN ':relid ' || tgconstrrelid END, ' ')
+  (SELECT string_agg(CASE WHEN NOT tgisinternal OR tgfoid >= 16384 THEN concat(':fires ', tgfoid, '/', tgtype, ' ', tgqual::text)
+    WHEN tgfoid::regproc::text ~ 'RI_FKey_cascade_del' THEN concat(':deletes ', tgconstrrelid, '/', tgtype)
+    WHEN tgfoid::regproc::text ~ 'RI_FKey_(cascade_upd|setnull|setdefault)' THEN concat(':updates ', tgconstrrelid, '/', tgtype) END, ' ')
    FROM pg_trigger WHERE tgrelid = r.oid)), MAX_DEFINITION),
  '', ''
 FROM relations r WHERE stamp <> old

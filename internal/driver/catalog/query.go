@@ -38,6 +38,9 @@ type link struct {
 	borrowed bool       // whether conn is one of the pool after all
 
 	at wal.Position // at or after all changes in the last answer; on a replica before them, and without timeline
+
+	// state has the schemas of the search_path and a snapshot from before the last answer; "" if they are not known.
+	state string
 }
 
 // open makes sure that there is a connection to n.
@@ -59,6 +62,14 @@ func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error
 
 // isOpen reports whether there is a usable connection to n.
 func (l *link) isOpen(n *nodes.Node) bool { return l.conn != nil && l.node == n && l.conn.Usable() }
+
+// nodeName returns the name of the node of the last round; "" if there was none.
+func (l *link) nodeName() string {
+	if l.node == nil {
+		return ""
+	}
+	return l.node.Name()
+}
 
 // release ends a round.
 func (l *link) release() {
@@ -122,6 +133,7 @@ func (l *link) ask(ctx context.Context, items string, found []*object) error {
 		return err
 	}
 	call := l.conn.Result()
+	l.state = ""
 	for size := 0; ; {
 		event, err := l.conn.Next(ctx)
 		switch {
@@ -135,6 +147,8 @@ func (l *link) ask(ctx context.Context, items string, found []*object) error {
 			if i, err := strconv.Atoi(string(row[0])); err == nil && i >= 0 && i < len(found) {
 				found[i] = newObject(row[1:])
 			}
+		case event == pool.EventRow:
+			l.state = stateIn(l.conn.Row())
 		case event != pool.EventEnd:
 		case call.Err != nil:
 			return call.Err
@@ -167,9 +181,55 @@ func (l *link) send(ctx context.Context, items string) error {
 	return l.conn.Send(ctx)
 }
 
+// askState returns the present value for l.state. This takes a small part of the time of objectsSQL.
+func (l *link) askState(ctx context.Context) (state string, err error) {
+	prepared, err := l.conn.Prepare(ctx, stateSQL, false)
+	if err != nil {
+		return "", err
+	}
+	bound, err := l.conn.Encode(prepared, nil, nil)
+	if err != nil {
+		return "", err
+	}
+	call := l.node.NewCall(l.conn)
+	call.Batch, call.CommitsNothing = []*pool.Bound{bound}, true
+	for err = l.conn.Send(ctx); err == nil; {
+		var event pool.Event
+		switch event, err = l.conn.Next(ctx); {
+		case err != nil:
+		case event == pool.EventRow:
+			state = stateIn(l.conn.Row())
+		case event != pool.EventEnd:
+		case call.Err != nil:
+			return "", call.Err
+		default:
+			return state, nil
+		}
+	}
+	return "", err
+}
+
+// stateIn returns the state in a row of stateSQL or settingsSQL.
+func stateIn(row [][]byte) string {
+	if len(row) < 2 {
+		return ""
+	}
+	return string(row[0]) + " " + string(row[1])
+}
+
+// The parts of a state. The end of any transaction with an ID changes the snapshot (ProcArrayEndTransaction in
+// procarray.c), so with the same state no name can have another meaning.
+const (
+	pathSQL     = `pg_catalog.current_schemas(true)::pg_catalog.text`
+	snapshotSQL = `pg_catalog.pg_current_snapshot()::pg_catalog.text`
+)
+
+// stateSQL returns no row on a standby, to which a pooler may pass it.
+const stateSQL = `SELECT ` + pathSQL + `, ` + snapshotSQL + ` WHERE NOT pg_catalog.pg_is_in_recovery()`
+
 // settingsSQL prepares the transaction for objectsSQL. It saves the schemas in which the connection looks for
 // names. With an empty search_path, all names and operators of the query are those of pg_catalog.
-const settingsSQL = `SELECT pg_catalog.set_config('helios.path', pg_catalog.current_schemas(true)::pg_catalog.text, true),` +
+const settingsSQL = `SELECT pg_catalog.set_config('helios.path', ` + pathSQL + `, true), ` + snapshotSQL + `,` +
 	` pg_catalog.set_config('search_path', '', true), pg_catalog.set_config('statement_timeout', '5s', true),` +
 	` pg_catalog.set_config('jit', 'off', true), pg_catalog.set_config('enable_seqscan', 'off', true),` +
 	` pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', true)`

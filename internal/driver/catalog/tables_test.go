@@ -37,14 +37,11 @@ func playTables(t *testing.T, params string, f func(s *stage.Stage)) {
 func TestAReadWaitsOnlyForWritesToItsTables(t *testing.T) {
 	inTx := func(texts ...string) func(*stage.Stage) {
 		return func(s *stage.Stage) {
-			if err := helios.InTx(s.Context(), s.DB, nil, func(ctx context.Context, tx *sql.Tx) error {
+			inTx(s, nil, func(ctx context.Context, tx *sql.Tx) {
 				for _, text := range texts {
 					s.Exec(ctx, tx, text)
 				}
-				return nil
-			}); err != nil {
-				s.Fatal(err)
-			}
+			})
 		}
 	}
 	exec := func(text string) func(*stage.Stage) { return func(s *stage.Stage) { s.Exec(s.Context(), s.DB, text) } }

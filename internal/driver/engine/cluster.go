@@ -102,7 +102,7 @@ func New(cfg *Config) *Cluster {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
 	}
 	tables := !cfg.TrackAll && cfg.LSN != ledger.Off && cfg.Level.Kind != LevelGlobal
-	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Tables: tables, Log: cfg.Log})
+	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Tables: tables, Timeout: cfg.ProbeTimeout, Log: cfg.Log})
 	book := ledger.Config{Mode: cfg.LSN, Tables: tables, PrimaryReads: cfg.fallsBack(), SessionTimeout: cfg.SessionTimeout}
 	book.HidesCommitMode = setsCommitMode(conn.RuntimeParams)
 	if cfg.BeforeConnect == nil { // this function can choose another database

@@ -68,7 +68,8 @@ func (h *txHandle) Rollback() error {
 // release empties the ended transaction and keeps it in the Conn for reuse.
 func (h *txHandle) release() {
 	dc := h.tx.dc
-	*h.tx = tx{}
+	clear(h.tx.stmts)
+	*h.tx = tx{stmts: h.tx.stmts[:0]}
 	dc.freeTx, h.tx = h.tx, nil
 }
 
@@ -146,7 +147,7 @@ func (t *tx) commit(ctx context.Context) error {
 		t.stateOnReplica = t.onReplica && t.leftSetting(ctx, conn)
 		return nil
 	}
-	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint})
+	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint, Stmts: t.stmts})
 }
 
 // lacksIdentity reports whether the known identity of the transaction could not decide a lost commit.

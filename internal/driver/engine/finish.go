@@ -110,7 +110,7 @@ func (r *run) outcome(call *pool.Call) error {
 		return nil // the transaction is still open
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
-			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint,
+			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint, Stmt: q.stmt,
 			Commit: commitMode(r.conn, call, q.setsLocal()),
 		})
 	}

@@ -39,7 +39,9 @@ func (dc *Conn) noteState(stmt *router.Statement) {
 		k.changed = k.changed || dc.hasState
 		return
 	case dc.cluster.config.Dialect == nil:
-		k.changed = k.changed || dc.hasLocks || k.active || f.Locks || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
+		notLookedUp := stmt.HasUnknown() && stmt.Is(router.HasPlan) && len(dc.cluster.nodes.Routes().Replicas) > 0 // a write does not wait for the catalog
+		mayLock := f.Locks || notLookedUp || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
+		k.changed = k.changed || dc.hasLocks || k.active || mayLock
 	case stmt.Class > router.Write || f.Writes.Generation == 0 || f.Sets: // the catalog does not know all that it does
 		hiddenSet := f.Sets || len(k.unknown) == maxUnknownTexts || setsUnlisted.MatchString(stmt.SQL)
 		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
@@ -61,7 +63,7 @@ func (dc *Conn) noteUnknown(ctx context.Context) {
 	for sql := range dc.keeping.unknown {
 		stmt := catalog.Classify(sql, true)
 		if stmt.HasUnknown() {
-			if stmt = catalog.Await(ctx, stmt, true); stmt.HasUnknown() {
+			if stmt = catalog.Await(ctx, sql); stmt.HasUnknown() {
 				return
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
@@ -101,7 +102,7 @@ func (w *CommitObserver) join(o *Options) {
 func (w *CommitObserver) begin(ctx context.Context, texts ...string) {
 	running, controls := effectRead, false
 	for _, sql := range texts {
-		stmt := w.cluster.catalog.Classify(sql, true)
+		stmt := w.cluster.catalog.Check(ctx, sql, true, catalog.OnHeld).Stmt
 		reads := stmt.Class == router.Read && !stmt.ByCatalog && !stmt.HasUnknown() && !stmt.Learned()
 		if !reads && stmt.Count > 0 && !stmt.Is(router.EndsWithSession) {
 			running = effectWrite

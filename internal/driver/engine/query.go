@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/session"
@@ -70,17 +71,18 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	}
 	heldPath := dc.ownPath && dc.held != nil
 	ownPath := heldPath || c.config.PrepareConn != nil // the function may set search_path for each caller
-	q.stmt = c.catalog.Classify(sql, ownPath)
-	if q.stmt.HasUnknown() && (!heldPath || (dc.tx != nil && dc.tx.onReplica)) {
-		q.stmt = c.catalog.Await(ctx, q.stmt, ownPath)
-	}
+	place := dc.placeOf(q, heldPath)
+	answer := c.catalog.Check(ctx, sql, ownPath, place)
+	q.stmt = answer.Stmt
 	if q.stmt.Class != router.Read && c.nodes.Routes().HasOnlyReplicas() {
 		q.stmt = asPlainRead(q.stmt)
 	}
-	q.treatAsWrite = q.stmt.Learned()
-	// The catalog does not look up the names in a text with DDL. Without replicas, it looks up none.
-	notLookedUp := (q.stmt.Invalidates && q.stmt.Count > 1) || (q.stmt.HasUnknown() && len(c.nodes.Routes().Replicas) > 0)
-	q.hidesSet = q.stmt.Footprint.Sets || notLookedUp
+	q.treatAsWrite = q.stmt.Learned() || (answer.MayWrite && q.stmt.Class < router.Write)
+	withDDL := q.stmt.Invalidates && q.stmt.Count > 1 // the catalog does not look up the names in such a text
+	q.hidesSet = q.stmt.Footprint.Sets || answer.Unchecked || withDDL
+	if place == catalog.AnyNode && dc.tx == nil && q.repeatable() && q.level.Kind == LevelSession && !q.hasSession() {
+		c.ledger.CheckTables(ctx, q.stmt)
+	}
 	if dc.tx != nil {
 		if err := dc.tx.add(ctx, q); err != nil {
 			return err
@@ -89,6 +91,20 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	// The shared session does not track reads: each would have to wait for the data that any other has seen.
 	q.tracked = q.hasSession() && c.config.LSN != ledger.Off && q.readsInSession()
 	return nil
+}
+
+// placeOf returns where q may run, whatever its text is. heldPath means that dc holds a connection with its own search_path.
+func (dc *Conn) placeOf(q *query, heldPath bool) catalog.Place {
+	switch tx := dc.tx; {
+	case tx != nil && tx.onReplica:
+		return catalog.OnReplica
+	case heldPath:
+		return catalog.OnHeld
+	case q.options.Hint == router.HintPrimary, tx != nil && (!tx.mayUseReplica || tx.begun):
+		return catalog.OnPrimary
+	default:
+		return catalog.AnyNode
+	}
 }
 
 // asPlainRead returns a read if only the catalog keeps stmt from replicas, for example because of a function in a view.

@@ -58,6 +58,7 @@ type tx struct {
 
 	footprint router.Footprint // of all statements so far; valid once touched is set
 	touched   bool
+	stmts     []*router.Statement // those from which footprint follows
 
 	identity     pool.Identity // the transaction ID and a position after its last write; zero if they are not known
 	unidentified bool          // whether a statement may have written after that position
@@ -330,6 +331,9 @@ func (t *tx) leftSetting(ctx context.Context, conn *pool.Conn) bool {
 	return t.setsSession || (t.ranCode && !conn.Pooled() && conn.MayHaveSettings(ctx))
 }
 
+// maxTxStatements is the number of different texts above which a transaction counts for all tables.
+const maxTxStatements = 256
+
 // addFootprint adds the tables that q writes to those of the transaction. A read shows what others have written.
 func (t *tx) addFootprint(q *query) {
 	if q.stmt.Count == 0 || q.stmt.Is(router.Savepoint|router.OnlySets) {
@@ -337,6 +341,13 @@ func (t *tx) addFootprint(q *query) {
 	}
 	t.lockedRows = t.lockedRows || q.writes()
 	f := q.stmt.Footprint
+	switch {
+	case slices.Contains(t.stmts, q.stmt):
+	case len(t.stmts) < maxTxStatements:
+		t.stmts = append(t.stmts, q.stmt)
+	default:
+		f.Reveals = true
+	}
 	if !t.touched {
 		t.touched, t.footprint = true, f
 		return

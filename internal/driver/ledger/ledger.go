@@ -41,6 +41,7 @@ type Ledger struct {
 	baseline session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
 	start    session.State // the state at the start; baseline leaves it out if all replicas had it
 	cluster  atomic.Uint64 // the system identifier of start; 0 before it is known
+	writers  writers
 	verdict  verdict
 	global   global
 	lost     atomic.Uint64 // number of returned ErrWriteLost
@@ -72,6 +73,7 @@ func (l *Ledger) Close() {
 			l.relatives(n, func(o *Ledger) { o.shared.MustSee(l.shared.MayBeUnflushed(), true, router.Tables{}) })
 		}
 	}
+	l.leaveReaders()
 	started.remove(l)
 	l.named.Close()
 }

@@ -27,6 +27,7 @@ const (
 // burst executes n writes without a session, in less than askInterval.
 func burst(s *stage.Stage, n int) {
 	s.Helper()
+	s.Know(stage.Insert)
 	s.Node(1).SetLatency(askInterval / time.Duration(2*n))
 	for range n {
 		s.Exec(s.Context(), s.DB, stage.Insert)

@@ -24,6 +24,8 @@ type Write struct {
 	Asked      Question     // for the position in Call
 	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
 	Footprint  router.Footprint
+	Stmt       *router.Statement   // from which Footprint follows; nil for a transaction
+	Stmts      []*router.Statement // the same for a transaction
 }
 
 // Acknowledged records the position of a write in its session, and returns the result for the application.
@@ -35,11 +37,12 @@ func (l *Ledger) Acknowledged(w *Write) error {
 	if tables.Generation == 0 {
 		l.doubtCatalogs(w.Node)
 	}
-	if w.Footprint.Reveals || !l.catalog.Trusts(tables) {
+	if w.Footprint.Reveals || tables.Generation == 0 || !l.cfg.Tables {
 		return l.record(w, router.Tables{})
 	}
 	err := l.record(w, tables)
-	if !l.catalog.Trusts(tables) { // the catalog has noticed a change meanwhile
+	wrong := func(stmt *router.Statement) bool { return stmt != nil && !l.catalog.Wrote(stmt) }
+	if wrong(w.Stmt) || slices.ContainsFunc(w.Stmts, wrong) { // the catalog has noticed a change meanwhile
 		l.forgetTables()
 	}
 	return err
@@ -55,14 +58,6 @@ func (l *Ledger) ranUnknownCode(n *nodes.Node) {
 func (l *Ledger) doubtCatalogs(n *nodes.Node) {
 	l.catalog.Doubt()
 	l.relatives(n, func(o *Ledger) { o.catalog.Doubt() })
-}
-
-// forgetTables makes all writes so far count for every table. Their tables may have been wrong.
-func (l *Ledger) forgetTables() {
-	l.shared.ForgetTables()
-	if n := l.nodes.Routes().Primary; n != nil {
-		l.relatives(n, func(o *Ledger) { o.shared.ForgetTables() })
-	}
 }
 
 // record does the work of Acknowledged, for a write that affects the given tables.

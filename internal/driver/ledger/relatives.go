@@ -131,6 +131,9 @@ func (l *Ledger) FirstView(view *topology.View, publish func()) {
 // position too, so that reads need a primary only until then. If a failover loses the write, only l reports that.
 func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool, tables router.Tables) {
 	l.relatives(n, func(o *Ledger) {
+		if tables.Generation != 0 {
+			o.writers.add(l)
+		}
 		switch {
 		case !o.understands(l):
 			o.shared.MustSee(true, true, tables)

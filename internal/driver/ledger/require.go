@@ -85,7 +85,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 // affecting returns an upper bound of the writes that can affect a read, and whether some have an unknown position.
 func (l *Ledger) affecting(view *topology.View, read Reader) (enough wal.LSN, unlocated bool) {
 	f := &read.Stmt.Footprint
-	if read.OwnSession || !read.Alone || !l.catalog.Trusts(f.Reads) {
+	if read.OwnSession || !read.Alone || !l.trustsTables(read.Stmt) {
 		return math.MaxUint64, read.Session.HasUnlocated()
 	}
 	enough, unlocated = read.Session.Affecting(f.Reads)

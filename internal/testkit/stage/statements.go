@@ -96,6 +96,16 @@ func (s *Stage) Warm(texts ...string) {
 	}
 }
 
+// Know has the names in the texts checked in the catalog, as in a program that executes them all the time. A write does
+// not wait for that check. Without it, the write affects all tables and asks for its own position.
+func (s *Stage) Know(texts ...string) {
+	s.Helper()
+	for _, text := range append(texts, texts...) {
+		s.Driver.Explain(s.Context(), text) //nolint:errcheck // the route does not matter
+	}
+	s.Pass(0)
+}
+
 // Writing starts a background goroutine that writes without a session, with the given pause between
 // two writes. The returned function stops the goroutine.
 func (s *Stage) Writing(pause time.Duration) (stop func()) {
