@@ -3,11 +3,16 @@ package fronts
 import (
 	"fmt"
 	"net"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // User is an ordinary user that may log in through PgBouncer, like the superuser. The test creates
@@ -23,6 +28,8 @@ type PgBouncer struct {
 	Alias   string // a second name for the database postgres; "" for none
 	Include string // file with the section [databases], which then replaces the target; "" for none
 	PIDFile string // "" for none
+
+	Settings []string // further lines of the section [pgbouncer], which override the others
 }
 
 // With min_pool_size and server_round_robin, backends change under light load too. With the default
@@ -49,18 +56,65 @@ log_disconnections = 0
 // Start starts the pooler in front of target, and returns its address. Both are host:port.
 func (b PgBouncer) Start(t pgtest.TB, target string) string {
 	t.Helper()
-	program, mode := "pgbouncer-new", "transaction"
-	if b.Old {
+	return b.StartPooler(t, target).Addr
+}
+
+// A Pooler is a running PgBouncer. It is not safe for concurrent use.
+type Pooler struct {
+	Addr string // host:port
+
+	config  PgBouncer
+	target  string
+	process process
+	kill    func()
+}
+
+// StartPooler is like Start, for a test that reloads or restarts the pooler.
+func (b PgBouncer) StartPooler(t pgtest.TB, target string) *Pooler {
+	t.Helper()
+	p := &Pooler{Addr: Addr(t), config: b, target: target}
+	p.start(t)
+	return p
+}
+
+// Reload makes the pooler use another configuration. The field Old must stay the same.
+func (p *Pooler) Reload(t pgtest.TB, config PgBouncer) {
+	t.Helper()
+	p.config = config
+	p.writeConfig(t)
+	Command(t, p.Addr, "RELOAD")
+}
+
+// Restart kills the pooler, and starts it again with the same address and configuration.
+func (p *Pooler) Restart(t pgtest.TB) {
+	t.Helper()
+	p.kill()
+	p.start(t)
+}
+
+func (p *Pooler) start(t pgtest.TB) {
+	t.Helper()
+	program := "pgbouncer-new"
+	if p.config.Old {
 		program = "pgbouncer-old"
 	}
+	p.process = newProcess(t, program)
+	p.kill = p.process.start(t, p.writeConfig(t))
+	awaitListener(t, "tcp", p.Addr)
+}
+
+// writeConfig writes the files of the pooler, and returns the path of the main one.
+func (p *Pooler) writeConfig(t pgtest.TB) string {
+	t.Helper()
+	b, mode := p.config, "transaction"
 	if b.Session {
 		mode = "session"
 	}
-	p := newProcess(t, program)
-	targetHost, targetPort, err := net.SplitHostPort(target)
+	targetHost, targetPort, err := net.SplitHostPort(p.target)
 	pgtest.OK(t, err)
-	port := Port(t)
-	users := p.write(t, "users", fmt.Sprintf("%q \"\"\n%q \"\"\n", pgctl.Superuser, User))
+	_, port, err := net.SplitHostPort(p.Addr)
+	pgtest.OK(t, err)
+	users := p.process.write(t, "users", fmt.Sprintf("%q \"\"\n%q \"\"\n", pgctl.Superuser, User))
 	databases := fmt.Sprintf("[databases]\n* = host=%s port=%s", targetHost, targetPort)
 	if b.Alias != "" {
 		databases += fmt.Sprintf("\n%s = host=%s port=%s dbname=postgres", b.Alias, targetHost, targetPort)
@@ -72,18 +126,80 @@ func (b PgBouncer) Start(t pgtest.TB, target string) string {
 	if b.Unprepared {
 		config += "max_prepared_statements = 0\n"
 	}
-	p.start(t, p.write(t, "config", config))
-	addr := net.JoinHostPort("127.0.0.1", port)
-	awaitListener(t, "tcp", addr)
-	return addr
+	return p.process.write(t, "config", config+strings.Join(b.Settings, "\n")+"\n")
 }
 
 // Command sends a command such as RECONNECT to the console of the PgBouncer at addr.
 func Command(t pgtest.TB, addr, command string) {
 	t.Helper()
-	ctx := pgtest.Context(t)
-	console, err := pgconn.Connect(ctx, "postgres://"+pgctl.Superuser+"@"+addr+"/pgbouncer?sslmode=disable")
-	pgtest.OK(t, err)
+	ctx, console := pgtest.Context(t), logIn(t, addr, "pgbouncer")
 	pgtest.OK(t, console.Exec(ctx, command).Close())
 	pgtest.OK(t, console.Close(ctx))
+}
+
+// Pause makes the pooler queue all new transactions until resume is called. The queue has at least
+// one client. Unlike the command PAUSE, Pause does not wait for the end of open transactions.
+func (p *Pooler) Pause(t pgtest.TB) (resume func()) {
+	t.Helper()
+	client := logIn(t, p.Addr, "postgres") // a paused pooler may not accept logins
+	endPause := send(t, logIn(t, p.Addr, "pgbouncer"), "PAUSE")
+	Command(t, p.Addr, "SHOW VERSION") // PgBouncer has one thread, so it has read the PAUSE now
+	leave := send(t, client, "BEGIN")
+	return func() {
+		leave()
+		Command(t, p.Addr, "RESUME")
+		endPause()
+	}
+}
+
+// Occupy adds a client that takes a session of the server as soon as one is free, and keeps it
+// until leave is called.
+func (p *Pooler) Occupy(t pgtest.TB) (leave func()) {
+	t.Helper()
+	return send(t, logIn(t, p.Addr, "postgres"), "BEGIN")
+}
+
+// AwaitQueue returns when a client has been waiting for a session for at least d.
+func (p *Pooler) AwaitQueue(t pgtest.TB, d time.Duration) {
+	t.Helper()
+	ctx, console := pgtest.Context(t), logIn(t, p.Addr, "pgbouncer")
+	for {
+		pools, err := console.Exec(ctx, "SHOW POOLS").ReadAll()
+		pgtest.OK(t, err)
+		longest := longestWait(t, pools[0])
+		if longest >= d {
+			break
+		}
+		pgtest.OK(t, wait.For(ctx, d-longest))
+	}
+	pgtest.OK(t, console.Close(ctx))
+}
+
+// longestWait reads the answer to SHOW POOLS, in which maxwait has the seconds and maxwait_us the rest
+// (PgBouncer's doc/usage.md).
+func longestWait(t pgtest.TB, pools *pgconn.Result) (longest time.Duration) {
+	t.Helper()
+	at := slices.IndexFunc(pools.FieldDescriptions, func(f pgconn.FieldDescription) bool { return f.Name == "maxwait" })
+	for _, row := range pools.Rows {
+		waited, err := time.ParseDuration(fmt.Sprintf("%ss%sus", row[at], row[at+1]))
+		pgtest.OK(t, err)
+		longest = max(longest, waited)
+	}
+	return longest
+}
+
+// send sends a query, and does not wait for the answer. leave closes the connection.
+func send(t pgtest.TB, conn *pgconn.PgConn, query string) (leave func()) {
+	t.Helper()
+	conn.Frontend().SendQuery(&pgproto3.Query{String: query})
+	pgtest.OK(t, conn.Frontend().Flush())
+	return func() { pgtest.OK(t, conn.Close(pgtest.Context(t))) }
+}
+
+// logIn connects to a database of the pooler at addr as the superuser.
+func logIn(t pgtest.TB, addr, database string) *pgconn.PgConn {
+	t.Helper()
+	conn, err := pgconn.Connect(pgtest.Context(t), "postgres://"+pgctl.Superuser+"@"+addr+"/"+database+"?sslmode=disable")
+	pgtest.OK(t, err)
+	return conn
 }

@@ -67,8 +67,9 @@ func (p process) write(t pgtest.TB, name, content string) string {
 // supervisor runs a program until its own input ends. That also happens if the test is killed.
 const supervisor = `"$@" >"$0/log" 2>&1 & read -r _; kill -9 $!; wait; tail -n 30 "$0/log"; rm -rf "$0"`
 
-// start runs the program until the end of the test. If the test fails, it logs the last output.
-func (p process) start(t pgtest.TB, args ...string) {
+// start runs the program until the end of the test, or until kill is called, which also removes the
+// directory. If the test fails, it logs the last output.
+func (p process) start(t pgtest.TB, args ...string) (kill func()) {
 	t.Helper()
 	args = append([]string{"-c", supervisor, p.dir, p.program}, args...)
 	cmd, err := pgctl.Command(context.WithoutCancel(t.Context()), p.dir, "/bin/sh", args...)
@@ -78,12 +79,14 @@ func (p process) start(t pgtest.TB, args ...string) {
 	input, err := cmd.StdinPipe()
 	pgtest.OK(t, err)
 	pgtest.OK(t, cmd.Start())
+	kill = sync.OnceFunc(func() { pgtest.OK(t, errors.Join(input.Close(), cmd.Wait())) })
 	t.Cleanup(func() {
-		pgtest.OK(t, errors.Join(input.Close(), cmd.Wait()))
+		kill()
 		if t.Failed() {
 			t.Logf("log of %s ends with:\n%s", filepath.Base(p.program), &output)
 		}
 	})
+	return kill
 }
 
 // awaitListener returns when an address accepts connections.
