@@ -36,6 +36,7 @@ type Conn struct {
 	user   string
 
 	path            *front.Path // see Path
+	fronted         bool        // whether there is a pooler, in any mode
 	pooled, unnamed bool        // see front.Pooler
 	proof           front.Proof
 	namedProof      namedProof // used only if unnamed is set

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
+	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -20,6 +21,8 @@ import (
 //   - A question and the statement that relies on its answer are not separated by a Sync.
 //   - An unnamed statement is parsed in the flush that binds it. Unless the pooler keeps track of names, all
 //     statements are unnamed.
+//
+// A reload can change session mode to transaction mode. So the rules for statements and their names hold in both modes.
 
 // Path returns how the connection reaches its server; nil if that was not known when it was made.
 func (c *Conn) Path() *front.Path { return c.path }
@@ -31,7 +34,7 @@ func (c *Conn) Pooled() bool { return c.pooled }
 func (c *Conn) follow(p *front.Path) {
 	c.path = p
 	if p != nil {
-		c.pooled, c.unnamed, c.proof = p.Pooler.Shares, p.Pooler.Unnamed, p.Proof
+		c.fronted, c.pooled, c.unnamed, c.proof = p.Pooler.Found, p.Pooler.Shares, p.Pooler.Unnamed, p.Proof
 	}
 }
 
@@ -66,22 +69,22 @@ func (c *Conn) sendHeldBack() error {
 	return unfinished(c.write(len(c.out.buf)))
 }
 
-// reparses reports whether each execution of p must parse it.
+// reparses reports whether the next execution of p must parse it.
 func (c *Conn) reparses(p *Prepared) bool {
-	return p.reparsed || (c.pooled && p.desc.Name == "" && p.text == "")
+	return p.reparsed || p.unparsed || (c.fronted && p.desc.Name == "" && p.text == "")
 }
 
 // checksColumns reports whether each execution of p asks for its columns. A pooler that keeps track of names parses
 // the statement again in each session of the server, where a table may have changed.
-func (c *Conn) checksColumns(p *Prepared) bool { return p.reparsed || (c.pooled && p.text == "") }
+func (c *Conn) checksColumns(p *Prepared) bool { return p.reparsed || (c.fronted && p.text == "") }
 
-// nameSuffix returns the part of a name that depends on the text. A pooler can stop keeping track of names at any
-// reload. The name then reaches sessions in which other clients have prepared it, and must mean the same there.
-func (c *Conn) nameSuffix(sql string) string {
-	if !c.pooled {
+// nameSuffix returns the part of a name that depends on the text and the types of the parameters. A pooler can stop keeping
+// track of names at any reload. The name then reaches sessions in which other clients have prepared it, and must mean the same there.
+func (c *Conn) nameSuffix(sql string, types ...uint32) string {
+	if !c.fronted {
 		return ""
 	}
-	sum := sha256.Sum256([]byte(sql))
+	sum := sha256.Sum256(fmt.Append(nil, types, sql))
 	return "_" + hex.EncodeToString(sum[:16])
 }
 
@@ -89,16 +92,22 @@ func (c *Conn) nameSuffix(sql string) string {
 // one is missing or exists already, or stands for a statement with older columns.
 func (c *Conn) distrustNames(m *pgproto3.ErrorResponse) {
 	lost := m.Code == "26000" || m.Code == "42P05" // invalid_sql_statement_name, duplicate_prepared_statement
-	if c.pooled && !c.unnamed && (lost || (m.Code == "0A000" && m.Routine == "RevalidateCachedQuery")) {
+	if c.fronted && !c.unnamed && (lost || (m.Code == "0A000" && m.Routine == "RevalidateCachedQuery")) {
 		c.unnamed = true
 		c.ForgetAll()
 	}
 }
 
-// appendParse appends a Parse message for p as the unnamed statement, with the types of its parameters.
+// appendParse appends a Parse message for p, with the types of its parameters.
 func appendParse(b []byte, p *Prepared) ([]byte, error) {
+	if p.unparsed { // a call that has failed, or an earlier part of a batch, may have taken the name
+		out := outbox{buf: b}
+		out.forget(p.desc.Name)
+		b = out.buf
+	}
 	start := len(b)
-	b = append(append(append(beginMessage(b, 'P'), 0), p.desc.SQL...), 0)
+	b = append(append(beginMessage(b, 'P'), p.desc.Name...), 0)
+	b = append(append(b, p.desc.SQL...), 0)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(p.desc.ParamOIDs)))
 	for _, oid := range p.desc.ParamOIDs {
 		b = binary.BigEndian.AppendUint32(b, oid)

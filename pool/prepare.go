@@ -23,6 +23,7 @@ type Prepared struct {
 	formats     []int16     // of the result columns, as chosen by the driver
 	head        []byte      // the Bind message up to the arguments; nil until planBind has set it
 	reparsed    bool        // whether it is a result of Unnamed
+	unparsed    bool        // whether the name is not in use yet, see giveName
 	description []byte      // the last RowDescription that checkColumns has accepted
 	params      []paramKind // how to encode the arguments; set together with head
 }
@@ -59,7 +60,7 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 	p := &Prepared{}
 	if !unnamed {
 		c.makeRoom(sql)
-		p.desc.Name = c.newName(sql)
+		c.giveName(p)
 	}
 	p.desc.SQL = sql
 	if err := c.describeAll(ctx, []*Prepared{p}, wanted); err != nil {
@@ -74,13 +75,17 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 	return p, nil
 }
 
-// newName returns a name for the prepared statement sql. The connection does not reuse names.
-func (c *Conn) newName(sql string) string {
-	if c.unnamed {
-		return ""
+// giveName names a new statement. The connection does not reuse names.
+//
+// Behind a pooler, the statement is described without its name. Its first execution parses it with the name, and with
+// the types of its parameters. PgBouncer finds its statements by text and types (get_prepared_statement in prepare.c).
+// Without the types, it would describe a statement of an older schema, or parse it in a new session with other types
+// than those of the arguments.
+func (c *Conn) giveName(p *Prepared) {
+	if !c.unnamed {
+		c.named++
+		p.desc.Name, p.unparsed = "helios_"+strconv.Itoa(c.named), c.fronted
 	}
-	c.named++
-	return "helios_" + strconv.Itoa(c.named) + c.nameSuffix(sql)
 }
 
 // Known reports whether sql is already prepared on this connection.
@@ -110,8 +115,12 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	c.sendBefore(r)
 	c.avoidSerializable(r)
 	for _, p := range all {
-		c.out.parse(p.desc.Name, p.desc.SQL)
-		c.out.describe(p.desc.Name)
+		name := p.desc.Name
+		if p.unparsed {
+			name = ""
+		}
+		c.out.parse(name, p.desc.SQL)
+		c.out.describe(name)
 	}
 	if len(all) > 1 { // the server may answer the first while the others are being sent
 		r.size = len(c.out.buf)
@@ -144,7 +153,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	return nil
 }
 
-// described stores the result columns in p.
+// described stores the result columns in p, and completes its name.
 func (c *Conn) described(p *Prepared, fields []pgconn.FieldDescription) {
 	p.formats = make([]int16, len(fields))
 	for i := range fields {
@@ -152,6 +161,9 @@ func (c *Conn) described(p *Prepared, fields []pgconn.FieldDescription) {
 		fields[i].Format = p.formats[i]
 	}
 	p.Fields = fields
+	if p.unparsed {
+		p.desc.Name += c.nameSuffix(p.desc.SQL, p.desc.ParamOIDs...)
+	}
 }
 
 // resultFormat returns the format for a result column of type oid. It is binary (1) for types
@@ -233,7 +245,7 @@ const beginName = "helios_begin"
 // (https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-EXT-QUERY).
 func (c *Conn) sendBegin(sql string) {
 	name := ""
-	if !c.pooled { // behind a pooler, an unnamed statement is parsed again
+	if !c.fronted { // behind a pooler, an unnamed statement is parsed again
 		name = beginName
 		c.out.forget(name)
 	}
@@ -276,8 +288,7 @@ func (c *Conn) appendBound(b []byte, e Encoder, p *Prepared, args []any, formats
 	if p.head == nil {
 		c.planBind(p)
 	}
-	reparses := c.reparses(p)
-	if reparses {
+	if c.reparses(p) {
 		var err error
 		if b, err = appendParse(b, p); err != nil {
 			return b, err
@@ -359,7 +370,8 @@ func (c *Conn) PrepareAll(ctx context.Context, texts []string, wanted func(*Call
 		}
 		if p == nil {
 			p = &Prepared{}
-			p.desc.Name, p.desc.SQL = c.newName(sql), sql
+			p.desc.SQL = sql
+			c.giveName(p)
 			missing = append(missing, p)
 		}
 		all[i], known[sql] = p, p

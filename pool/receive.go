@@ -22,6 +22,9 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 		c.takeDescription(nil)
 	case kindBindComplete:
 		c.call.bound = c.call.at + 1
+		if c.fronted {
+			c.takeBound()
+		}
 	case kindParseComplete:
 		c.takeParsed()
 	case kindDataRow:
@@ -206,6 +209,13 @@ func (c *Conn) takeParsed() {
 	}
 }
 
+// takeBound notes that the running statement of the application is prepared.
+func (c *Conn) takeBound() {
+	if p := c.running(); p != nil {
+		p.unparsed = false
+	}
+}
+
 // takeError keeps the first error. The server skips all steps up to the next Sync.
 func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	r := &c.call
@@ -215,7 +225,9 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	answer, at, atBind := pgconn.ErrorResponseToPgError(m), r.stage(), r.binding()
 	withheld := r.due && !r.Unconfirmed
 	r.confirmed, r.due = false, false
-	c.distrustNames(m)
+	if atBind || c.current().kind == stepBatch {
+		c.distrustNames(m)
+	}
 	if c.current() == (step{kind: stepHelper, helper: helperPrimary}) && m.Code == "22012" { // division_by_zero
 		answer, c.inRecovery = errStandby(), true
 	}

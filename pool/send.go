@@ -246,7 +246,7 @@ func unfinished(err error) error {
 // sendHelper sends h, and prepares it first if necessary.
 func (c *Conn) sendHelper(h Helper) {
 	if c.unnamed {
-		if h == HelperPosition && c.call.n == 1 && c.txStatus == 'I' {
+		if h == HelperPosition && c.pooled && c.call.n == 1 && c.txStatus == 'I' {
 			c.namedProof.bind(&c.out, func() string { return c.helperText(h) })
 			return
 		}
@@ -254,7 +254,8 @@ func (c *Conn) sendHelper(h Helper) {
 		c.out.executeBinary("")
 		return
 	}
-	if !c.helpers.prepared[h] {
+	// If a pooler had lost the name of one of these two, the write before it would have an unknown outcome.
+	if !c.helpers.prepared[h] || (c.fronted && (h == helperWarns || h == helperConfirm)) {
 		c.parseHelper(h)
 	}
 	c.out.add(c.helpers.execute[h])
@@ -282,7 +283,7 @@ func (c *Conn) avoidSerializable(r *Call) {
 // parseHelper prepares h. It counts as prepared only when the server has accepted it.
 func (c *Conn) parseHelper(h Helper) {
 	name := "helios_h" + strconv.Itoa(int(h)) + "_" + strconv.Itoa(c.helpers.generation) + c.nameSuffix(c.helperText(h))
-	if h == helperReadCommitted || c.pooled {
+	if h == helperReadCommitted || c.fronted {
 		c.out.forget(name) // it may be sent twice in one flush
 	}
 	c.out.parse(name, c.helperText(h))

@@ -36,31 +36,72 @@ func openPooler(t *testing.T, addr, params string, options ...helios.ClusterOpti
 
 // Each program has its own order of texts, so a name that is only a number would mean different texts.
 func TestNoOtherStatementIsExecutedWhenPgBouncerStopsTrackingNames(t *testing.T) {
-	const programs, texts = 4, 5
-	_, pooler := behindPgBouncer(t, "CREATE TABLE t AS SELECT 1")
-	ctx := pgtest.Context(t)
-	var dbs []*sql.DB
-	for range programs {
-		dbs = append(dbs, openPooler(t, pooler, "pool_max_conns=1"))
-		harness.Value[int](t, ctx, dbs[len(dbs)-1], "SELECT 0 FROM t")
-	}
-	fronts.Command(t, pooler, "SET max_prepared_statements = 0")
-
-	failures := 0
-	for round := range 10 * texts {
-		for i, db := range dbs {
-			var got int
-			n := (i + round) % texts
-			switch err := db.QueryRowContext(ctx, fmt.Sprintf("SELECT $1::int + %d FROM t", n), 100).Scan(&got); {
-			case err != nil:
-				failures++
-			case got != 100+n:
-				t.Fatalf("100 + %d = %d", n, got)
+	c := pgtest.New(t, pgtest.Options{})
+	skipWithTLS(t, c)
+	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), "CREATE TABLE t AS SELECT 1"))
+	for _, tt := range []struct {
+		name, params string
+		before       fronts.PgBouncer
+	}{
+		{"transaction mode", "", fronts.PgBouncer{}},
+		{"session mode", "", fronts.PgBouncer{Session: true}},
+		{"session mode, unnamed statements", "&default_query_exec_mode=describe_exec", fronts.PgBouncer{Session: true}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			const programs, texts = 4, 5
+			ctx, pooler := pgtest.Context(t), tt.before.StartPooler(t, c.Primary().Addr())
+			var dbs []*sql.DB
+			for range programs {
+				dbs = append(dbs, openPooler(t, pooler.Addr, "pool_max_conns=1"+tt.params))
+				harness.Value[int](t, ctx, dbs[len(dbs)-1], "SELECT 0 FROM t")
 			}
-		}
+			pooler.Reload(t, fronts.PgBouncer{Unprepared: true})
+
+			failures := 0
+			for round := range 10 * texts {
+				for i, db := range dbs {
+					var got int
+					n := (i + round) % texts
+					switch err := db.QueryRowContext(ctx, fmt.Sprintf("SELECT $1::int + %d FROM t", n), 100).Scan(&got); {
+					case err != nil:
+						failures++
+					case got != 100+n:
+						t.Fatalf("100 + %d = %d", n, got)
+					}
+				}
+			}
+			if failures > programs {
+				t.Errorf("%d calls failed, want at most one for each of the %d connections", failures, programs)
+			}
+		})
 	}
-	if failures > programs {
-		t.Errorf("%d calls failed, want at most one for each of the %d connections", failures, programs)
+}
+
+// PgBouncer keeps a statement in its sessions when a client closes it, and parses it again in new sessions.
+func TestArgumentsGetTheNewTypeOfTheirColumnBehindPgBouncer(t *testing.T) {
+	const write = "UPDATE p SET v = $1 WHERE id = $2"
+	for _, tt := range []struct {
+		newType    string
+		value      int64
+		reconnects bool
+	}{{"bigint", 3_000_000_000, false}, {"real", 2, true}} { // real has the size of int
+		t.Run(tt.newType, func(t *testing.T) {
+			c, pooler := behindPgBouncer(t, "CREATE TABLE p AS SELECT 1 AS id, 1 AS v")
+			ctx, db := pgtest.Context(t), openPooler(t, pooler, "pool_max_conns=1")
+			for range 10 { // in all sessions of the pooler
+				harness.Exec(t, ctx, db, write, 1, 1)
+			}
+			pgtest.OK(t, c.Primary().Exec(ctx, "ALTER TABLE p ALTER v TYPE "+tt.newType))
+			if tt.reconnects {
+				fronts.Command(t, pooler, "RECONNECT")
+			}
+			if _, err := db.ExecContext(ctx, write, tt.value, 1); err != nil {
+				harness.Exec(t, ctx, db, write, tt.value, 1)
+			}
+			if got := harness.Value[float64](t, ctx, db, "SELECT v FROM p"); got != float64(tt.value) {
+				t.Errorf("the column has %v, want %d", got, tt.value)
+			}
+		})
 	}
 }
 
@@ -159,5 +200,22 @@ func TestAReadIsNotRepeatedAfterTheTimeLimitOfPgBouncer(t *testing.T) {
 	}
 	if n := harness.ValueOf[int](t, ctx, c.Primary(), "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"); n > 1 {
 		t.Errorf("%d copies of the read are running", n)
+	}
+}
+
+// With client_min_messages=error, the driver sends a statement of its own after each commit.
+func TestACommittedWriteSucceedsWhenPgBouncerStopsTrackingNames(t *testing.T) {
+	c, pooler := behindPgBouncer(t, "CREATE TABLE t (id int); ALTER ROLE postgres SET client_min_messages = error")
+	ctx, db := pgtest.Context(t), openPooler(t, pooler, "pool_max_conns=1&default_query_exec_mode=exec")
+	harness.Exec(t, ctx, db, "INSERT INTO t VALUES (1)")
+	conn, err := db.Conn(ctx)
+	pgtest.OK(t, err)
+	defer conn.Close()
+	harness.Exec(t, ctx, conn, "BEGIN")
+	harness.Exec(t, ctx, conn, "INSERT INTO t VALUES (2)")
+	fronts.Command(t, pooler, "SET max_prepared_statements = 0")
+	harness.Exec(t, ctx, conn, "COMMIT")
+	if sum := harness.ValueOf[int](t, ctx, c.Primary(), "SELECT sum(id) FROM t"); sum != 3 {
+		t.Errorf("the sum of the rows is %d, want 3", sum)
 	}
 }
