@@ -3,6 +3,8 @@ package driver_test
 import (
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 )
@@ -29,5 +31,22 @@ func TestStatementsWorkAgainAfterAnotherProgramHasChangedAType(t *testing.T) {
 				harness.Exec(t, ctx, db, tt.statement, tt.newValue)
 			}
 		})
+	}
+}
+
+func TestALaterStatementOfABatchWorksAgainAfterAnotherProgramHasChangedAType(t *testing.T) {
+	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE retyped (v int)"))
+	pool := openPgx(t, c, "pool_max_conns=1")
+	send := func(value any) error {
+		b := &pgx.Batch{}
+		b.Queue("SELECT 1")
+		b.Queue("DELETE FROM retyped WHERE v = $1", value)
+		return pool.SendBatch(ctx, b).Close()
+	}
+	pgtest.OK(t, send(1))
+	pgtest.OK(t, c.Primary().Exec(ctx, "ALTER TABLE retyped ALTER v TYPE text"))
+	if send("1") != nil {
+		pgtest.OK(t, send("1"))
 	}
 }

@@ -187,7 +187,8 @@ func (r *run) recordServerError() {
 	}
 	switch {
 	case !planIsVoid(call):
-		if call.ErrAtBind { // the types of its parameters may be those of an older schema
+		// The types of its parameters may be those of an older schema. ErrAtBind covers only the first statement of a batch.
+		if call.ErrAtBind || r.q.batch != nil {
 			r.forgetStatements()
 		}
 		r.recordPartialCommit(call)
