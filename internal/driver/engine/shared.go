@@ -25,7 +25,14 @@ type sharing struct {
 
 // worthTrying reports whether r should try to join a group, before its first attempt.
 func (s *sharing) worthTrying(r *run, t *tries) bool {
-	return s.Sharer != nil && (t.inCompany || s.Crowded(r.place.node)) && mayShare(r)
+	if s.Sharer == nil || (!t.inCompany && !s.Crowded(r.place.node)) {
+		return false
+	}
+	// Without replicas, nothing else has the names looked up. The answer serves the next reads of this text.
+	if c := r.dc.cluster; r.q.forRows && r.q.stmt.Class == router.Read && len(c.nodes.Routes().Replicas) == 0 {
+		c.catalog.Verdict(r.q.stmt.SQL)
+	}
+	return mayShare(r)
 }
 
 // mayShare reports whether r certainly only reads, and needs nothing that a group does not send.

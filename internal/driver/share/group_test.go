@@ -194,6 +194,28 @@ func TestWaitingReadsShareOneRoundTrip(t *testing.T) {
 	})
 }
 
+func TestReadsShareRoundTripsOnASingleServer(t *testing.T) {
+	stage.Play(t, 1, twoConns, func(s *stage.Stage) {
+		c := newCrowd(s)
+		c.prepare(s.Context())
+		for range 60 { // for several seconds, in which the check of the names becomes old
+			c.together(c.numbered)
+			c.Pass(stage.Trip)
+		}
+		before := c.Driver.Stats().SharedReads
+		for range 30 {
+			for i, r := range c.together(c.numbered) {
+				if r.err != nil || r.value != fmt.Sprint(i) {
+					c.Fatalf("read %d = %+v, want its own answer", i, r)
+				}
+			}
+		}
+		if got := c.Driver.Stats().SharedReads - before; got < 25*callers {
+			c.Errorf("%d of %d reads have shared a round trip, want nearly all", got, 30*callers)
+		}
+	})
+}
+
 func TestReadsThatShareNoRoundTrip(t *testing.T) {
 	for name, tt := range map[string]struct{ params, text string }{
 		"switched off":          {"&share_reads=off", echo},
