@@ -182,6 +182,18 @@ func (b *Board) Doubt(node string, err error) *View {
 	return b.publish(func(prev *View) *View { return doubt(prev, node, err, now) })
 }
 
+// ExpectTimeline notes that a manager of the cluster with the given system identifier reports the timeline t. Until the
+// next call, a primary of a lower timeline is refused.
+func (b *Board) ExpectTimeline(systemID uint64, t wal.Timeline) {
+	b.publish(func(prev *View) *View {
+		from := *prev
+		if from.expected = (expectation{systemID, t}); from.expected == prev.expected {
+			return prev
+		}
+		return nextView(&from, slices.Clone(prev.Nodes))
+	})
+}
+
 // Add adds a node while the board is in use. Only the Name, Zone and Weight of n count.
 func (b *Board) Add(n Node) error {
 	if n.Name == "" {

@@ -111,6 +111,9 @@ type Node struct {
 	highest     wal.Timeline // the highest timeline on which the node was ever seen
 	highestRun  time.Time    // start time of the server when it was last on that timeline
 
+	aheadRun time.Time    // start time of the server if it has replayed more than a primary of its timeline had; else zero
+	aheadOn  wal.Timeline // that timeline
+
 	promotedIn uint64    // the last epoch in which companions reported its promotion; 0 if there is none
 	warning    string    // why companions report that it must not be used; "" if they do not
 	warnedRun  time.Time // start time of the server that the warning is about

@@ -37,6 +37,7 @@ func reduce(prev *View, o *Observation) *View {
 	default:
 		n.update(o)
 		proveDivergence(prev, nodes, o)
+		findAhead(&prev.Nodes[i], nodes, o)
 	}
 	return nextView(prev, nodes)
 }
@@ -135,6 +136,24 @@ func proveDivergence(prev *View, nodes []Node, o *Observation) {
 	}
 }
 
+// findAhead marks the replicas that have replayed more than a primary has, if o is the first answer of its server.
+// That server runs on an older copy of the data, and reuses their positions. was is its node before o.
+func findAhead(was *Node, nodes []Node, o *Observation) {
+	if o.Role != RolePrimary || o.CurrentLSN == 0 || was.StartedAt.IsZero() || was.StartedAt.Equal(o.StartedAt) {
+		return
+	}
+	for j := range nodes {
+		r := &nodes[j]
+		if r.Role != RoleReplica || r.Timeline != o.Timeline || r.SystemID != o.SystemID {
+			continue
+		}
+		r.aheadRun = time.Time{}
+		if r.ReplayLSN > o.CurrentLSN && !r.replayedAt.After(o.At.Add(-o.RTT)) {
+			r.aheadRun, r.aheadOn = r.StartedAt, o.Timeline
+		}
+	}
+}
+
 // doubt returns the view that follows prev after a statement on the named node failed with err.
 func doubt(prev *View, name string, err error, now time.Time) *View {
 	i := prev.Index(name)
@@ -165,7 +184,7 @@ func refusedWrite(err error) bool {
 // nextView makes the view that follows prev. The slice nodes already contains the newest
 // observations. nextView changes the slice and keeps it.
 func nextView(prev *View, nodes []Node) *View {
-	v := &View{Version: prev.Version + 1, Nodes: nodes, Primary: -1, LastPrimary: -1}
+	v := &View{Version: prev.Version + 1, Nodes: nodes, Primary: -1, LastPrimary: -1, expected: prev.expected}
 	v.Settled = everyNode(nodes, func(n *Node) bool { return n.State != StateUnknown })
 	var tie bool
 	v.SystemID, tie = electSystemID(prev.SystemID, prev.Told, nodes)

@@ -40,6 +40,10 @@ func (v *View) refusal(i int) string {
 		return fmt.Sprintf("primary of a timeline not yet known, the cluster is on %s", v.Timeline)
 	case n.Role == RolePrimary && n.Timeline < v.Timeline:
 		return fmt.Sprintf("primary of timeline %s, the cluster is on %s", n.Timeline, v.Timeline)
+	case n.Role == RolePrimary && n.Timeline < v.expected.timeline && (n.SystemID == 0 || n.SystemID == v.expected.systemID):
+		return fmt.Sprintf("primary of timeline %s, the manager of the cluster reports %s", n.Timeline, v.expected.timeline)
+	case n.Role == RoleReplica && n.aheadOn == v.Timeline && !n.aheadRun.IsZero() && n.aheadRun.Equal(n.StartedAt):
+		return "has replayed WAL that the primary lacks: clone it again"
 	case n.Role == RoleReplica:
 		return v.pastFork(n)
 	default:

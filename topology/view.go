@@ -38,8 +38,16 @@ type View struct {
 	// name; -1 if there is none. It is nil if no server has two names.
 	aliases []int
 
+	expected expectation // see Board.ExpectTimeline
+
 	decided   bool // true once all nodes were observed and one system identifier was the most frequent
 	contested bool // all nodes were observed, and two system identifiers are equally frequent
+}
+
+// An expectation is the timeline that a manager reports for its cluster.
+type expectation struct {
+	systemID uint64
+	timeline wal.Timeline
 }
 
 // Index returns the index in Nodes of the node with that name; -1 if there is none.

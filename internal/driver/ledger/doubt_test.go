@@ -90,6 +90,34 @@ func TestReadsSeeEarlierWritesAfterAllAddressesHaveMovedToAnotherCluster(t *test
 	})
 }
 
+// An older copy of the data has the same system identifier and timeline, and uses the same positions for other writes.
+func TestAReplicaIsNotUsedAfterThePrimaryHasGoneBack(t *testing.T) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		copied := s.Node(1).Position().LSN
+		for range 5 {
+			commitOn(s.Node(1))
+		}
+		s.Pass(2 * time.Second)
+		s.Node(2).StopReplay()
+		s.Node(1).Kill()
+		s.Node(1).SetInsertLSN(copied)
+		s.Node(1).Flush()
+		s.Node(1).Start()
+		for range 10 {
+			s.Pass(2 * time.Second)
+			s.Exec(s.Context(), s.DB, stage.Insert)
+			if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
+				s.Fatalf("a read ran on %s, which lacks the write", got)
+			}
+		}
+		s.Node(2).Follow(s.Node(1))
+		s.Pass(time.Minute)
+		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
+			s.Errorf("a read ran on %s, want the replica that was cloned again", got)
+		}
+	})
+}
+
 func TestReadsWithoutASessionSeeAWriteOfASessionWhosePositionIsUnknown(t *testing.T) {
 	for _, params := range []string{"lsn=lazy", "lsn=eager"} {
 		t.Run(params, func(t *testing.T) {

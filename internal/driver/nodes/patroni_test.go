@@ -21,6 +21,7 @@ import (
 type fakePatroni struct {
 	hosts    atomic.Value // string; separated by spaces
 	systemID atomic.Uint64
+	members  atomic.Pointer[string] // if it is not nil: the members as JSON
 }
 
 func (p *fakePatroni) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -28,6 +29,9 @@ func (p *fakePatroni) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for host := range strings.FieldsSeq(p.hosts.Load().(string)) {
 		host, tagged := strings.CutSuffix(host, "!")
 		members = append(members, fmt.Sprintf(`{"host":%q,"port":5432,"role":"leader","tags":{"noloadbalance":%t}}`, host, tagged))
+	}
+	if text := p.members.Load(); text != nil {
+		members = []string{*text}
 	}
 	switch {
 	case members == nil:
@@ -128,6 +132,26 @@ func TestThePatroniOfAnotherClusterIsIgnored(t *testing.T) {
 		wantListed(s, "n1")
 		if m := s.Driver.Status().Members; !strings.Contains(m.Reason, "another cluster") {
 			s.Errorf("Members = %+v, want the reason", m)
+		}
+	})
+}
+
+// The driver has never reached the new primary, so only Patroni can tell that there is one.
+func TestAPrimaryBelowTheTimelineThatPatroniListsIsRefused(t *testing.T) {
+	const old = `{"host":"n1","role":"replica","timeline":1},`
+	playPatroni(t, "n1", "n1", false, func(s *stage.Stage, p *fakePatroni) {
+		for _, step := range []struct {
+			members string
+			want    error
+		}{
+			{old + `{"host":"far","role":"leader","timeline":2}`, helios.ErrNoPrimary},
+			{`{"host":"n1","role":"leader","timeline":1},{"host":"far","role":"replica","timeline":2}`, nil},
+			{old + `{"host":"far","role":"replica","timeline":2}`, helios.ErrNoPrimary},
+		} {
+			p.members.Store(&step.members)
+			s.Pass(10 * time.Second)
+			_, err := s.DB.ExecContext(s.Context(), stage.Insert)
+			s.WantError("a write with the members "+step.members, err, step.want)
 		}
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 // A directory is a manager of the cluster that lists its servers.
@@ -131,6 +132,7 @@ func (r *roster) ask(ctx context.Context) bool {
 // follow makes the set agree with the listing. It waits for the first probes, which tell the system
 // identifier: the members of another cluster could outvote the hosts of the DSN.
 func (r *roster) follow(view *topology.View) {
+	defer r.limitTimeline()
 	if !view.Settled {
 		r.exclude(view)
 		return
@@ -151,6 +153,15 @@ func (r *roster) follow(view *topology.View) {
 	if !changed {
 		r.report(problem)
 	}
+}
+
+// limitTimeline makes the board refuse a primary whose successor only the directory knows.
+func (r *roster) limitTimeline() {
+	var highest wal.Timeline
+	for _, m := range r.listing.Members {
+		highest = max(highest, m.Timeline)
+	}
+	r.set.board.ExpectTimeline(r.listing.SystemID, highest)
 }
 
 // report publishes the status, and logs the beginning of a problem.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/wal"
 )
 
 const wrongPort = "check that the address is that of restapi.connect_address"
@@ -18,9 +19,11 @@ const wrongPort = "check that the address is that of restapi.connect_address"
 func parseCluster(body []byte) ([]front.Member, error) {
 	var answer struct {
 		Members []struct {
-			Host string `json:"host"`
-			Port uint16 `json:"port"`
-			Tags struct {
+			Host     string       `json:"host"`
+			Port     uint16       `json:"port"`
+			Role     string       `json:"role"`
+			Timeline wal.Timeline `json:"timeline"`
+			Tags     struct {
 				NoLoadBalance any `json:"noloadbalance"`
 			} `json:"tags"`
 		} `json:"members"`
@@ -31,6 +34,10 @@ func parseCluster(body []byte) ([]front.Member, error) {
 	if n := len(answer.Members); n > front.MaxMembers {
 		return nil, fmt.Errorf("%d members are more than %d: name the hosts in the connection string instead", n, front.MaxMembers)
 	}
+	hasLeader := false
+	for _, m := range answer.Members {
+		hasLeader = hasLeader || isLeader(m.Role)
+	}
 	var members []front.Member
 	for _, m := range answer.Members {
 		if m.Host == "" {
@@ -39,9 +46,12 @@ func parseCluster(body []byte) ([]front.Member, error) {
 		if m.Port == 0 {
 			m.Port = 5432
 		}
+		if hasLeader && !isLeader(m.Role) { // a replica may have left the cluster by a promotion that Patroni has not made
+			m.Timeline = 0
+		}
 		addr := net.JoinHostPort(m.Host, strconv.Itoa(int(m.Port)))
 		if !slices.ContainsFunc(members, func(o front.Member) bool { return o.Addr == addr }) {
-			members = append(members, front.Member{Addr: addr, NoReads: isTrue(m.Tags.NoLoadBalance), Lag: -1})
+			members = append(members, front.Member{Addr: addr, NoReads: isTrue(m.Tags.NoLoadBalance), Lag: -1, Timeline: m.Timeline})
 		}
 	}
 	if len(members) == 0 {
@@ -49,6 +59,9 @@ func parseCluster(body []byte) ([]front.Member, error) {
 	}
 	return members, nil
 }
+
+// isLeader reads the role of a member (cluster_as_json in patroni/utils.py).
+func isLeader(role string) bool { return role == "leader" || role == "standby_leader" }
 
 // isTrue reads a tag, which has the type that it had in the YAML file. The words are those of parse_bool in patroni/utils.py.
 func isTrue(tag any) bool {
