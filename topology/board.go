@@ -187,7 +187,8 @@ func (b *Board) Doubt(node string, err error) *View {
 func (b *Board) ExpectTimeline(systemID uint64, t wal.Timeline) {
 	b.publish(func(prev *View) *View {
 		from := *prev
-		if from.expected = (expectation{systemID, t}); from.expected == prev.expected {
+		from.expected = expectation{systemID, t}
+		if from.expected == prev.expected {
 			return prev
 		}
 		return nextView(&from, slices.Clone(prev.Nodes))
