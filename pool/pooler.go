@@ -147,10 +147,12 @@ func (c *Conn) checkColumns(p *Prepared, body []byte) error {
 func errStandby() *pgconn.PgError {
 	return &pgconn.PgError{
 		Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: "25006", // read_only_sql_transaction
-		Message: "the pooler has passed a statement for the primary to a standby",
+		Message: front.NotPrimary,
 	}
 }
 
+// notPrimarySQL is true on a server that must not answer statements for the primary.
+const notPrimarySQL = `(pg_catalog.pg_is_in_recovery() OR ` + front.UnconfirmedSQL + `)`
+
 // OnlyOnPrimary precedes a Text that only reads, in the place of [Call.OnPrimary].
-const OnlyOnPrimary = `DO $$BEGIN IF pg_catalog.pg_is_in_recovery() THEN RAISE read_only_sql_transaction` +
-	` USING MESSAGE = 'the pooler has passed a statement for the primary to a standby'; END IF; END$$; `
+const OnlyOnPrimary = `DO $$BEGIN IF ` + notPrimarySQL + ` THEN RAISE read_only_sql_transaction USING MESSAGE = '` + front.NotPrimary + `'; END IF; END$$; `

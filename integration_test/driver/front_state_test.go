@@ -19,15 +19,15 @@ import (
 )
 
 // checkSessionState checks everything that needs a session of the server. It must work, or be
-// refused if a pooler may be in transaction mode.
+// refused if a pooler is in transaction mode.
 func checkSessionState(t *testing.T, f front) {
 	t.Helper()
-	if f.pooler == nil || (f.pooler.Session && !f.pooler.Old) {
-		useSessions(t, f, wantSuccess)
+	if f.pooler != nil && !f.pooler.Session {
+		useSessions(t, f, wantPoolerError)
 		return
 	}
-	useSessions(t, f, wantPoolerError)
-	if f.pooler.Session { // this version does not report its mode
+	useSessions(t, f, wantSuccess)
+	if f.pooler != nil && f.pooler.Old { // this version does not report its mode
 		t.Run("pooler=session", func(t *testing.T) { useSessions(t, f, wantSuccess, "pooler=session") })
 	}
 }

@@ -46,7 +46,8 @@ const (
 // If the server's configuration sets default_transaction_read_only, the server refuses writes. A
 // role, a database or a DSN may set it for some sessions only, including the probe's.
 // pg_settings.source tells these cases apart
-// (https://www.postgresql.org/docs/current/view-pg-settings.html).
+// (https://www.postgresql.org/docs/current/view-pg-settings.html). The same column has helios.unconfirmed,
+// because a connection to a pooler outlives the restart that sets it.
 const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8) END,` +
 	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_flush_lsn() END,` +
@@ -54,9 +55,9 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` (SELECT received_tli FROM pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming'),` +
 	` pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')),` +
 	` pg_catalog.current_setting('default_transaction_isolation'),` +
-	` CASE WHEN pg_catalog.current_setting('default_transaction_read_only') = 'on' THEN` +
+	` pg_catalog.concat_ws(' ', CASE WHEN pg_catalog.current_setting('default_transaction_read_only') = 'on' THEN` +
 	` (SELECT CASE WHEN source IN ('configuration file', 'command line') THEN 'on' ELSE 'off' END` +
-	` FROM pg_catalog.pg_settings WHERE name = 'default_transaction_read_only') ELSE 'off' END,` +
+	` FROM pg_catalog.pg_settings WHERE name = 'default_transaction_read_only') ELSE 'off' END, pg_catalog.current_setting('helios.unconfirmed', true)),` +
 	` pg_catalog.current_setting('server_version_num'),` +
 	` ` + front.StartedSQL + `,` +
 	` pg_catalog.has_function_privilege(pg_catalog.to_regprocedure('pg_catalog.pg_read_file(text,bigint,bigint,boolean)'), 'EXECUTE'),` +
@@ -140,6 +141,9 @@ func (a *asker) ask(ctx context.Context) (topology.Observation, error) {
 		return topology.Observation{}, err
 	}
 	o.RTT = rtt
+	if a.pooled && o.Role == topology.RolePrimary && strings.HasSuffix(string(row[colReadOnly]), " on") { // see front.UnconfirmedSQL
+		return topology.Observation{}, front.Unconfirmed()
+	}
 	if string(row[colMayReadFile]) == "t" && a.proof == front.ByWAL {
 		if err := a.readHistory(&o); err != nil {
 			return topology.Observation{}, err
@@ -224,7 +228,7 @@ func (a *asker) query(sql string, n int) ([][]byte, error) {
 func (a *asker) read(row [][]byte) (topology.Observation, error) {
 	r := &reader{row: row}
 	o := topology.Observation{
-		ReadOnly: r.text(colReadOnly) == "on",
+		ReadOnly: strings.HasPrefix(r.text(colReadOnly), "on"),
 		Version:  int(r.number(colVersion)),
 		Settings: topology.Settings{
 			SegmentSize:     uint64(r.number(colSegmentSize)),

@@ -77,9 +77,9 @@ var values = map[string]column{
 	"current_setting('synchronous_commit')":            text(pgtype.TextOID, "on"),
 	"current_setting('default_transaction_isolation')": text(pgtype.TextOID, "read committed"),
 	"current_setting('default_transaction_read_only')": text(pgtype.TextOID, "off"),
-	"CASE WHEN current_setting('default_transaction_read_only') = 'on' THEN" +
+	"concat_ws(' ', CASE WHEN current_setting('default_transaction_read_only') = 'on' THEN" +
 		" (SELECT CASE WHEN source IN ('configuration file', 'command line') THEN 'on' ELSE 'off' END" +
-		" FROM pg_settings WHERE name = 'default_transaction_read_only') ELSE 'off' END": text(pgtype.TextOID, "off"),
+		" FROM pg_settings WHERE name = 'default_transaction_read_only') ELSE 'off' END, current_setting('helios.unconfirmed', true))": text(pgtype.TextOID, "off"),
 	"current_setting('transaction_read_only')": {oid: pgtype.TextOID, size: -1, value: recoveryOnOff},
 	"current_setting('transaction_isolation')": text(pgtype.TextOID, "read committed"),
 }

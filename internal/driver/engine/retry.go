@@ -259,6 +259,10 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 	if refused.Code != fault.CodeReadOnly || !r.meantForPrimary() || readOnlyTx || t.repeated >= maxRefusals {
 		return false
 	}
+	if refused.Message == front.NotPrimary { // a question may reach another server
+		n.Doubt(refused)
+		return true
+	}
 	ownSetting := r.mayBeReadOnly()
 	err := r.conn.AskRole(ctx)
 	ownSetting = ownSetting || r.conn.ReadOnlyByRole()

@@ -121,6 +121,7 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 		n.Blame(err)
 		return nil, err
 	}
+	n.astray.Store(false)
 	n.noticeDemotion(ctx, conn)
 	n.fitness.connected(time.Now())
 	s.accepted(n.login.Load())

@@ -110,6 +110,9 @@ func (c *companions) announced(b *topology.Bulletin, at time.Time) {
 		n := routes.byName[v.Name]
 		if n != nil && IsUpReplica(v) {
 			n.fitness.told(r, at, v, routes)
+			if n.Path().Shares() && v.StartedAt.Equal(r.StartedAt) && v.Timeline == r.Timeline { // the board has believed the report
+				n.seenBehindPooler(r.StartedAt.UnixMicro(), v.SystemID, r.Timeline)
+			}
 		}
 	}
 	c.probeIfChanged(view, b, nodeOf)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/ledger"
+	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/topology"
@@ -330,6 +331,27 @@ func TestExplainAndStatusDescribeTheCompanion(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		if st := s.Driver.Status().Companion; st != nil {
 			t.Errorf("without companions Status().Companion = %+v", st)
+		}
+	})
+}
+
+// Without pg_monitor, a probe sees the new timeline of a replica only after its next restart point.
+func TestCompanionsProveTheTimelineOfAReplicaBehindAPooler(t *testing.T) {
+	stage.Confer(t, 3, pooled, func(c *stage.Council) {
+		c.HandleFunc(func(n *pgfake.Node, sql string) (pgfake.Reply, bool) {
+			at := n.Position().LSN
+			return pgfake.Row(true, nil, nil, at, at, nil, 16<<20, "read committed", "off", "150018", n.StartedAt().UnixMicro(), false,
+				"2000-01-01 00:00:00+00", nil, "", nil, nil, nil, nil, nil, int(c.SystemID), 0, "0/0", 1, "0/28"), n.Name == "n3" && stage.IsProbe(sql)
+		})
+		stage.TakeOver(c.Stage)
+		for range 3 {
+			c.Say(2, "ready", 2)
+			c.Pass(time.Second)
+		}
+		session := c.NewSession()
+		c.Exec(session, c.DB, stage.Insert)
+		if got := c.ReadNode(session, c.DB); got != "n3" {
+			t.Errorf("the read ran on %s, want n3", got)
 		}
 	})
 }

@@ -26,6 +26,8 @@ type entrance struct {
 	started atomic.Bool   // whether watch was started
 	first   sync.Once     // for the search before the first statement
 
+	keepsSessions atomic.Bool // whether a test has found a pooler in session mode
+
 	mu       sync.Mutex     // held during a search
 	absent   map[string]int // guarded by mu; for each record of a node, the number of look-ups in a row without it
 	silent   map[*Node]int  // guarded by mu; for each node that is down, the number of searches in a row that have found it so
@@ -215,7 +217,7 @@ func (e *entrance) add(f *find, all []*Node) *Node {
 	return n
 }
 
-// prune removes nodes that are down, have lost their record, or are another node's server. It reports whether
+// prune removes nodes that are down, have lost their record or their way, or are another node's server. It reports whether
 // there are such nodes. A search finds a server again when it returns.
 func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 	e.countAbsent(all, records)
@@ -230,6 +232,8 @@ func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 		case n.isSilent():
 			gone[n] = errors.New("it does not answer")
 		case p == nil:
+		case n.astray.Load() && n.isSpare():
+			gone[n] = errors.New("the address no longer leads to it")
 		case e.absent[p.Addr] > 1 && !e.rotating:
 			gone[n] = errors.New("the name no longer has its record")
 		case started != 0 && !p.Shares() && slices.ContainsFunc(kept, func(k *Node) bool { return k.started.Load() == started }):
@@ -246,6 +250,16 @@ func (e *entrance) prune(all []*Node, records []string) (changed bool) {
 		e.set.dismiss(n)
 	}
 	return changed || len(gone) > 0
+}
+
+// isSpare reports whether a node that gets no new connection should leave: it is a replica without connections, or
+// it keeps another node refused, which is the same server or belongs to the cluster to which the address has moved.
+func (n *Node) isSpare() bool {
+	view := n.set.View()
+	v := In(view, n.name)
+	return v != nil && ((v.Role == topology.RoleReplica && n.Conns().Open == 0) || slices.ContainsFunc(view.Nodes, func(o topology.Node) bool {
+		return o.State == topology.StateRefused && (o.SameServer(v) || o.SystemID != v.SystemID)
+	}))
 }
 
 // countAbsent updates absent after a look-up. If a record returns, the name rotates, as a reader endpoint of Aurora does.

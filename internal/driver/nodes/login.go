@@ -41,7 +41,7 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 	config.OnNotice, config.OnNotification = nil, nil
 	config.RuntimeParams["application_name"] = watch.ApplicationName
 	refuseUnconfirmed(&config.Config)
-	if len(n.entrance.nodes()) > 1 { // otherwise the node stands for any server to which the address leads now
+	if len(n.entrance.nodes()) > 1 {       // otherwise the node stands for any server to which the address leads now
 		n.steer(config)
 	}
 	if n.entrance.named() {
@@ -51,8 +51,9 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 	n.trail.Store(trail)
 	return func(ctx context.Context) (*pgconn.PgConn, error) {
 		conn, err := n.connectOwn(ctx, config, map[string]string{"statement_timeout": "0", "default_transaction_deferrable": "off"})
-		if n.astray.Store(false); err == nil {
-			conn.CustomData()[trailKey] = trail
+		if err == nil {
+			n.astray.Store(false)
+			conn.CustomData()[linkKey] = &probeLink{trail: trail}
 		}
 		s.loginEnded(n, begun, err)
 		return conn, err

@@ -26,7 +26,7 @@ type way struct {
 	path     atomic.Pointer[front.Path] // nil before the first answer
 	started  atomic.Int64               // start time of the server of the last answer, in Unix microseconds
 	reached  atomic.Pointer[string]     // the address at which that server listens; nil before the first answer
-	astray   atomic.Bool                // whether the address no longer leads to the server of the probe's connection
+	astray   atomic.Bool                // whether the last connection has not reached the server through a balancer
 	askedAt  atomic.Int64               // when Vouches has last started a probe, as Set.Elapsed
 	plain    atomic.Bool                // whether a pooler has refused the driver's own startup parameters
 
@@ -56,7 +56,8 @@ func (n *Node) leadsTo(f *find) bool {
 // choices, all of them fail once in 3,000 times.
 const triesPerServer = 8
 
-// steer makes the connection of config go to the server of n, and returns its path.
+// steer makes the connection of config go to the server of n, and returns its path. If it does not get there, the server
+// may be well: a balancer with leastconn gives all new connections to a server that has just returned.
 func (n *Node) steer(config *pgx.ConnConfig) *front.Path {
 	p := n.path.Load()
 	if p == nil || config.Host != n.config.Host || config.Port != n.config.Port { // Config.BeforeConnect may choose the host
@@ -98,9 +99,20 @@ func (n *Node) connectOwn(ctx context.Context, config *pgx.ConnConfig, parameter
 
 // visit finds out to which server a record of the entrance leads.
 func (n *Node) visit(ctx context.Context, record string, plain bool) (find, error) {
-	config, err := n.baseConfig(ctx)
+	conn, trail, err := n.connectTo(ctx, record, plain)
 	if err != nil {
 		return find{}, err
+	}
+	defer n.hangUp(conn)
+	a, err := front.AskWithin(ctx, conn, n.set.cfg.ProbeTimeout)
+	return find{trail.Path(conn, a, n.entrance.mode()), a.Started}, err
+}
+
+// connectTo makes a connection for a few questions to a record of the entrance. plain means without TLS.
+func (n *Node) connectTo(ctx context.Context, record string, plain bool) (*pgconn.PgConn, *front.Trail, error) {
+	config, err := n.baseConfig(ctx)
+	if err != nil {
+		return nil, nil, err
 	}
 	if plain {
 		front.WithoutTLS(&config.Config)
@@ -110,38 +122,32 @@ func (n *Node) visit(ctx context.Context, record string, plain bool) (find, erro
 	config.RuntimeParams["application_name"] = watch.ApplicationName
 	trail := front.Follow(&config.Config)
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
-	if err != nil {
-		return find{}, err
-	}
-	defer func() {
-		conn.Close(ctx) //nolint:errcheck // it was only queried
-		<-conn.CleanupDone()
-	}()
-	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })() //nolint:errcheck // with a context, pgconn would send a cancel request
-	a, err := front.Ask(context.WithoutCancel(ctx), conn)
-	return find{trail.Path(conn, a, n.set.cfg.Pooler), a.Started}, err
+	return conn, trail, err
 }
 
-// trailKey is the key of the *front.Trail in the custom data of a probe's connection.
-const trailKey = "helios_trail"
-
-var errAstray = errors.New("the address no longer leads to this server")
+// hangUp closes a connection of connectTo.
+func (n *Node) hangUp(conn *pgconn.PgConn) {
+	ctx, cancel := n.set.ProbeContext()
+	defer cancel()
+	conn.Close(ctx) //nolint:errcheck // it was only queried
+	<-conn.CleanupDone()
+}
 
 // answered notes which server a probe has reached, before the board gets the observation.
 func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	n := s.node(o.Node)
-	trail, _ := conn.CustomData()[trailKey].(*front.Trail)
-	if n == nil || trail == nil {
+	link, _ := conn.CustomData()[linkKey].(*probeLink)
+	if n == nil || link == nil {
 		return nil
-	}
-	if n.astray.Swap(false) {
-		return errAstray
 	}
 	a := front.Answer{PID: o.PID, Addr: o.ServerAddr}
 	if !o.StartedAt.IsZero() {
 		a.Started = o.StartedAt.UnixMicro()
 	}
-	p := trail.Path(conn, a, s.cfg.Pooler)
+	p, err := n.pathOf(conn, link, a)
+	if err != nil {
+		return err
+	}
 	if o.Timeline == front.Timeline {
 		p.Proof = front.ByXID
 		if o.XMax == 0 {
@@ -155,9 +161,9 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 		n.take(&p)
 	}
 	if p.Shares() {
-		n.probedBehindPooler(a.Started, o)
+		n.seenBehindPooler(a.Started, o.SystemID, o.Timeline)
 	}
-	if !p.Direct || (trail.Records() > 1 && n.entrance.named()) {
+	if !p.Direct || (link.trail.Records() > 1 && n.entrance.named()) {
 		n.entrance.start()
 		n.entrance.searchFirst()
 	}
@@ -190,16 +196,16 @@ func (n *Node) take(p *front.Path) {
 	}
 }
 
-// probedBehindPooler notes the timeline of the server that a probe has reached.
-func (n *Node) probedBehindPooler(started int64, o *topology.Observation) {
+// seenBehindPooler notes the timeline of a server that a probe has reached. The probe or a companion has told it.
+func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timeline) {
 	id := n.set.View().SystemID
 	n.way.mu.Lock()
 	defer n.way.mu.Unlock()
 	if n.timelines == nil || len(n.timelines) > 2*maxServers {
 		n.timelines = map[int64]wal.Timeline{}
 	}
-	if id == 0 || o.SystemID == 0 || o.SystemID == id {
-		n.timelines[started] = max(n.timelines[started], o.Timeline)
+	if id == 0 || system == 0 || system == id {
+		n.timelines[started] = max(n.timelines[started], timeline)
 	}
 }
 

@@ -4,12 +4,13 @@ import (
 	"errors"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/pool"
 )
 
 // A refusal is the reason why a replica that answers probes gives the pool no connection. Examples
-// are a function of Config.AfterConnect that writes, and a password that the replica has not
-// replayed yet. It is immutable.
+// are a function of Config.AfterConnect that writes, a password that the replica has not
+// replayed yet, and a balancer that prefers other servers. It is immutable.
 type refusal struct {
 	err      error
 	until    time.Time // reads avoid the replica until this time
@@ -21,7 +22,11 @@ type refusal struct {
 // grows with each refusal.
 func (n *Node) Refuses(err error) bool {
 	dial, ok := errors.AsType[*pool.DialError](err)
-	if _, own := errors.AsType[*beforeConnectError](err); !ok || own || !isAnswer(dial.Err) || pool.Counts(dial.Err) {
+	if _, own := errors.AsType[*beforeConnectError](err); !ok || own {
+		return false
+	}
+	astray := n.astray.Load() && errors.Is(err, front.ErrOtherServer)
+	if !astray && (!isAnswer(dial.Err) || pool.Counts(dial.Err)) {
 		return false
 	}
 	if n.fitness.refuses(dial, time.Now()) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/front"
 )
 
 // unconfirmedSQL asks for the two settings with which a companion marks a primary that has recovered WAL
@@ -18,7 +18,8 @@ const unconfirmedSQL = `SELECT pg_catalog.current_setting('helios.unconfirmed', 
 const standbyKey = "helios_standby"
 
 // refuseUnconfirmed changes config, so that no connection is made to such a primary. It may show commits
-// that a failover would lose. Its start has ended all earlier connections.
+// that a failover would lose. Its start has ended all earlier connections, except those to a pooler. There
+// each probe asks, and in transaction mode each statement for the primary.
 //
 // The question costs a round trip only on a read-only server, and on PostgreSQL 13, which does not report
 // default_transaction_read_only.
@@ -52,8 +53,5 @@ func checkConfirmed(ctx context.Context, conn *pgconn.PgConn) error {
 	if len(row) != 3 || string(row[0]) != "on" || string(row[1]) != "on" {
 		return nil
 	}
-	return &pgconn.PgError{
-		Severity: "FATAL", Code: fault.CodeCannotConnect,
-		Message: "the primary was restarted, and waits until its synchronous standbys have its WAL: start the standbys",
-	}
+	return front.Unconfirmed()
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 )
 
@@ -23,7 +24,7 @@ const Insert = "INSERT INTO t VALUES (1)"
 const Returning = "INSERT INTO t VALUES (1) RETURNING id"
 
 // onlyOnPrimary precedes statements for the primary behind a pooler.
-const onlyOnPrimary = "SELECT 1 OPERATOR(pg_catalog./) (NOT pg_catalog.pg_is_in_recovery())::pg_catalog.int4"
+const onlyOnPrimary = "SELECT 1 OPERATOR(pg_catalog./) (NOT (pg_catalog.pg_is_in_recovery() OR " + front.UnconfirmedSQL + "))::pg_catalog.int4"
 
 // AnswerReads registers the answers to the queries [Visible] and [Where]. It also answers
 // the query that a reset sends after a function of unknown effect. The database has no dblink, and

@@ -1,0 +1,65 @@
+package nodes
+
+import (
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/driver/front"
+)
+
+// This file finds out the mode of a pooler if the DSN does not name it.
+
+// A probeLink is what the set knows about one connection of the prober. It is in its custom data, under linkKey.
+type probeLink struct {
+	trail   *front.Trail
+	backend front.Answer // of the last probe; zero before the first
+	tested  bool         // whether the mode of the pooler was found out on this connection
+	triedAt time.Time    // when that has last failed
+}
+
+const linkKey = "helios_link"
+
+var errModeChanged = errors.New("the pooler has left session mode")
+
+// pathOf returns the path of a probe's connection that has got the answer a.
+func (n *Node) pathOf(conn *pgconn.PgConn, link *probeLink, a front.Answer) (front.Path, error) {
+	e, stated := n.entrance, n.set.cfg.Pooler
+	moved := link.backend != (front.Answer{}) && link.backend != a
+	link.backend = a
+	if p := link.trail.Path(conn, a, e.mode()); moved && stated == front.Auto && p.Pooler.Found && !p.Shares() {
+		e.keepsSessions.Store(false)
+		return p, errModeChanged // after a reload; a new connection gets what the pooler tells now
+	}
+	// Only PgBouncer is tested, which has refused the probe's parameters. Other poolers may prefer the last session of a client.
+	p := link.trail.Path(conn, a, stated)
+	if p.Pooler.Assumed && n.plain.Load() && !link.tested && time.Since(link.triedAt) > searchEvery*n.set.probeInterval() {
+		keeps, err := n.testMode(conn, &p, a)
+		link.tested, link.triedAt = err == nil, time.Now()
+		if err == nil {
+			e.keepsSessions.Store(keeps)
+		}
+	}
+	return link.trail.Path(conn, a, e.mode()), nil
+}
+
+// testMode calls front.KeepsSessions with a further connection on the path p.
+func (n *Node) testMode(conn *pgconn.PgConn, p *front.Path, a front.Answer) (keeps bool, err error) {
+	ctx, cancel := n.set.ProbeContext()
+	defer cancel()
+	second, _, err := n.connectTo(ctx, p.Addr, !p.TLS)
+	if err != nil {
+		return false, err
+	}
+	defer n.hangUp(second)
+	return front.KeepsSessions(n.set.ended, conn, second, a, n.set.cfg.ProbeTimeout)
+}
+
+// mode returns the mode of a pooler at e that does not tell it.
+func (e *entrance) mode() front.Mode {
+	if e.keepsSessions.Load() {
+		return front.Session
+	}
+	return e.set.cfg.Pooler
+}
