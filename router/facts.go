@@ -170,7 +170,9 @@ func (c *classifier) applyFact(use Use) Fact {
 	switch {
 	case !known:
 		c.s.pending = true
-	case use.Target || (c.class >= Write && c.lasting):
+	case use.Target:
+	case c.class >= Write && c.lasting: // only the state that a view may leave is still of interest
+		c.s.SetsLocal = c.s.SetsLocal || (use.Kind != FunctionName && f.Class >= Write && f.Use.Sets)
 	case use.Kind != FunctionName:
 		c.use(f.verdict())
 		c.s.ByCatalog = c.s.ByCatalog || (use.Kind == AttributeName && f.Exists)

@@ -3,6 +3,7 @@ package pq_test
 import (
 	"database/sql"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/heliosdb/helios"
@@ -75,6 +76,32 @@ func TestPQStatementsWithUnknownNamesKeepAConnectionOnlyUntilTheyAreKnown(t *tes
 		if got := harness.Value[string](t, ctx, withSetting, "SELECT coalesce(current_setting('app.tenant', true), '')"); got != "a" {
 			t.Fatalf("the setting is %q, want a", got)
 		}
+	}
+}
+
+func TestPQKeepsTheSettingOfAViewThatAWriteReads(t *testing.T) {
+	c, ctx := newCluster(t, pgtest.Options{})
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE VIEW tenant AS SELECT set_config('app.tenant', 'a', false); CREATE TABLE visits AS SELECT 0 AS n`))
+	connector, err := heliospq.NewConnector(forPQ(c.DSN("pool_max_conns=1")))
+	pgtest.OK(t, err)
+	db, neighbour := sql.OpenDB(connector), sql.OpenDB(connector)
+	defer neighbour.Close()
+	defer db.Close()
+	db.SetMaxOpenConns(1)
+	awaitReplica(t, db)
+	harness.Await(t, "the view to be known", func() bool {
+		route, err := harness.ClusterOf(t, db).Explain(ctx, "SELECT * FROM tenant")
+		return err == nil && strings.Contains(route.Reason, "set_config")
+	})
+	pgtest.OK(t, c.Stop(ctx, c.Nodes[1], pgctl.Fast))
+
+	const tenant = "SELECT coalesce(current_setting('app.tenant', true), '')"
+	harness.Exec(t, ctx, db, "UPDATE visits SET n = length(set_config) FROM tenant")
+	if got := harness.Value[string](t, ctx, neighbour, tenant); got != "" {
+		t.Errorf("another connection has the setting %q", got)
+	}
+	if got := harness.Value[string](t, ctx, db, tenant); got != "a" {
+		t.Errorf("the setting is %q, want a", got)
 	}
 }
 
