@@ -44,7 +44,7 @@ func TestEveryConnectionOfTheDriverIsEncrypted(t *testing.T) {
 			harness.Exec(t, ctx, db, "INSERT INTO t VALUES (1)")
 			harness.Value[int](t, helios.Node(ctx, n.Addr()), db, "SELECT 1")
 			names := harness.ValueOf[[]string](t, ctx, n, driverNames)
-			names = slices.DeleteFunc(names, func(name string) bool { return name == catalog.ApplicationName }) // only on the primary
+			names = slices.DeleteFunc(names, func(name string) bool { return name == catalog.ApplicationName }) // not on every node
 			if want := []string{watch.ApplicationName, "shop"}; !slices.Equal(names, want) {
 				t.Errorf("%s has connections of %q, want %q", n.Name, names, want)
 			}

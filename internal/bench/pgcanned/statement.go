@@ -80,7 +80,7 @@ func compile(text string) []*statement {
 func compileOne(sql string) *statement {
 	verb, rest, _ := strings.Cut(sql, " ")
 	st := &statement{verb: strings.ToUpper(verb), rows: 1}
-	if strings.HasPrefix(sql, "WITH asked AS") || strings.HasPrefix(sql, "SELECT set_config('helios.path'") {
+	if strings.HasPrefix(sql, "WITH asked AS") || strings.HasPrefix(sql, "SELECT set_config('helios.path'") || strings.HasPrefix(sql, "SELECT current_schemas(true)") {
 		st.verb = "SET" // the driver asks the catalog, which is empty
 	}
 	var known bool

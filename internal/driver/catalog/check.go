@@ -15,7 +15,7 @@ const (
 	// keptFor takes its place if they are not needed. It is also the time without use after which a name may be forgotten.
 	keptFor = time.Minute
 	// headStart is the time before that end in which a statement starts the next check, so that a busy program never waits.
-	headStart = 200 * time.Millisecond
+	headStart = 150 * time.Millisecond
 	// patience limits the wait of a statement that can do without the check.
 	patience = 400 * time.Millisecond
 	// doubtPause is the time without code of unknown effect after which a check is worth its cost.

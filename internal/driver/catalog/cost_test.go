@@ -31,7 +31,9 @@ func watchQuestions(s *stage.Stage, f pgfake.Fault) *questions {
 		}
 		asked.mu.Lock()
 		defer asked.mu.Unlock()
-		asked.args = append(asked.args, string(q.Args[0].Data))
+		if objects := string(q.Args[0].Data); objects != "" {
+			asked.args = append(asked.args, "on "+q.Node.Name+": "+objects)
+		}
 		reply := pgfake.CatalogReply()
 		reply.Fault = f
 		return reply, true
@@ -39,7 +41,7 @@ func watchQuestions(s *stage.Stage, f pgfake.Fault) *questions {
 	return asked
 }
 
-// count returns the number of queries whose argument contains part.
+// count returns the number of queries whose node, as in "on n1", or argument contains part.
 func (q *questions) count(part string) (n int) {
 	synctest.Wait()
 	q.mu.Lock()
@@ -96,7 +98,7 @@ func TestOnlyNamesInUseAreChecked(t *testing.T) {
 		for i := range 200 {
 			s.Exec(s.Context(), s.DB, fmt.Sprint("SELECT i FROM other", i))
 		}
-		asked := watchQuestions(s, pgfake.Fault{Delay: 5 * stage.Trip})
+		asked := watchQuestions(s, pgfake.Fault{Delay: 2 * stage.Trip})
 		s.ReadNode(s.Context(), s.DB)
 		if slowest := repeat(10*time.Second, 2*stage.Trip, func() { wantRead(s, "in steady use", "n2") }); slowest > stage.Trip {
 			s.Errorf("the slowest read took %v, want one round trip: checks begin before they are needed", slowest)
@@ -125,7 +127,7 @@ func TestObjectsAreNotReadAgainWhileNoTransactionEnds(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
 		var xmax atomic.Int32
 		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
-			return pgfake.Row("{public}", fmt.Sprintf("%d:%[1]d:", xmax.Load())), strings.Contains(q.SQL, "current_schemas(true)")
+			return pgfake.Row("{public}", fmt.Sprintf("%d:%[1]d:", xmax.Load())), strings.HasPrefix(q.SQL, "SELECT pg_catalog.current_schemas(true)")
 		})
 		read := func() { wantRead(s, "before the change", "n2") }
 		repeat(3*time.Second, 100*time.Millisecond, read)
@@ -137,6 +139,26 @@ func TestObjectsAreNotReadAgainWhileNoTransactionEnds(t *testing.T) {
 		xmax.Add(1)
 		s.Pass(time.Second)
 		wantRead(s, "a second after the table has become unlogged", "n1")
+	})
+}
+
+func TestAReplicaWithAllCommitsChecksKnownNames(t *testing.T) {
+	playTables(t, "", func(s *stage.Stage) {
+		s.Node(2).FollowImmediately()
+		read := func() { s.CommitElsewhere(); wantRead(s, "before the change", "n2") }
+		repeat(3*time.Second, 100*time.Millisecond, read)
+		asked := watchQuestions(s, pgfake.Fault{})
+		if repeat(10*time.Second, 100*time.Millisecond, read); asked.count("on n1") != 0 || asked.count("on n2") < 10 {
+			s.Errorf("the primary has got %d questions and the replica %d, want 0 and at least 10", asked.count("on n1"), asked.count("on n2"))
+		}
+		s.Node(2).StopReplay()
+		s.CommitElsewhere()
+		answerObjects(s, map[string][7]string{"r 20001": {"public", "node", "rU"}})
+		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
+			return pgfake.CatalogReply(), pgfake.IsCatalogQuery(q.SQL) && q.Node.Name == "n2"
+		})
+		s.Pass(time.Second)
+		wantRead(s, "a second after a change that the replica lacks", "n1")
 	})
 }
 

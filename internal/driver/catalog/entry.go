@@ -39,7 +39,7 @@ type entry struct {
 	known bool        // guarded by Catalog.mu
 
 	checked   atomicMoment // when its last check began
-	confirmed atomicMoment // the same on the primary; a replica does not show changes in time
+	confirmed atomicMoment // the same, if it has seen all commits of the primary
 	used      atomicMoment // when a statement last had the name, up to useStep earlier
 	wanted    atomic.Bool  // whether a statement has asked for a check
 	written   atomic.Bool  // whether a write has relied on the fact since the last check began
@@ -66,11 +66,14 @@ func (e *entry) isHabit(now moment) bool {
 	return now-used < min(used-e.firstUse, longestHabit)
 }
 
-// retire makes statements that were classified with e find that it is too old.
-func (e *entry) retire() {
-	e.checked.set(never)
-	e.confirmed.set(never)
+// confirm records that the fact was right at the given moment.
+func (e *entry) confirm(at moment) {
+	e.checked.set(at)
+	e.confirmed.set(at)
 }
+
+// retire makes statements that were classified with e find that it is too old.
+func (e *entry) retire() { e.confirm(never) }
 
 // entryOf returns the entry for an element of [router.Statement.Sources]. Catalog.fact gives no other sources.
 func entryOf(source any) *entry { return source.(*entry) }

@@ -36,12 +36,13 @@ type follower struct {
 	*Catalog
 	objects  map[key]*object
 	link     link
+	witness  witness
 	failures int  // rounds in a row
 	unseen   bool // whether an object has changed since Catalog.seen was last advanced
 
-	state      string // link.state after the last query on the primary
+	changedAt  moment // the last round that has found a change
+	state      string // the last answer of link.askState
 	stateSince moment // the first round with this state
-	quiet      bool   // whether the last round had the state of the round before it
 }
 
 // A round is the check of some names.
@@ -50,6 +51,18 @@ type round struct {
 	entries []*entry
 	written []*entry     // those of them that had entry.written
 	fetched map[key]bool // the objects that it has read
+}
+
+// keys returns the objects that the entries have led to before.
+func (r *round) keys() map[key]bool {
+	keys := map[key]bool{}
+	for _, e := range r.entries {
+		keys[keyOf(e.name)] = true
+		for _, k := range e.keys {
+			keys[k] = true
+		}
+	}
+	return keys
 }
 
 // primaryIn returns the node whose catalog is certainly the newest, or nil.
@@ -63,13 +76,15 @@ func primaryIn(r *nodes.Routes) *nodes.Node {
 // run returns when the nodes are closed.
 func (f *follower) run() {
 	f.objects = map[key]*object{}
+	f.witness.nodes = f.nodes
 	defer f.link.close()
+	defer f.witness.close()
 	tidy := time.NewTicker(keptFor)
 	defer tidy.Stop()
 	ended := f.nodes.Context()
 	for ended.Err() == nil {
 		r := f.nodes.Routes()
-		if f.nodes.Asleep() {
+		if f.witness.follow(r); f.nodes.Asleep() {
 			f.rest()
 		}
 		select {
@@ -186,7 +201,7 @@ func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 	limit := roundLimit
 	if !f.link.isOpen(n) {
 		limit += n.DialLimit()
-		f.state, f.quiet = "", false
+		f.state = ""
 	}
 	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), limit, errTimeout)
 	defer cancel()
@@ -202,46 +217,69 @@ func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 		return err
 	}
 	defer f.link.release()
-	if same, err := f.confirmByState(ctx, due); same || err != nil {
+	if same, err := f.confirm(ctx, due); same || err != nil {
 		return err
 	}
 	results, err := f.resolve(ctx, due)
 	if err != nil {
 		return err
 	}
-	f.noteState(due)
 	f.publish(due, results)
 	return nil
 }
 
-// confirmByState ends the round with a cheap question if no transaction has ended on the primary since the last
-// checks. It asks only if that was so the last time.
-func (f *follower) confirmByState(ctx context.Context, due *round) (same bool, err error) {
-	covered := func(e *entry) bool { return e.confirmed.get() >= f.stateSince }
-	if !f.quiet || !f.link.primary || slices.ContainsFunc(due.entries, func(e *entry) bool { return !covered(e) }) {
+// confirm tries to end a round on the primary without the query for objects. That is possible if no transaction has ended
+// since the last checks, or if a witness finds no change.
+func (f *follower) confirm(ctx context.Context, due *round) (done bool, err error) {
+	oldest, needed := always, always
+	for _, e := range due.entries {
+		oldest = min(oldest, e.confirmed.get())
+		if e.wanted.Load() {
+			needed = min(needed, e.confirmed.get())
+		}
+	}
+	if !f.link.primary || oldest <= f.altered.get() { // a name is new, or has probably changed
 		return false, nil
 	}
-	if state, err := f.link.askState(ctx); err != nil || state != f.state {
+	state, err := f.link.askState(ctx)
+	if err != nil {
 		return false, err
+	}
+	if state == "" || state != f.state {
+		f.state, f.stateSince = state, due.begun
+	}
+	canWait := f.now()-min(needed, f.written.get()) < f.maxAge-2*replayPause
+	if oldest < f.stateSince && !f.askWitness(ctx, due, canWait) {
+		return false, nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	for _, e := range due.entries {
+		e.confirm(due.begun)
+	}
 	for _, e := range f.names {
-		if covered(e) {
-			e.checked.set(due.begun)
-			e.confirmed.set(due.begun)
+		if e.confirmed.get() >= f.stateSince {
+			e.confirm(due.begun)
 		}
 	}
 	return true, nil
 }
 
-// noteState records the state after the queries of a round.
-func (f *follower) noteState(due *round) {
-	state := f.link.state
-	f.quiet = state != "" && state == f.state && f.link.primary
-	if !f.quiet {
-		f.state, f.stateSince = state, due.begun+1 // the earlier queries of this round may have had another state
+// replayPause is the time that a witness gets to replay the position of the primary, if no statement waits.
+const replayPause = 20 * time.Millisecond
+
+// askWitness reports whether a replica confirms the entries of a round, for the position in f.link.
+func (f *follower) askWitness(ctx context.Context, due *round, canWait bool) bool {
+	// The witness compares the objects, which a round for other names may have replaced since an entry got its fact.
+	if f.link.at.LSN == 0 || slices.ContainsFunc(due.entries, func(e *entry) bool { return e.confirmed.get() < f.changedAt }) {
+		return false
 	}
+	n := f.witness.ready()
+	if n == nil || (canWait && n.Replayed() < f.link.at.LSN && f.nodes.Pause(ctx, replayPause, nil, errTimeout) != nil) {
+		return false
+	}
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(due.keys())), key.isBuiltIn)
+	return f.witness.confirms(ctx, f.link.at, keys, f.objects)
 }
 
 // A result is what a round has found for an entry.
@@ -253,13 +291,7 @@ type result struct {
 // resolve returns the results for the entries of a round. It reads the objects that they have led to before in one
 // query, and further ones level by level.
 func (f *follower) resolve(ctx context.Context, due *round) (map[*entry]result, error) {
-	results, missing := make(map[*entry]result, len(due.entries)), map[key]bool{}
-	for _, e := range due.entries {
-		missing[keyOf(e.name)] = true
-		for _, k := range e.keys {
-			missing[k] = true
-		}
-	}
+	results, missing := make(map[*entry]result, len(due.entries)), due.keys()
 	for len(results) < len(due.entries) {
 		if err := f.fetch(ctx, due, missing); err != nil {
 			return nil, err
@@ -309,7 +341,7 @@ func (f *follower) fetch(ctx context.Context, due *round, wanted map[key]bool) e
 		}
 	}
 	if changed {
-		f.unseen = true
+		f.unseen, f.changedAt = true, due.begun
 		f.onChange() // also if no fact changes: a table with recorded writes may have become a partition
 	}
 	return nil
@@ -359,10 +391,11 @@ func (f *follower) advanceSeen(results map[*entry]result) {
 	}
 }
 
-// rest closes the connection while the program is idle. Other catalogs may rely on the tables of its writes, and cannot
+// rest closes the connections while the program is idle. Other catalogs may rely on the tables of its writes, and cannot
 // have them checked while the probes sleep. So these writes count for all tables.
 func (f *follower) rest() {
 	f.link.close()
+	f.witness.close()
 	if f.written.get() == always || !f.nodes.Asleep() {
 		return
 	}
@@ -377,7 +410,7 @@ func (f *follower) rest() {
 	f.findOldestWrittenLocked()
 }
 
-// tidy frees what was not used for keptFor: the connection, and names if there are many.
+// tidy frees what was not used for keptFor: the connections, and names if there are many.
 func (f *follower) tidy() {
 	now := f.now()
 	if now-f.begun.get() > keptFor {

@@ -29,7 +29,7 @@ func answerObjects(s *stage.Stage, objects map[string][7]string) {
 			return pgfake.Reply{}, false
 		}
 		reply := pgfake.CatalogReply()
-		for item := range strings.SplitSeq(string(q.Args[0].Data), "\x01") {
+		for item := range strings.FieldsFuncSeq(string(q.Args[0].Data), func(r rune) bool { return r == 1 }) {
 			f := strings.Split(item, "\x02") // number, kind, schema, name, OID, stamp
 			o, found := objects[f[1][:1]+" "+cmp.Or(f[3], f[4])]
 			if stamp := fmt.Sprint(o); found && stamp != f[5] {

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"context"
 	_ "embed"
 	"errors"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
@@ -38,9 +40,6 @@ type link struct {
 	borrowed bool       // whether conn is one of the pool after all
 
 	at wal.Position // at or after all changes in the last answer; on a replica before them, and without timeline
-
-	// state has the schemas of the search_path and a snapshot from before the last answer; "" if they are not known.
-	state string
 }
 
 // open makes sure that there is a connection to n.
@@ -133,7 +132,6 @@ func (l *link) ask(ctx context.Context, items string, found []*object) error {
 		return err
 	}
 	call := l.conn.Result()
-	l.state = ""
 	for size := 0; ; {
 		event, err := l.conn.Next(ctx)
 		switch {
@@ -147,8 +145,6 @@ func (l *link) ask(ctx context.Context, items string, found []*object) error {
 			if i, err := strconv.Atoi(string(row[0])); err == nil && i >= 0 && i < len(found) {
 				found[i] = newObject(row[1:])
 			}
-		case event == pool.EventRow:
-			l.state = stateIn(l.conn.Row())
 		case event != pool.EventEnd:
 		case call.Err != nil:
 			return call.Err
@@ -176,15 +172,19 @@ func (l *link) send(ctx context.Context, items string) error {
 	}
 	call := l.node.NewCall(l.conn)
 	call.Batch, call.CommitsNothing = []*pool.Bound{settings, objects}, true
-	call.Check, call.CheckApart = !l.primary, true
+	call.Check, call.CheckApart = !l.primary, !l.conn.Pooled() // a pooler may pass two transactions to two servers
 	call.Committed, call.Relaxed = l.primary, true
 	return l.conn.Send(ctx)
 }
 
-// askState returns the present value for l.state. This takes a small part of the time of objectsSQL.
+// askState asks the primary for its state, and sets l.at. This takes a small part of the time of objectsSQL. The state
+// is "" if the server refuses the question.
 func (l *link) askState(ctx context.Context) (state string, err error) {
+	l.at = wal.Position{}
 	prepared, err := l.conn.Prepare(ctx, stateSQL, false)
-	if err != nil {
+	if fault.IsServerError(err) {
+		return "", nil
+	} else if err != nil {
 		return "", err
 	}
 	bound, err := l.conn.Encode(prepared, nil, nil)
@@ -192,44 +192,33 @@ func (l *link) askState(ctx context.Context) (state string, err error) {
 		return "", err
 	}
 	call := l.node.NewCall(l.conn)
-	call.Batch, call.CommitsNothing = []*pool.Bound{bound}, true
+	call.Batch, call.CommitsNothing, call.Committed, call.Relaxed = []*pool.Bound{bound}, true, true, true
 	for err = l.conn.Send(ctx); err == nil; {
 		var event pool.Event
 		switch event, err = l.conn.Next(ctx); {
 		case err != nil:
 		case event == pool.EventRow:
-			state = stateIn(l.conn.Row())
+			state = string(bytes.Join(l.conn.Row(), []byte(" ")))
 		case event != pool.EventEnd:
 		case call.Err != nil:
-			return "", call.Err
+			return "", nil //nolint:nilerr // the query for objects does without the state
 		default:
+			l.at = wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 			return state, nil
 		}
 	}
 	return "", err
 }
 
-// stateIn returns the state in a row of stateSQL or settingsSQL.
-func stateIn(row [][]byte) string {
-	if len(row) < 2 {
-		return ""
-	}
-	return string(row[0]) + " " + string(row[1])
-}
-
-// The parts of a state. The end of any transaction with an ID changes the snapshot (ProcArrayEndTransaction in
-// procarray.c), so with the same state no name can have another meaning.
-const (
-	pathSQL     = `pg_catalog.current_schemas(true)::pg_catalog.text`
-	snapshotSQL = `pg_catalog.pg_current_snapshot()::pg_catalog.text`
-)
-
-// stateSQL returns no row on a standby, to which a pooler may pass it.
-const stateSQL = `SELECT ` + pathSQL + `, ` + snapshotSQL + ` WHERE NOT pg_catalog.pg_is_in_recovery()`
+// stateSQL returns the state of the primary. The end of any transaction with an ID changes the snapshot
+// (ProcArrayEndTransaction in procarray.c), so with the same state no name can have another meaning. A pooler may pass
+// the query to a standby, which returns no row.
+const stateSQL = `SELECT pg_catalog.current_schemas(true)::pg_catalog.text, pg_catalog.pg_current_snapshot()::pg_catalog.text` +
+	` WHERE NOT pg_catalog.pg_is_in_recovery()`
 
 // settingsSQL prepares the transaction for objectsSQL. It saves the schemas in which the connection looks for
 // names. With an empty search_path, all names and operators of the query are those of pg_catalog.
-const settingsSQL = `SELECT pg_catalog.set_config('helios.path', ` + pathSQL + `, true), ` + snapshotSQL + `,` +
+const settingsSQL = `SELECT pg_catalog.set_config('helios.path', pg_catalog.current_schemas(true)::pg_catalog.text, true),` +
 	` pg_catalog.set_config('search_path', '', true), pg_catalog.set_config('statement_timeout', '5s', true),` +
 	` pg_catalog.set_config('jit', 'off', true), pg_catalog.set_config('enable_seqscan', 'off', true),` +
 	` pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', true)`

@@ -125,7 +125,7 @@ func catalogAnswer(sql string) (Reply, bool) {
 	if IsCatalogQuery(sql) {
 		return CatalogReply(), true
 	}
-	return Reply{}, strings.HasPrefix(sql, "SELECT pg_catalog.set_config('helios.path'")
+	return Reply{}, strings.HasPrefix(sql, "SELECT pg_catalog.set_config('helios.path'") || strings.HasPrefix(sql, "SELECT pg_catalog.current_schemas(true)")
 }
 
 // logStatement adds a statement to the log.
