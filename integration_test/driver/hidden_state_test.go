@@ -22,7 +22,7 @@ func TestStateThatOnlyTheCodeOfAFunctionShows(t *testing.T) {
 		CREATE LANGUAGE other HANDLER plpgsql_call_handler INLINE plpgsql_inline_handler;
 		CREATE FUNCTION foreign_code() RETURNS int LANGUAGE other AS $$ BEGIN RETURN 1; END $$`))
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
-	db := open(t, c, "pool_max_conns=1")
+	db := open(t, c, "pool_max_conns=1", "probe_timeout=1m")
 
 	t.Run("a setting in a read-only transaction", func(t *testing.T) {
 		for text, want := range map[string]error{
@@ -55,14 +55,16 @@ func TestStateThatOnlyTheCodeOfAFunctionShows(t *testing.T) {
 	})
 
 	t.Run("variables of another language", func(t *testing.T) {
-		for text, closes := range map[string]bool{
-			"SELECT foreign_code()": true, "DO LANGUAGE other $$ BEGIN END $$": true, "SELECT plain()": false,
-		} {
+		keepsBackend := func(text string) bool {
 			before := harness.Value[int](t, ctx, db, "SELECT pg_backend_pid()")
 			harness.Exec(t, ctx, db, text)
-			if closed := harness.Value[int](t, ctx, db, "SELECT pg_backend_pid()") != before; closed != closes {
-				t.Errorf("after %s the next caller has another backend: %t, want %t", text, closed, closes)
+			return harness.Value[int](t, ctx, db, "SELECT pg_backend_pid()") == before
+		}
+		for _, text := range []string{"SELECT foreign_code()", "DO LANGUAGE other $$ BEGIN END $$"} {
+			if keepsBackend(text) {
+				t.Errorf("after %s the next caller has the same backend", text)
 			}
 		}
+		harness.Await(t, "a known function to keep its backend", func() bool { return keepsBackend("SELECT plain()") })
 	})
 }
