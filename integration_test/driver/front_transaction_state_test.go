@@ -15,7 +15,7 @@ import (
 func TestStateOfATransactionWorksBehindAPooler(t *testing.T) {
 	_, pooler := behindPgBouncer(t, "CREATE TABLE t (id serial, copy int)")
 	ctx := pgtest.Context(t)
-	pool, err := heliospgx.Open("helios://postgres@"+pooler+"/postgres?sslmode=disable")
+	pool, err := heliospgx.Open("helios://postgres@" + pooler + "/postgres?sslmode=disable")
 	pgtest.OK(t, err)
 	defer pool.Close()
 	inTx := func(name string, f func(*testing.T, pgx.Tx)) {
