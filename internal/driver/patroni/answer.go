@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/wal"
@@ -63,9 +62,10 @@ func parseCluster(body []byte) ([]front.Member, error) {
 // isLeader reads the role of a member (cluster_as_json in patroni/utils.py).
 func isLeader(role string) bool { return role == "leader" || role == "standby_leader" }
 
-// isTrue reads a tag, which has the type that it had in the YAML file. The words are those of parse_bool in patroni/utils.py.
+// isTrue reads a tag, which has the type that it had in the YAML file. Patroni uses Python's bool (patroni/tags.py), so
+// the text "false" is true.
 func isTrue(tag any) bool {
-	return slices.Contains([]string{"true", "on", "yes", "1"}, strings.ToLower(fmt.Sprint(tag)))
+	return tag != nil && tag != false && tag != "" && tag != 0.0
 }
 
 // parseSystemID returns the system identifier in an answer to GET /patroni.

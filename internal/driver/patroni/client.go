@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"strings"
@@ -31,8 +32,9 @@ type Client struct {
 }
 
 // New returns a client for URLs of the form scheme://host:port. timeout applies to each of them. roots and dial may be nil.
+// It begins with a random one, because all processes together would overload the five threads of one member (patroni/api.py).
 func New(urls []string, timeout time.Duration, roots *x509.CertPool, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
-	return &Client{urls: urls, timeout: timeout, transport: &http.Transport{
+	return &Client{urls: urls, next: rand.IntN(max(len(urls), 1)), timeout: timeout, transport: &http.Transport{
 		DialContext: dial, TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: timeout,
 		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: maxHeader,
 	}}

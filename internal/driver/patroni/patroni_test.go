@@ -20,7 +20,8 @@ var clusters = map[string]struct {
 }{
 	"usual": {`{"members":[{"name":"a","role":"leader","host":"10.0.0.1","port":5432,"timeline":5},
 		{"host":"db2","port":5433,"lag":"unknown","tags":{"noloadbalance":true,"zone":3}}],"scope":"x"}`, "10.0.0.1:5432 db2:5433!"},
-	"tags as text":   {`{"members":[{"host":"a","tags":{"noloadbalance":"On"}},{"host":"b","tags":{"noloadbalance":"false"}}]}`, "a:5432! b:5432"},
+	"tags as text":   {`{"members":[{"host":"a","tags":{"noloadbalance":"On"}},{"host":"b","tags":{"noloadbalance":"false"}}]}`, "a:5432! b:5432!"},
+	"false tags":     {`{"members":[{"host":"a","tags":{"noloadbalance":false}},{"host":"b","tags":{"noloadbalance":0}},{"host":"c","tags":{"noloadbalance":""}}]}`, "a:5432 b:5432 c:5432"},
 	"IPv6":           {`{"members":[{"host":"::1","port":1}]}`, "[::1]:1"},
 	"no address yet": {`{"members":[{"name":"a"},{"host":"b","tags":null}]}`, "b:5432"},
 	"twice":          {`{"members":[{"host":"a"},{"host":"a","port":5432}]}`, "a:5432"},
@@ -83,9 +84,20 @@ func TestBadAnswersAreExplainedAndSkipped(t *testing.T) {
 			t.Errorf("List() = %v, want %q", err, want)
 		}
 		c := New([]string{url, good}, time.Minute, nil, nil)
+		c.next = 0
 		if listing, err := c.List(t.Context()); err != nil || listing.SystemID != 7268616322854375442 || c.urls[c.next] != good {
 			t.Errorf("after %q: List() = %+v, %v, want the answer of the second address", want, listing, err)
 		}
+	}
+}
+
+func TestClientsBeginWithDifferentMembers(t *testing.T) {
+	first := map[int]bool{}
+	for range 200 {
+		first[New([]string{"a", "b", "c"}, time.Minute, nil, nil).next] = true
+	}
+	if len(first) != 3 {
+		t.Errorf("200 clients begin with the members %v, want all three", first)
 	}
 }
 
