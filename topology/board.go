@@ -156,18 +156,21 @@ func (b *Board) measure(v *View, o *Observation) {
 	i := v.Index(o.Node)
 	n := &v.Nodes[i]
 	switch {
+	case n.untold && n.Role == RoleReplica:
+		n.Lag, n.Behind = -1, 0
+	case n.untold:
 	case i == v.Primary:
 		b.primary.add(o.At.Add(-o.RTT), n.CurrentLSN)
 		for j := range v.Nodes { // replicas that were observed before the primary's first position have no lag yet
 			r := &v.Nodes[j]
-			if r.Role == RoleReplica && r.State == StateUp && r.Lag < 0 {
+			if r.Role == RoleReplica && r.State == StateUp && r.Lag < 0 && !r.untold {
 				r.Lag, r.Behind = b.primary.distance(r.ReplayLSN, o.At)
 			}
 		}
 	case n.Role == RoleReplica && n.State == StateUp:
 		n.Lag, n.Behind = b.primary.distance(n.ReplayLSN, o.At)
 	}
-	if v.Primary >= 0 { // the answer of a replica can show that the flush position has covered all commits
+	if v.Primary >= 0 && !v.Nodes[v.Primary].untold { // the answer of a replica can show that the flush position has covered all commits
 		p := &v.Nodes[v.Primary]
 		b.primary.addCommits(p.SeenAt.Add(-p.RTT), v.EndOfCommits())
 	}

@@ -104,6 +104,7 @@ type Node struct {
 	replayedAt time.Time   // when the node first reported ReplayLSN
 	settings   Settings    // as the node last reported them
 	history    wal.History // the beginnings of timelines that the node has reported
+	untold     bool        // the last answer had no position and no timeline, so those above are older
 	stopped    bool        // the node is down, and nothing listens at its address
 	split      bool        // the node was one of two primaries on one timeline, and has reported nothing else since
 

@@ -76,6 +76,7 @@ func (n *Node) updatePosition(o *Observation) {
 		n.forget() // another server has this address
 	}
 	n.InsertLSN, n.XMin, n.XMax = o.InsertLSN, o.XMin, o.XMax
+	n.untold = o.Timeline == 0 && o.CurrentLSN == 0 && o.ReplayLSN == 0
 	if o.Role == RolePrimary {
 		n.CurrentLSN = cmp.Or(o.CurrentLSN, n.CurrentLSN)
 		n.ReceiveLSN, n.ReplayLSN = 0, n.CurrentLSN

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/driver/front"
 )
 
 // addressAnswer is what ping has found at one address.
@@ -53,16 +54,21 @@ func (a *addressAnswer) findings() (found, notes []string) {
 	if a.Pooler != "" {
 		found = append(found, a.Pooler)
 	}
+	if a.Pooler == front.SplittingPooler {
+		return found, append(notes, "It sends reads to standbys by itself, so reads may miss writes, also with consistency=strong.",
+			"Set load_balance_mode = off, or name the servers in the connection string.")
+	}
 	switch a.PoolerMode {
 	case "session":
 		notes = append(notes, "All statements work. Each open connection of the driver keeps one of the pooler's connections.")
 	case "unknown":
-		notes = append(notes, "The driver assumes transaction mode. If the pooler is in session mode, add pooler=session.")
+		notes = append(notes, "The pooler must not send reads to standbys by itself, or they may miss writes.",
+			"The driver assumes transaction mode. If the pooler is in session mode, add pooler=session.")
 		fallthrough
 	case "transaction":
 		notes = append(notes,
 			"SET, session locks, temporary tables, LISTEN and PREPARE are refused. Transactions and SET LOCAL work.",
-			"Reads see your writes. Strong reads use the primary, and catch_up has no effect.")
+			"Reads see your writes. Strong reads use the primary.")
 	}
 	switch a.Proof {
 	case "xid":

@@ -22,6 +22,7 @@ func TestPingExplainsAddresses(t *testing.T) {
 		"session mode":     {[]node{{Pooler: "P", PoolerMode: "session"}}, "db:5432: P\n  All statements work", "refused"},
 		"transaction mode": {[]node{{Pooler: "P", PoolerMode: "transaction"}}, "PREPARE are refused", "pooler=session"},
 		"unknown mode":     {[]node{{Pooler: "P", PoolerMode: "unknown"}}, "pooler=session.\n  SET,", "All statements"},
+		"splits reads":     {[]node{{Pooler: "Pgpool-II with load balancing", PoolerMode: "unknown"}}, "reads may miss writes", "Reads see your writes"},
 		"transaction IDs":  {[]node{{Proof: "xid"}}, "no WAL functions\n  Reads see your writes", "0/0"},
 		"the worst proof":  {[]node{{Proof: "wal"}, {Proof: "none"}, {Proof: "xid"}}, "no pg_current_snapshot", "by transaction ID"},
 	} {

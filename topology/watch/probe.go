@@ -171,6 +171,7 @@ type watcher struct {
 	failed bool      // the last probe failed
 	crisis time.Time // start of the time without a primary; zero while there is one
 
+	refusal   refusal
 	place     place
 	questions sync.WaitGroup
 }

@@ -16,6 +16,7 @@ import (
 // so that it can keep its place in the queue of a pooler after its time limit. If each probe went to the end of a queue
 // that is always longer than this limit, none would be answered.
 type question struct {
+	proof    front.Proof // the best one that it tries
 	loggedIn atomic.Bool
 	stop     context.CancelFunc // closes the connection if the question has not ended
 	done     chan struct{}      // closed when the fields below are set
@@ -41,7 +42,7 @@ func (w *watcher) send(ctx context.Context, connect connectFunc, ended func()) *
 	q := &question{asker: w.asker, done: make(chan struct{})}
 	ctx, q.stop = context.WithCancel(ctx)
 	q.loggedIn.Store(connect == nil)
-	w.asker = nil
+	w.asker, q.proof = nil, w.firstProof()
 	w.questions.Go(func() {
 		defer ended()
 		defer close(q.done)
@@ -54,7 +55,7 @@ func (w *watcher) send(ctx context.Context, connect connectFunc, ended func()) *
 			q.asker = &asker{conn: conn}
 			q.loggedIn.Store(true)
 		}
-		q.asker.proof = front.Proof(w.proof.Load())
+		q.asker.proof, q.asker.noControl = q.proof, q.asker.noControl && q.proof >= q.asker.proof
 		q.o, q.err = q.asker.ask(ctx)
 		q.endedAt = time.Now()
 	})
@@ -100,10 +101,7 @@ func (w *watcher) accept(q *question) (topology.Observation, error) {
 		w.hangUp()
 		return o, err
 	}
-	if worse := uint32(w.asker.proof); worse > w.proof.Load() {
-		w.proof.Store(worse)
-		w.Kick("")
-	}
+	w.noteProof(q.proof, w.asker.proof)
 	w.asker.applyBeacon(&o)
 	o.Node = w.node
 	if w.Answered != nil {

@@ -105,10 +105,12 @@ func (r *run) tryAgain(ctx context.Context, t *tries, why error) error {
 		return why
 	}
 	t.Stalls++
-	if c.nodes.Routes().Guess && !errors.Is(why, fault.ErrNoPrimary) {
+	routes := c.nodes.Routes()
+	takesNoWrites := r.meantForPrimary() && (routes.Primary != r.place.node || fault.ConnectCode(why) == fault.CodeCannotConnect)
+	if (routes.Guess || takesNoWrites) && !errors.Is(why, fault.ErrNoPrimary) {
 		why = &router.RouteError{Sent: !fault.IsUnsent(why), Err: fmt.Errorf("%w: %w", fault.ErrNoPrimary, why)}
 	}
-	return c.nodes.Wait(ctx, &t.Patience, c.nodes.Routes().Replaced, why)
+	return c.nodes.Wait(ctx, &t.Patience, routes.Replaced, why)
 }
 
 // maxNodeAttempts is the number of attempts on a node that the caller has named.
@@ -152,7 +154,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 		t.tried = append(t.tried, r.place.node)
 	case r.place.replica && r.place.mustProve && !r.conn.Result().HasPosition && !c.config.ReplicasOnly:
 		t.toPrimary = true // the replica may lack an object that the session has just created
-	case r.refusedByFormerPrimary(ctx, refused, t):
+	case r.refusedByFormerPrimary(ctx, refused, t), r.refusedInRecovery(ctx, refused, t):
 		t.repeated++
 		r.release()
 		return c.nodes.Wait(ctx, &t.Patience, c.nodes.Routes().Replaced, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, refused)))
@@ -281,6 +283,19 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 		}
 	}
 	n.Probe()
+	return true
+}
+
+// refusedInRecovery is like refusedByFormerPrimary for a WAL function that a standby refuses. Reads for the primary ask
+// for its position with one.
+func (r *run) refusedInRecovery(ctx context.Context, refused *pgconn.PgError, t *tries) bool {
+	if refused.Code != fault.CodeNotPrerequisite || refused.File != "xlogfuncs.c" || !r.meantForPrimary() || t.repeated >= maxRefusals {
+		return false
+	}
+	if r.conn.AskRole(ctx) != nil || !r.conn.InRecovery() {
+		return false
+	}
+	r.place.node.Doubt(refused)
 	return true
 }
 

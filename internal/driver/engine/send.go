@@ -57,7 +57,7 @@ func (r *run) autocommit() frame {
 		return frame{primaryLSN: r.place.unlocated != 0 || r.place.checkVisible, snapshotLSN: q.tracked}
 	}
 	config := r.dc.cluster.config
-	eager, all := config.LSN == ledger.Eager, config.ResolveAll || r.place.node.Queued()
+	eager, all := config.LSN == ledger.Eager, config.ResolveAll || r.place.node.MayHold()
 	routes := r.dc.cluster.nodes.Routes()
 	switch {
 	case r.place.node != routes.Primary:

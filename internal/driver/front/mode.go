@@ -2,7 +2,9 @@ package front
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -34,11 +36,33 @@ func KeepsSessions(ctx context.Context, first, second *pgconn.PgConn, known Answ
 	return true, nil
 }
 
-// AskWithin is like Ask, but closes the socket when ctx ends or limit has passed. With a context that ends, pgconn
-// would send a cancel request.
+// SplittingPooler is the description of a Pooler with Splits.
+const SplittingPooler = "Pgpool-II with load balancing"
+
+// Splits reports whether conn leads to a Pgpool-II that sends reads to standbys. Pgpool-II answers the question itself
+// (as version 4.3 does). For PostgreSQL it is a syntax error, which it logs.
+func Splits(ctx context.Context, conn *pgconn.PgConn, limit time.Duration) (bool, error) {
+	defer closeAfter(ctx, conn, limit)()
+	results, err := conn.Exec(context.WithoutCancel(ctx), "PGPOOL SHOW load_balance_mode").ReadAll()
+	if _, refused := errors.AsType[*pgconn.PgError](err); refused {
+		return false, nil
+	}
+	return err == nil && len(results) == 1 && len(results[0].Rows) == 1 && slices.ContainsFunc(results[0].Rows[0], func(v []byte) bool { return string(v) == "on" }), err
+}
+
+// AskWithin is like Ask, with a time limit.
 func AskWithin(ctx context.Context, conn *pgconn.PgConn, limit time.Duration) (Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })() //nolint:errcheck // it is closed to end the read
+	defer closeAfter(ctx, conn, limit)()
 	return Ask(context.WithoutCancel(ctx), conn)
+}
+
+// closeAfter closes the socket of conn when ctx ends or limit has passed, unless stop is called before. With a context
+// that ends, pgconn would send a cancel request.
+func closeAfter(ctx context.Context, conn *pgconn.PgConn, limit time.Duration) (stop func()) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	keep := context.AfterFunc(ctx, func() { conn.Conn().Close() }) //nolint:errcheck // it is closed to end the read
+	return func() {
+		keep()
+		cancel()
+	}
 }

@@ -28,6 +28,7 @@ type Pooler struct {
 	Shares  bool   // whether it may be in transaction mode
 	Assumed bool   // whether neither the pooler nor the DSN has named the mode
 	Unnamed bool   // whether Shares is set and the pooler may not keep track of prepared statements
+	Splits  bool   // whether it sends reads to standbys by itself; it may be set without Found
 	Version string // of PgBouncer; "" if it is not known
 }
 
@@ -52,6 +53,8 @@ func (p Pooler) String() string {
 		name = "PgBouncer " + p.Version
 	}
 	switch {
+	case p.Splits:
+		return SplittingPooler
 	case !p.Found:
 		return ""
 	case p.Assumed:

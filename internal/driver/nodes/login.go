@@ -41,7 +41,7 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 	config.OnNotice, config.OnNotification = nil, nil
 	config.RuntimeParams["application_name"] = watch.ApplicationName
 	refuseUnconfirmed(&config.Config)
-	if len(n.entrance.nodes()) > 1 {       // otherwise the node stands for any server to which the address leads now
+	if len(n.entrance.nodes()) > 1 { // otherwise the node stands for any server to which the address leads now
 		n.steer(config)
 	}
 	if n.entrance.named() {

@@ -7,9 +7,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/topology"
 )
 
-// This file finds out the mode of a pooler if the DSN does not name it.
+// This file finds out what a pooler does not tell: its mode, and whether it sends reads to standbys.
 
 // A probeLink is what the set knows about one connection of the prober. It is in its custom data, under linkKey.
 type probeLink struct {
@@ -24,7 +25,7 @@ const linkKey = "helios_link"
 var errModeChanged = errors.New("the pooler has left session mode")
 
 // pathOf returns the path of a probe's connection that has got the answer a.
-func (n *Node) pathOf(conn *pgconn.PgConn, link *probeLink, a front.Answer) (front.Path, error) {
+func (n *Node) pathOf(conn *pgconn.PgConn, link *probeLink, a front.Answer, role topology.Role) (front.Path, error) {
 	e, stated := n.entrance, n.set.cfg.Pooler
 	moved := link.backend != (front.Answer{}) && link.backend != a
 	link.backend = a
@@ -41,7 +42,22 @@ func (n *Node) pathOf(conn *pgconn.PgConn, link *probeLink, a front.Answer) (fro
 			e.keepsSessions.Store(keeps)
 		}
 	}
-	return link.trail.Path(conn, a, e.mode()), nil
+	p = link.trail.Path(conn, a, e.mode())
+	p.Pooler.Splits = n.splits(conn, &p, a, role)
+	return p, nil
+}
+
+// splits asks once whether the address is a proxy that splits reads from writes. PostgreSQL logs the question as an error,
+// so it is asked only if the login has described another session than the one that has answered, and not behind PgBouncer.
+func (n *Node) splits(conn *pgconn.PgConn, p *front.Path, a front.Answer, role topology.Role) bool {
+	other := (a.PID != 0 && a.PID != conn.PID()) || (role == topology.RolePrimary && conn.ParameterStatus("in_hot_standby") == "on")
+	if n.splitsReads.Load() == nil && other && !p.Direct && p.Pooler.Version == "" && !n.plain.Load() {
+		if splits, err := front.Splits(n.set.ended, conn, n.set.cfg.ProbeTimeout); err == nil {
+			n.splitsReads.Store(&splits)
+		}
+	}
+	known := n.splitsReads.Load()
+	return known != nil && *known
 }
 
 // testMode calls front.KeepsSessions with a further connection on the path p.

@@ -33,6 +33,7 @@ type server struct {
 	fitness *fitness    // decides which reads avoid the node
 	down    atomic.Bool // true while the node does not answer probes
 	queued  atomic.Bool // see Queued
+	blamed  atomic.Bool // whether a connection has failed since the last answer to a probe
 }
 
 // newNode returns a node without connections. ordinal is the number of nodes that s had before.
@@ -118,6 +119,7 @@ func (n *Node) Blame(err error) {
 		return
 	}
 	n.counts.failures.Add(1)
+	n.blamed.Store(true)
 	n.fitness.failed(err)
 	n.Probe()
 }

@@ -30,7 +30,8 @@ type way struct {
 	askedAt  atomic.Int64               // when Vouches has last started a probe, as Set.Elapsed
 	plain    atomic.Bool                // whether a pooler has refused the driver's own startup parameters
 
-	trail atomic.Pointer[front.Trail] // of the prober's last attempt to connect
+	trail       atomic.Pointer[front.Trail] // of the prober's last attempt to connect
+	splitsReads atomic.Pointer[bool]        // see splits; nil until it was asked
 
 	mu        sync.Mutex
 	timelines map[int64]wal.Timeline // guarded by mu; behind a pooler: of each replica that probes have reached, by start time
@@ -144,21 +145,19 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	if !o.StartedAt.IsZero() {
 		a.Started = o.StartedAt.UnixMicro()
 	}
-	p, err := n.pathOf(conn, link, a)
+	p, err := n.pathOf(conn, link, a, o.Role)
 	if err != nil {
 		return err
 	}
-	if o.Timeline == front.Timeline {
-		p.Proof = front.ByXID
-		if o.XMax == 0 {
-			p.Proof = front.NoProof
-		}
-	}
+	p.Proof = n.proofOf(o)
 	n.started.Store(a.Started)
 	n.reached.Store(&a.Addr)
 	s.database.Store(new(o.Database))
 	if old := n.path.Load(); old == nil || *old != p {
 		n.take(&p)
+	}
+	if p.Proof == front.ByWAL {
+		s.resumeProof()
 	}
 	if p.Shares() {
 		n.seenBehindPooler(a.Started, o.SystemID, o.Timeline)
@@ -186,14 +185,10 @@ func (n *Node) take(p *front.Path) {
 	if p.Pooler.Found {
 		s.cfg.Log.Info("pooler found", "node", n.name, "pooler", p.Pooler.String())
 	}
-	if p.Proof == front.ByWAL || front.Proof(s.proof.Swap(uint32(p.Proof))) == p.Proof {
-		return
+	if p.Pooler.Splits {
+		s.cfg.Log.Warn("proxy sends reads to standbys by itself: reads may miss writes, also strong ones", "node", n.name, "pooler", p.Pooler.String())
 	}
-	if p.Proof == front.ByXID {
-		s.cfg.Log.Warn("server refuses WAL functions: replicas prove transaction IDs, and lost writes are not noticed", "node", n.name)
-	} else {
-		s.cfg.Log.Warn("server permits no proof of freshness: reads that must see a write use the primary", "node", n.name)
-	}
+	s.refuseProof(n, p.Proof)
 }
 
 // seenBehindPooler notes the timeline of a server that a probe has reached. The probe or a companion has told it.

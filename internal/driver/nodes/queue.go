@@ -24,6 +24,12 @@ const queueLimit = 2 * time.Minute
 // end when another node takes over.
 func (n *Node) Queued() bool { return n.queued.Load() }
 
+// MayHold reports whether a pooler may hold a new statement for long: it is busy, or its server has failed since the last
+// answer to a probe. PgBouncer then makes clients wait for the server's return.
+func (n *Node) MayHold() bool {
+	return (n.down.Load() || n.blamed.Load()) && n.Path() != nil && n.Path().Pooler.Found
+}
+
 // isSilent reports whether the node is down for another reason than a queue.
 func (n *Node) isSilent() bool { return n.down.Load() && !n.queued.Load() }
 

@@ -189,3 +189,20 @@ func TestAPrimaryDoesNotTakeOverFromItself(t *testing.T) {
 		}
 	})
 }
+
+// PgBouncer makes clients wait for a server that has stopped. The probes have not noticed that yet.
+func TestAWriteAfterTheEndOfAServerBehindAPoolerRunsOnTheNext(t *testing.T) {
+	stage.Play(t, 2, pooled, func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		s.Node(1).Inject(stage.Insert, 1, pgfake.Fault{Delay: stage.Trip, Err: &pgfake.Error{Severity: "FATAL", Code: "57P01"}})
+		defer stage.Later(stage.Trip, func() {
+			s.Node(1).Inject(stage.Insert, 0, pgfake.Fault{Hang: true})
+			s.Node(1).Inject("SELECT pg_catalog.pg_is_in_recovery(), CASE WHEN NOT*", 0, pgfake.Fault{Hang: true})
+		})()
+		defer stage.Later(time.Second, func() { stage.TakeOver(s) })()
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		if got := inserts(s.Node(2)); got != 1 {
+			t.Errorf("the new primary has executed the write %d times", got)
+		}
+	})
+}
