@@ -24,11 +24,11 @@ func TestOnlyWriterAndReaderEndpointsHaveACluster(t *testing.T) {
 
 func TestParse(t *testing.T) {
 	for row, want := range map[string]string{
-		"a,,":           "[{a.d:1 false -1ns}]",
-		"a-2,12.5,1.8":  "[{a-2.d:1 false 12.5ms}]",
-		"a,12,60":       "[{a.d:1 false -1ns}]",
-		"a,NaN,1":       "[{a.d:1 false -1ns}]",
-		"a,1e30,1":      "[{a.d:1 false -1ns}]",
+		"a,,":           "[{a.d:1 false -1ns 0}]",
+		"a-2,12.5,1.8":  "[{a-2.d:1 false 12.5ms 0}]",
+		"a,12,60":       "[{a.d:1 false -1ns 0}]",
+		"a,NaN,1":       "[{a.d:1 false -1ns 0}]",
+		"a,1e30,1":      "[{a.d:1 false -1ns 0}]",
 		"a,12,301":      "[]",
 		"other.org/,1,": "[]",
 		"a,1":           "[]",
