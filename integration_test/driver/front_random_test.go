@@ -3,8 +3,6 @@ package driver_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -15,14 +13,11 @@ import (
 
 // needsSession matches the sessionStatements that create or end state of a server session, or use
 // its prepared statements or cursors.
-var needsSession = regexp.MustCompile(`^(SET|RESET|CREATE TEMPORARY|PREPARE|EXECUTE|DEALLOCATE|DECLARE|FETCH) |pg_advisory_(un)?lock\(`)
+const needsSession = `^(SET|RESET|CREATE TEMPORARY|PREPARE|EXECUTE|DEALLOCATE|DECLARE|FETCH) |pg_advisory_(un)?lock\(`
 
 // This is TestRandomProgramsRunAsOnThePrimary with a pooler in transaction mode before each node of
 // the cluster. pgx still uses its server directly.
 func TestRandomProgramsRunThroughAPooler(t *testing.T) {
-	all := sessionStatements
-	sessionStatements = slices.DeleteFunc(slices.Clone(all), needsSession.MatchString)
-	t.Cleanup(func() { sessionStatements = all })
 	programs := uint64(1000)
 	if testing.Short() {
 		programs = 40
@@ -56,6 +51,7 @@ func newPooledWorlds(t *testing.T, b fronts.PgBouncer) *worlds {
 	t.Helper()
 	w := newWorlds(t)
 	skipWithTLS(t, w.cluster)
+	w.sessionStatements = leaveOut(sessionStatements, needsSession)
 	pgtest.OK(t, w.ours.Close())
 	hosts := strings.Join(startPoolers(t, b, nodeAddrs(w.cluster.Nodes)), ",")
 	w.ours = harness.OpenDSN(t, "helios://postgres@"+hosts+"/postgres?sslmode=disable")

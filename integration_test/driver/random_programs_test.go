@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -161,6 +162,8 @@ type worlds struct {
 	cluster, single *pgtest.Cluster
 	drivers
 	admins []*pgx.Conn // connections to the cluster's primary and to the single server
+
+	statements, sessionStatements []string // those from which programs choose
 }
 
 // newWorlds starts the cluster and the single server. On each, one more session holds a lock in an
@@ -170,6 +173,7 @@ func newWorlds(t *testing.T) *worlds {
 	ctx := pgtest.Context(t)
 	settings := map[string]string{"autovacuum": "off"} // autovacuum would add transactions and locks
 	w := &worlds{cluster: pgtest.New(t, pgtest.Options{Replicas: 1, Settings: settings})}
+	w.statements, w.sessionStatements = statements, sessionStatements
 	w.single = pgtest.New(t, pgtest.Options{Settings: settings})
 	for _, c := range []*pgtest.Cluster{w.cluster, w.single} {
 		w.admins = append(w.admins, c.Primary().Conn(t))
@@ -219,7 +223,8 @@ type randomProgram struct {
 // side is the session and the transaction that a program has open with one driver.
 type side struct {
 	db    *sql.DB
-	keeps bool // true if the driver does not reset a connection before its next session
+	pool  pgxLike // the same handle with the methods of pgx; nil if the program does not use them
+	keeps bool    // true if the driver does not reset a connection before its next session
 	conn  *sql.Conn
 	tx    *sql.Tx
 }
@@ -237,9 +242,17 @@ func (p *randomProgram) run(t *testing.T) bool {
 			return false
 		}
 	}
-	return p.both(t, closing(ctx)) && p.both(t, asking(ctx, "SELECT id, n FROM items ORDER BY id", false)) &&
-		p.both(t, asking(ctx, "SELECT what, count(*) FROM log GROUP BY what ORDER BY what", false)) &&
-		p.both(t, asking(ctx, "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY relname", false))
+	return !slices.ContainsFunc(lastSteps(ctx), func(s step) bool { return !p.both(t, s) })
+}
+
+// lastSteps end a program, and show its effects.
+func lastSteps(ctx context.Context) []step {
+	return []step{
+		closing(ctx),
+		asking(ctx, "SELECT id, n FROM items ORDER BY id", false),
+		asking(ctx, "SELECT what, count(*) FROM log GROUP BY what ORDER BY what", false),
+		asking(ctx, "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY relname", false),
+	}
 }
 
 // step is an operation. Its function take executes the operation with one driver, and returns the
@@ -253,7 +266,12 @@ type step struct {
 func (p *randomProgram) both(t *testing.T, s step) bool {
 	t.Helper()
 	p.steps = append(p.steps, s.name)
-	got, want := s.take(&p.sides[0]), s.take(&p.sides[1])
+	return p.agree(t, s, s.take(&p.sides[0]), s.take(&p.sides[1]))
+}
+
+// agree reports whether helios and pgx have the same result for a step.
+func (p *randomProgram) agree(t *testing.T, s step, got, want answer) bool {
+	t.Helper()
 	switch {
 	case refusedOnReplica(got.problem):
 		p.parted = true
@@ -289,9 +307,9 @@ func (p *randomProgram) step(ctx context.Context) step {
 	case s.conn != nil && choice == 0:
 		return closing(ctx)
 	case s.conn != nil && choice < 6:
-		return asking(ctx, randomText(p.random, sessionStatements), p.random.IntN(3) == 0)
+		return asking(ctx, randomText(p.random, p.sessionStatements), p.random.IntN(3) == 0)
 	}
-	return asking(ctx, randomText(p.random, statements), p.random.IntN(3) == 0)
+	return asking(ctx, randomText(p.random, p.statements), p.random.IntN(3) == 0)
 }
 
 // randomText returns one of the statements with random numbers.
@@ -350,7 +368,7 @@ func closing(context.Context) step {
 
 // asking returns a step that executes a text. It uses Exec if exec is true or the text has several
 // statements. Otherwise it uses Query.
-func asking(ctx context.Context, text string, exec bool) step {
+func asking(ctx context.Context, text string, exec bool, args ...any) step {
 	exec = exec || severalInOne(text)
 	return step{text, func(s *side) answer {
 		var on interface {
@@ -364,9 +382,9 @@ func asking(ctx context.Context, text string, exec bool) step {
 			on = s.conn
 		}
 		if !exec {
-			return ask(ctx, on, text)
+			return ask(ctx, on, text, args...)
 		}
-		result, err := on.ExecContext(ctx, text)
+		result, err := on.ExecContext(ctx, text, args...)
 		if err != nil {
 			return answer{problem: problem(err)}
 		}

@@ -1,6 +1,7 @@
 package fronts
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -137,6 +138,25 @@ func Command(t pgtest.TB, addr, command string) {
 	pgtest.OK(t, console.Close(ctx))
 }
 
+// AwaitServer returns when the pooler executes a query. After a failed login to its server, it
+// refuses clients for a second.
+func (p *Pooler) AwaitServer(t pgtest.TB) {
+	t.Helper()
+	ctx := pgtest.Context(t)
+	for {
+		conn, err := pgconn.Connect(ctx, loginURL(p.Addr, "postgres"))
+		if err == nil {
+			err = errors.Join(conn.Exec(ctx, "SELECT 1").Close(), conn.Close(ctx))
+		}
+		if err == nil {
+			return
+		}
+		if ended := wait.For(ctx, 50*time.Millisecond); ended != nil {
+			t.Fatal(errors.Join(ended, err))
+		}
+	}
+}
+
 // Pause makes the pooler queue all new transactions until resume is called. The queue has at least
 // one client. Unlike the command PAUSE, Pause does not wait for the end of open transactions.
 func (p *Pooler) Pause(t pgtest.TB) (resume func()) {
@@ -199,7 +219,11 @@ func send(t pgtest.TB, conn *pgconn.PgConn, query string) (leave func()) {
 // logIn connects to a database of the pooler at addr as the superuser.
 func logIn(t pgtest.TB, addr, database string) *pgconn.PgConn {
 	t.Helper()
-	conn, err := pgconn.Connect(pgtest.Context(t), "postgres://"+pgctl.Superuser+"@"+addr+"/"+database+"?sslmode=disable")
+	conn, err := pgconn.Connect(pgtest.Context(t), loginURL(addr, database))
 	pgtest.OK(t, err)
 	return conn
+}
+
+func loginURL(addr, database string) string {
+	return "postgres://" + pgctl.Superuser + "@" + addr + "/" + database + "?sslmode=disable"
 }
