@@ -76,6 +76,7 @@ func TestReadsSeeEarlierWritesAfterAllAddressesHaveMovedToAnotherCluster(t *test
 		s.Exec(own, s.DB, stage.Insert)
 		s.Pass(0)
 		s.SystemID += 1 << 32
+		s.ResetLog() // takes the lock of the cluster, so that later probes read the identifier without a race
 		s.Pass(3 * time.Second)
 		for _, ctx := range []context.Context{own, s.Context()} {
 			if got := s.ReadNode(ctx, s.DB); got != "n1" {
