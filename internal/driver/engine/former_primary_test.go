@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
@@ -17,11 +18,15 @@ func TestAPrimaryThatAcceptsNoConnectionGivesErrNoPrimary(t *testing.T) {
 	})
 }
 
-// After a write with lsn=lazy, a read asks the primary for its position.
+// While no probe is answered, statements go to the last known primary. After a write with lsn=lazy, a read asks it for its position.
 func TestAReadLeavesAPrimaryThatIsInRecovery(t *testing.T) {
-	stage.PlayOn(t, "13.20", 2, stage.Rare+"&lsn=lazy", func(s *stage.Stage) {
+	stage.Play(t, 2, "lsn=lazy", func(s *stage.Stage) {
+		const probes = "SELECT pg_catalog.pg_is_in_recovery(), CASE WHEN NOT*"
 		ctx := helios.Primary(s.NewSession())
 		s.Exec(ctx, s.DB, stage.Insert)
+		s.Node(1).Inject(probes, 0, stage.Cut)
+		defer stage.Later(5*time.Second, s.Node(2).Inject(probes, 0, stage.Cut))()
+		s.Pass(3 * time.Second)
 		s.Promote(s.Node(2))
 		s.Node(1).Follow(s.Node(2))
 		if got := s.ReadNode(ctx, s.DB); got != "n2" {

@@ -32,6 +32,12 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 		}
 		t.strong = nil
 		return nil
+	case r.refusedInRecovery(err):
+		if r.conn != nil && !r.released {
+			r.dropAnswer(ctx)
+		}
+		r.place.node.Doubt(err)
+		return r.tryAgain(ctx, t, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, err)))
 	case r.levelRefused(err):
 		t.toPrimary = true
 		return nil
@@ -40,8 +46,7 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 	}
 }
 
-// afterError does the work of retry() for all errors except errHidden, strong.ErrUnconfirmed and a refused
-// isolation level.
+// afterError does the work of retry() for the remaining errors.
 func (r *run) afterError(ctx context.Context, t *tries, err error) error {
 	t.Last = err
 	n := r.place.node
@@ -154,8 +159,11 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 		t.tried = append(t.tried, r.place.node)
 	case r.place.replica && r.place.mustProve && !r.conn.Result().HasPosition && !c.config.ReplicasOnly:
 		t.toPrimary = true // the replica may lack an object that the session has just created
-	case r.refusedByFormerPrimary(ctx, refused, t), r.refusedInRecovery(ctx, refused, t):
+	case r.refusedByFormerPrimary(ctx, refused, t):
 		t.repeated++
+		if c.nodes.Routes().Guess { // the next attempt goes to the same node
+			t.Stalls++
+		}
 		r.release()
 		return c.nodes.Wait(ctx, &t.Patience, c.nodes.Routes().Replaced, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, refused)))
 	case r.roleEnded(ctx, refused, t):
@@ -286,17 +294,14 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 	return true
 }
 
-// refusedInRecovery is like refusedByFormerPrimary for a WAL function that a standby refuses. Reads for the primary ask
-// for its position with one.
-func (r *run) refusedInRecovery(ctx context.Context, refused *pgconn.PgError, t *tries) bool {
-	if refused.Code != fault.CodeNotPrerequisite || refused.File != "xlogfuncs.c" || !r.meantForPrimary() || t.repeated >= maxRefusals {
+// refusedInRecovery reports whether err is a standby's answer to the question for the primary's position, which
+// precedes the statement.
+func (r *run) refusedInRecovery(err error) bool {
+	refused, ok := err.(*pgconn.PgError) //nolint:errorlint // attempt returns it unwrapped
+	if !ok || refused.Code != fault.CodeNotPrerequisite || refused.File != "xlogfuncs.c" || !r.meantForPrimary() || r.dc.held != nil {
 		return false
 	}
-	if r.conn.AskRole(ctx) != nil || !r.conn.InRecovery() {
-		return false
-	}
-	r.place.node.Doubt(refused)
-	return true
+	return r.conn == nil || r.released || (r.conn.Result().ReadLSN && r.conn.Result().ErrAt == pool.StageBefore)
 }
 
 // mayBeReadOnly reports whether the statement or an earlier one may have made the session

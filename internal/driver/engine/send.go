@@ -359,6 +359,9 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 		}
 	}
 	event, err := r.conn.Next(ctx)
+	if err == nil && call.Err != nil && r.refusedInRecovery(call.Err) {
+		return event, call.Err
+	}
 	if err == nil && r.place.checkVisible {
 		err = r.isVisible(call)
 	}
