@@ -156,11 +156,7 @@ func (c *Catalog) MinLSN(view *topology.View, stmt *router.Statement) wal.LSN {
 // Doubt is called after code of unknown effect, which may have changed the schema. No set of tables is
 // trusted until its next check.
 func (c *Catalog) Doubt() {
-	begun := c.begun.get()
-	if !c.cfg.Tables || begun == never {
-		return
-	}
-	if last := c.doubted.get(); last > begun && c.now()-last < doubtPause/2 {
+	if !c.cfg.Tables || c.doubted.get() > c.begun.get() { // no check has begun since the last call
 		return
 	}
 	c.mu.Lock()

@@ -18,12 +18,11 @@ const (
 	headStart = 150 * time.Millisecond
 	// patience limits the wait of a statement that can do without the check.
 	patience = 400 * time.Millisecond
-	// doubtPause is the time without code of unknown effect after which a check is worth its cost.
-	doubtPause = 100 * time.Millisecond
 
-	// After DDL of this program, alteredBurst rounds may follow at once, and then one in each alteredPause.
-	alteredBurst = 100
-	alteredPause = 100 * time.Millisecond
+	// A round because of DDL of this program has the price alteredPause, and one because of code of unknown effect
+	// doubtPause. Rounds follow at once until their prices add up to the credit, and then with these pauses.
+	alteredPause, alteredCredit = 100 * time.Millisecond, 10 * time.Second
+	doubtPause, doubtCredit     = 500 * time.Millisecond, 5 * time.Second
 )
 
 // A Place says where a statement may run, whatever its names mean.
@@ -77,8 +76,7 @@ func (c *Catalog) isRecent(stmt *router.Statement) bool {
 
 // isDue reports whether a statement that relies on the check at the given moment should start the next one.
 func (c *Catalog) isDue(at, now moment) bool {
-	doubted := c.doubted.get()
-	return now-at > c.maxAge-headStart || (at < doubted && now-doubted > doubtPause)
+	return now-at > c.maxAge-headStart || (at < c.doubted.get() && c.spent.get()-now < doubtCredit)
 }
 
 // limit returns the moment after which the check of a name must have begun, if it may have the given age.
@@ -235,7 +233,7 @@ func (c *Catalog) await(ctx context.Context, longest time.Duration, done func() 
 
 // affordsRound reports whether a statement may ask for a round because of DDL of this program. Each such round moves
 // c.spent by alteredPause into the future. Without this limit, a stream of DO blocks would keep a backend busy with checks.
-func (c *Catalog) affordsRound(now moment) bool { return c.spent.get()-now < alteredBurst*alteredPause }
+func (c *Catalog) affordsRound(now moment) bool { return c.spent.get()-now < alteredCredit }
 
 // want has the names in stmt checked in the background.
 func (c *Catalog) want(stmt *router.Statement) {

@@ -203,6 +203,20 @@ func TestAStreamOfDDLStallsNoOtherStatement(t *testing.T) {
 	})
 }
 
+func TestWritesOfUnknownCodeCauseFewChecks(t *testing.T) {
+	playTables(t, "", func(s *stage.Stage) {
+		s.Node(2).FollowImmediately()
+		asked := watchQuestions(s, pgfake.Fault{})
+		repeat(20*time.Second, stage.Trip, func() {
+			s.Exec(s.Context(), s.DB, "UPDATE absent SET i = 1")
+			s.ReadNode(s.Context(), s.DB)
+		})
+		if n := asked.count(""); n > 60 {
+			s.Errorf("%d questions in 20 s, want at most 60", n)
+		}
+	})
+}
+
 func TestForgettingNamesStallsNoStatement(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
 		s.Handle("SELECT t.*", pgfake.Row(1))
@@ -218,9 +232,9 @@ func TestForgettingNamesStallsNoStatement(t *testing.T) {
 		}
 		s.Node(2).FollowImmediately()
 		wantRoute("while the catalog is full", "n1")
-		watchQuestions(s, pgfake.Fault{Delay: 2 * stage.Trip})
+		watchQuestions(s, pgfake.Fault{Delay: 4 * stage.Trip})
 		s.ReadNode(s.Context(), s.DB)
-		if slowest := repeat(150*time.Second, 100*time.Millisecond, func() { s.ReadNode(s.Context(), s.DB) }); slowest > 2*stage.Trip {
+		if slowest := repeat(125*time.Second, 30*time.Millisecond, func() { s.ReadNode(s.Context(), s.DB) }); slowest > 2*stage.Trip {
 			s.Errorf("the slowest read took %v, want at most %v", slowest, 2*stage.Trip)
 		}
 		wantRoute("when the names are forgotten", "n2")

@@ -136,8 +136,11 @@ func (f *follower) plan() *round {
 	}
 	f.begun.set(now) // before the query, see Doubt
 	f.running.Store(true)
-	if f.altered.get() > before {
-		f.spent.set(max(f.spent.get(), now) + alteredPause)
+	switch spent := max(f.spent.get(), now); {
+	case f.altered.get() > before:
+		f.spent.set(spent + alteredPause)
+	case f.doubted.get() > before && spent-now < doubtCredit:
+		f.spent.set(spent + doubtPause)
 	}
 	for _, e := range f.names {
 		habit := e.isHabit(now) && e.known && (now-e.checked.get() > headStart || e.checked.get() < f.doubted.get())
@@ -248,7 +251,8 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	if state == "" || state != f.state {
 		f.state, f.stateSince = state, due.begun
 	}
-	canWait := f.now()-min(needed, f.written.get()) < f.maxAge-2*replayPause
+	needed = min(needed, f.written.get())
+	canWait := needed > f.doubted.get() && f.now()-needed < f.maxAge-2*replayPause
 	if oldest < f.stateSince && !f.askWitness(ctx, due, canWait) {
 		return false, nil
 	}
