@@ -40,7 +40,7 @@ type Catalog struct {
 	anywhere   *router.Cache // for connections with an unknown search_path
 	blind      *router.Cache // knows no name
 	hopeful    *router.Cache // takes each name for harmless
-	onChange   func()
+	onChange   func(router.Tables)
 
 	version atomic.Uint64 // counts changes of the schema by this program, and of the meaning of a name
 	altered atomicMoment  // the last change of the schema by this program; written under mu
@@ -58,6 +58,7 @@ type Catalog struct {
 
 	mu         sync.Mutex
 	names      map[name]*entry // guarded by mu
+	deferred   []string        // guarded by mu; texts of writes that were recorded without tables
 	ticked     moment          // guarded by mu; the last result of tickLocked
 	roundEnded chan struct{}   // guarded by mu; closed after the running or next round
 }
@@ -68,7 +69,7 @@ func New(set *nodes.Set, cfg Config) *Catalog {
 	c := &Catalog{
 		cfg: cfg, nodes: set, maxAge: keptFor, statements: router.NewCache(statementCacheSize),
 		anywhere: router.NewCache(small), blind: router.NewCache(small), hopeful: router.NewCache(small),
-		onChange: func() {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, roundEnded: make(chan struct{}),
+		onChange: func(router.Tables) {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, roundEnded: make(chan struct{}),
 	}
 	if cfg.Tables {
 		c.maxAge = trustedFor
@@ -82,9 +83,9 @@ func New(set *nodes.Set, cfg Config) *Catalog {
 	return c
 }
 
-// OnChange makes the catalog call f when the tables of earlier statements may have been wrong, before it
+// OnChange makes the catalog call f when earlier writes may also have affected the given tables, before it
 // trusts its facts again. It must be called before the catalog is used.
-func (c *Catalog) OnChange(f func()) { c.onChange = f }
+func (c *Catalog) OnChange(f func(router.Tables)) { c.onChange = f }
 
 func (c *Catalog) now() moment { return moment(c.nodes.Elapsed()) }
 

@@ -268,6 +268,23 @@ func TestAReadHasTheTablesOfEarlierWritesChecked(t *testing.T) {
 	}
 }
 
+func TestAWriteWithNewNamesGetsItsTablesLater(t *testing.T) {
+	for text, want := range map[string]string{
+		"UPDATE t SET i = 1": "n2", "UPDATE node SET i = 1": "n1", "UPDATE t SET i = 1 RETURNING i": "n1", "UPDATE absent SET i = 1": "n1",
+	} {
+		playTables(t, "", func(s *stage.Stage) {
+			s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) { // the look-up ends after the write
+				slow := pgfake.Reply{Fault: pgfake.Fault{Delay: 5 * stage.Trip}}
+				return slow, strings.HasPrefix(q.SQL, "SELECT pg_catalog.set_config('helios.path'")
+			})
+			s.Exec(s.Context(), s.DB, text)
+			wantRead(s, "directly after "+text, want)
+			s.Pass(time.Second)
+			wantRead(s, "a second after "+text, want)
+		})
+	}
+}
+
 // A new trigger may have turned synchronous_commit off, so that the commit is after the flush position.
 func TestAWriteWithOldFactsCoversAnUnflushedCommit(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {

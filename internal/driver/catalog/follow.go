@@ -106,6 +106,7 @@ func (f *follower) step() {
 	if len(due.entries) > 0 {
 		err = f.performAnywhere(r, due)
 	}
+	f.settleDeferred()
 	f.endRound(due, err != nil)
 	if err == nil {
 		if len(due.entries) > 0 {
@@ -176,6 +177,9 @@ func (f *follower) endRound(due *round, failed bool) {
 
 func (f *follower) findOldestWrittenLocked() {
 	at := always
+	if len(f.deferred) > 0 {
+		at = never
+	}
 	for _, e := range f.names {
 		if e.written.Load() {
 			at = min(at, e.confirmed.get())
@@ -346,7 +350,7 @@ func (f *follower) fetch(ctx context.Context, due *round, wanted map[key]bool) e
 	}
 	if changed {
 		f.unseen, f.changedAt = true, due.begun
-		f.onChange() // also if no fact changes: a table with recorded writes may have become a partition
+		f.onChange(router.Tables{}) // also if no fact changes: a table with recorded writes may have become a partition
 	}
 	return nil
 }
@@ -359,7 +363,7 @@ func (f *follower) publish(due *round, results map[*entry]result) {
 		e.retire() // before onChange, so that a later write notices it, see Wrote
 	}
 	if len(wrong) > 0 {
-		f.onChange()
+		f.onChange(router.Tables{})
 	}
 	f.advanceSeen(results)
 	f.mu.Lock()
@@ -408,7 +412,7 @@ func (f *follower) rest() {
 		e.written.Store(false)
 	}
 	f.mu.Unlock()
-	f.onChange()
+	f.onChange(router.Tables{})
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.findOldestWrittenLocked()
@@ -442,6 +446,6 @@ func (f *follower) tidy() {
 	maps.DeleteFunc(f.objects, func(k key, _ *object) bool { return !needed[k] })
 	if dropped { // changes of their objects would not be noticed
 		f.version.Add(1)
-		f.onChange()
+		f.onChange(router.Tables{})
 	}
 }

@@ -2,13 +2,14 @@ package catalog
 
 import (
 	"context"
+	"slices"
 
 	"github.com/heliosdb/helios/router"
 )
 
 // A write does not wait for a check. It is recorded for the tables that were last known, and its names are marked as
 // written. A read relies on such records only while these names have a recent check. If the check finds a change,
-// onChange makes all earlier writes count for all tables.
+// onChange makes all earlier writes count for all tables. A write with new names gets its tables after their look-up.
 
 // Wrote is called after the commit of a statement whose tables were recorded. It returns false if these tables are known
 // to have been wrong.
@@ -31,6 +32,48 @@ func (c *Catalog) markWritten(e *entry) {
 	if c.names[e.name] == e {
 		c.written.set(min(c.written.get(), e.confirmed.get()))
 		e.written.Store(true) // last, because other writes then rely on c.written
+	}
+}
+
+// CanDefer reports whether a write with unknown names may be recorded without tables, and then passed to Defer.
+func (c *Catalog) CanDefer(stmt *router.Statement) bool {
+	looksUp := c.cfg.Tables && len(c.nodes.Routes().Replicas) > 0 && !c.failing.Load() && !c.Full()
+	ownPath := func(source any) bool { return entryOf(source).name.anywhere }
+	return looksUp && stmt.Is(router.ChangesRows) && len(stmt.Sources()) > 0 && !slices.ContainsFunc(stmt.Sources(), ownPath)
+}
+
+// Defer makes the next round pass the tables of a recorded write to onChange. Until then, no tables are trusted.
+func (c *Catalog) Defer(stmt *router.Statement) {
+	c.mu.Lock()
+	if !slices.Contains(c.deferred, stmt.SQL) {
+		c.deferred = append(c.deferred, stmt.SQL)
+	}
+	c.written.set(never)
+	c.mu.Unlock()
+	c.want(stmt)
+	c.request() // also if the names are in the running round
+}
+
+// settleDeferred is called by the follower before the end of a round. A write whose names are still unknown counts for all tables.
+func (c *Catalog) settleDeferred() {
+	c.mu.Lock()
+	texts := c.deferred
+	c.deferred = nil
+	c.mu.Unlock()
+	for _, sql := range texts {
+		stmt := c.Classify(sql, false)
+		tables := stmt.Footprint.Writes
+		if stmt.HasUnknown() && len(c.wake) > 0 && !c.failing.Load() && !c.Full() { // the next round has its names
+			c.Defer(stmt)
+			continue
+		}
+		if tables.Generation == 0 {
+			c.Doubt()
+		}
+		if stmt.Footprint.Reveals || !c.Wrote(stmt) {
+			tables = router.Tables{}
+		}
+		c.onChange(tables)
 	}
 }
 

@@ -61,7 +61,7 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 	if cfg.Tables {
 		l.shared.TrackTables()
 	}
-	cat.OnChange(l.forgetTables)
+	cat.OnChange(l.countFor)
 	set.Observe(l)
 	return l
 }

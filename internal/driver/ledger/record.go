@@ -33,6 +33,11 @@ func (l *Ledger) Acknowledged(w *Write) error {
 	if mayBeUnflushed(w.Commit) || w.Call.Relaxed {
 		l.noteUnflushed(w.Node)
 	}
+	if w.Stmt != nil && w.Stmt.HasUnknown() && l.catalog.CanDefer(w.Stmt) {
+		err := l.record(w, router.Tables{Generation: 1}) // no table yet
+		l.catalog.Defer(w.Stmt)
+		return err
+	}
 	tables := w.Footprint.Writes
 	if tables.Generation == 0 {
 		l.doubtCatalogs(w.Node)
@@ -43,7 +48,7 @@ func (l *Ledger) Acknowledged(w *Write) error {
 	err := l.record(w, tables)
 	wrong := func(stmt *router.Statement) bool { return stmt != nil && !l.catalog.Wrote(stmt) }
 	if wrong(w.Stmt) || slices.ContainsFunc(w.Stmts, wrong) { // the catalog has noticed a change meanwhile
-		l.forgetTables()
+		l.countFor(router.Tables{})
 	}
 	return err
 }

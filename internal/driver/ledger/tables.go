@@ -57,10 +57,14 @@ func (l *Ledger) someReplicaLacksWrites() bool {
 	return slices.ContainsFunc(l.nodes.Routes().Replicas, func(n *nodes.Node) bool { return unlocated || n.Replayed() < lsn })
 }
 
-// forgetTables makes all writes so far count for every table. Their tables may have been wrong.
-func (l *Ledger) forgetTables() {
-	l.shared.ForgetTables()
-	l.readers(func(o *Ledger) { o.shared.ForgetTables() })
+// countFor makes all writes so far count for the given tables too. Their own tables may have been wrong.
+func (l *Ledger) countFor(tables router.Tables) {
+	l.shared.CountFor(tables)
+	l.readers(func(o *Ledger) {
+		if o.shared.CountFor(tables); tables.Generation == 0 {
+			o.catalog.Doubt() // the write may have run code of unknown effect
+		}
+	})
 }
 
 // leaveReaders is called when the catalog of l cannot confirm its writes any more.

@@ -130,7 +130,10 @@ func (s *State) Affecting(tables router.Tables) (lsn wal.LSN, unlocated bool) {
 }
 
 // ForgetTables makes all writes so far count for every table.
-func (s *State) ForgetTables() {
-	s.byTable.wroteUnlocated(router.Tables{}, s.unlocated.Load())
-	s.byTable.wrote(router.Tables{}, uint64(s.Token().LSN))
+func (s *State) ForgetTables() { s.CountFor(router.Tables{}) }
+
+// CountFor makes all writes so far count for the given tables too.
+func (s *State) CountFor(tables router.Tables) {
+	s.byTable.wroteUnlocated(tables, s.unlocated.Load())
+	s.byTable.wrote(tables, uint64(s.Token().LSN))
 }
