@@ -22,6 +22,7 @@ func withStoppedReplay(t *testing.T, c *pgtest.Cluster, params ...string) *sql.D
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 	db := open(t, c, params...)
 	harness.Await(t, "a read on the replica", func() bool {
+		pgtest.OK(t, c.Primary().Exec(ctx, "SELECT pg_logical_emit_message(true, '', '')")) // flushes the WAL that a new handle may need
 		route, err := harness.ClusterOf(t, db).Explain(ctx, "SELECT count(*) FROM t WHERE id = $1")
 		harness.Value[int](t, ctx, db, "SELECT count(*) FROM t WHERE id = $1", 0)
 		return err == nil && route.Role == "replica" && !route.Check
