@@ -247,6 +247,19 @@ func (c *Conn) AskRole(ctx context.Context) error {
 	return nil
 }
 
+// SearchPath returns the search_path of the session. It costs a round trip, unless the server reports the setting,
+// as PostgreSQL 18 does.
+func (c *Conn) SearchPath(ctx context.Context) (string, error) {
+	if path := c.pg.ParameterStatus("search_path"); path != "" {
+		return path, nil
+	}
+	row, err := c.ask(ctx, "SHOW search_path")
+	if err != nil || len(row) != 1 {
+		return "", err
+	}
+	return row[0], nil
+}
+
 // OneSnapshot reports whether all statements of a transaction use one snapshot, as in repeatable
 // read. It uses the isolation level in the last answer to HelperPosition. With one snapshot,
 // HelperPosition needs its own Sync. Otherwise the snapshot may be older than the position, and the

@@ -121,3 +121,32 @@ func TestAReadOnlyRoleIsNotTakenForAFencedServer(t *testing.T) {
 		}
 	}
 }
+
+// The new connections write to shop.t, while the catalog's connection still takes t for public.t.
+func TestReadsSeeWritesAfterTheSearchPathOfTheRoleHasChanged(t *testing.T) {
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int); CREATE SCHEMA shop; CREATE TABLE shop.t (n int); GRANT ALL ON SCHEMA shop TO public; GRANT ALL ON shop.t TO public"))
+	db, alter := role(t, c, "app")
+	const insert, count = "INSERT INTO t VALUES (1)", "SELECT count(*), pg_is_in_recovery() FROM shop.t"
+	read := func() (n int, onReplica bool) {
+		pgtest.OK(t, db.QueryRowContext(ctx, count).Scan(&n, &onReplica))
+		return n, onReplica
+	}
+	harness.Exec(t, ctx, db, insert)
+	harness.Value[int](t, ctx, db, "SELECT count(*) FROM t")
+	harness.Await(t, "a read on the replica", func() bool { _, onReplica := read(); return onReplica })
+
+	alter("SET search_path = shop")
+	pgtest.OK(t, c.Lag(ctx, c.Nodes[1], time.Hour))
+	for range statusOf(harness.ClusterOf(t, db), c.Primary()).Conns.Open { // the writes below need a new connection
+		tx := beginTx(t, ctx, db, nil)
+		defer tx.Rollback()
+		harness.Exec(t, ctx, tx, "SELECT 1")
+	}
+	for want := 1; want <= 5; want++ {
+		harness.Exec(t, ctx, db, insert)
+		if got, onReplica := read(); got != want {
+			t.Fatalf("read %d rows, want %d; on the replica: %t", got, want, onReplica)
+		}
+	}
+}

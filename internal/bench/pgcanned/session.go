@@ -82,6 +82,7 @@ func (s *session) start(f fields) {
 		{"standard_conforming_strings", "on"},
 		{"integer_datetimes", "on"},
 		{"TimeZone", "UTC"},
+		{"search_path", "public"},
 		{"DateStyle", "ISO, MDY"},
 		{"default_transaction_read_only", "off"},
 		{"in_hot_standby", onOff(s.standby)},

@@ -37,6 +37,7 @@ type query struct {
 	txOnPrimary offload.Reason // why the level global begins the read-only transaction on the primary; offload.None if it does not
 
 	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
+	ownPath      bool // whether stmt holds for any search_path
 	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
 	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica
 	namesLevel   bool // whether that transaction names its isolation level, so that the default does not matter
@@ -70,9 +71,9 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 		q.catchUp = c.config.CatchUp
 	}
 	heldPath := dc.ownPath && dc.held != nil
-	ownPath := heldPath || c.config.PrepareConn != nil // the function may set search_path for each caller
+	q.ownPath = heldPath || c.nodes.PathsDiffer() || c.config.PrepareConn != nil // the function may set search_path for each caller
 	place := dc.placeOf(q, heldPath)
-	answer := c.catalog.Check(ctx, sql, ownPath, place)
+	answer := c.catalog.Check(ctx, sql, q.ownPath, place)
 	q.stmt = answer.Stmt
 	if q.stmt.Class != router.Read && c.nodes.Routes().HasOnlyReplicas() {
 		q.stmt = asPlainRead(q.stmt)

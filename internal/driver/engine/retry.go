@@ -38,7 +38,7 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 		}
 		r.place.node.Doubt(err)
 		return r.tryAgain(ctx, t, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, err)))
-	case r.levelRefused(err):
+	case r.levelRefused(err), errors.Is(err, errOtherPath):
 		t.toPrimary = true
 		return nil
 	default:

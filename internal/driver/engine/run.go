@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -218,6 +219,7 @@ func (r *run) acquireForStrongRead(ctx context.Context) (*pool.Conn, error) {
 // Errors of choiceOutdated.
 var (
 	errHeldWrite  = fmt.Errorf("%w: %w", fault.ErrNoPrimary, errWritesOnHold)
+	errOtherPath  = errors.New("the names of the statement may have another meaning on this connection")
 	errNotPrimary = fmt.Errorf("%w: the node is not the primary any more", fault.ErrNoPrimary)
 )
 
@@ -230,6 +232,8 @@ func (r *run) choiceOutdated() error {
 		return nil
 	case routes.View.Told.Hold && r.q.mayBeginWrite(true):
 		return errHeldWrite
+	case r.place.replica && !r.q.ownPath && r.dc.cluster.nodes.PathsDiffer():
+		return errOtherPath
 	case r.place.replica, n == routes.Primary:
 		return nil
 	case n == routes.ReadablePrimary && r.q.needsNoWritableNode(routes.View.Told.Hold):

@@ -33,6 +33,9 @@ func (l *Ledger) Acknowledged(w *Write) error {
 	if mayBeUnflushed(w.Commit) || w.Call.Relaxed {
 		l.noteUnflushed(w.Node)
 	}
+	if l.nodes.PathsDiffer() {
+		return l.record(w, router.Tables{})
+	}
 	if w.Stmt != nil && w.Stmt.HasUnknown() && l.catalog.CanDefer(w.Stmt) {
 		err := l.record(w, router.Tables{Generation: 1}) // no table yet
 		l.catalog.Defer(w.Stmt)

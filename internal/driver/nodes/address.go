@@ -114,6 +114,9 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 		BeforeClose:       s.cfg.BeforeClose,
 		StatementCapacity: n.config.StatementCacheCapacity,
 	})
+	if err == nil {
+		err = n.comparePath(ctx, conn)
+	}
 	if err != nil {
 		if pool.NoRoom(err) {
 			n.full(err)

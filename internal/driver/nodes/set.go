@@ -35,6 +35,8 @@ type Set struct {
 	unseen atomic.Bool   // see Unseen
 	proof  atomic.Uint32 // see Proof
 
+	searchPaths searchPaths
+
 	database atomic.Pointer[string] // see Database
 	floor    atomic.Uint64          // see Floor; written under mu
 

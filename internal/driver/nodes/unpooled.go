@@ -59,7 +59,14 @@ func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Con
 	config.RuntimeParams["application_name"] = applicationName
 	n.set.cfg.trace(config)
 	keepStateless(config, path)
-	return pool.Dial(ctx, pool.DialOptions{Config: config, Path: path, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
+	conn, err := pool.Dial(ctx, pool.DialOptions{Config: config, Path: path, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
+	if err == nil {
+		err = n.comparePath(ctx, conn)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
 }
 
 // DialListener makes a connection for LISTEN.

@@ -28,12 +28,30 @@ func (*byPointer) MarshalJSON() ([]byte, error) { return nil, nil }
 func TestOnlyArgumentsWithoutCodeOfTheApplicationAreInert(t *testing.T) {
 	for want, args := range map[bool][]any{
 		true: {
-			nil, 1, uint8(1), "", new(""), []string{}, [][]int32{}, plainID(1), enum(""), uuid{}, []uuid{}, time.Second, new(time.Time),
-			sql.NullString{}, &sql.NullInt64{}, pgtype.Numeric{}, json.RawMessage{}, netip.Addr{},
+			nil, 1, uint8(1), "", new(""),
+			[]string{},
+			[][]int32{},
+			plainID(1), enum(""),
+			uuid{},
+			[]uuid{},
+			time.Second, new(time.Time),
+			sql.NullString{},
+			&sql.NullInt64{},
+			pgtype.Numeric{},
+			json.RawMessage{},
+			netip.Addr{},
 		},
 		false: {
-			secret(""), new(secret("")), []secret{}, new(byPointer(1)), struct{ S secret }{}, map[string]any{}, []any{}, endless{},
-			sql.Null[secret]{}, &sql.Null[secret]{}, pgtype.FlatArray[secret]{},
+			secret(""), new(secret("")),
+			[]secret{},
+			new(byPointer(1)),
+			struct{ S secret }{},
+			map[string]any{},
+			[]any{},
+			endless{},
+			sql.Null[secret]{},
+			&sql.Null[secret]{},
+			pgtype.FlatArray[secret]{},
 		},
 	} {
 		for _, arg := range args {

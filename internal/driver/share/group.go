@@ -58,6 +58,9 @@ func (g *group) lead(ctx context.Context) {
 		return
 	}
 	g.limit, g.tenure = pace.limit(), g.line.node.Tenure() // after acquire, because a new connection ends the tenure
+	if g.line.sharer.nodes.PathsDiffer() {                 // a plain table may be a view on this connection
+		return
+	}
 	isPrimary := g.line.sharer.nodes.Routes().Primary == g.line.node
 	for _, r := range g.reads {
 		if r.ShownBy == g.tenure {

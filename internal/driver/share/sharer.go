@@ -104,6 +104,9 @@ func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
 	r.text = s.texts.of(r.SQL)
 	r.Alone = Stopwatch{sharer: s, sql: r.SQL, text: r.text}
 	l := s.line(n)
+	if s.nodes.PathsDiffer() {
+		return Declined
+	}
 	if len(r.SQL) > longestText || !r.text.trusted() || !l.known.Load() {
 		l.measureTrip()
 		return Declined

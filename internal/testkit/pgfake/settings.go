@@ -142,6 +142,7 @@ func (s *session) parameters() []reportedParameter {
 		"server_version", "server_encoding", "client_encoding", "application_name",
 		"is_superuser", "session_authorization",
 		"DateStyle", "IntervalStyle", "TimeZone", "integer_datetimes", "standard_conforming_strings",
+		"search_path", // like PostgreSQL 18, so that a new connection costs no question
 	}
 	if !strings.HasPrefix(s.node.cluster.Version, "13.") {
 		names = append(names, "default_transaction_read_only", "in_hot_standby")
