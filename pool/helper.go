@@ -119,7 +119,7 @@ var helperSQL = [helperCount]string{
 	HelperCommit:        `COMMIT`,
 	HelperRollback:      `ROLLBACK`,
 	helperEnd:           `END`,
-	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT ` + notPrimarySQL + `)::pg_catalog.int4`,
+	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT ` + front.NotPrimarySQL + `)::pg_catalog.int4`,
 	helperLockTimeout:   `SELECT pg_catalog.set_config('lock_timeout', '20', true)`,
 	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
 	helperStandbys:      standbysSQL,

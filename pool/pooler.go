@@ -151,8 +151,6 @@ func errStandby() *pgconn.PgError {
 	}
 }
 
-// notPrimarySQL is true on a server that must not answer statements for the primary.
-const notPrimarySQL = `(pg_catalog.pg_is_in_recovery() OR ` + front.UnconfirmedSQL + `)`
-
-// OnlyOnPrimary precedes a Text that only reads, in the place of [Call.OnPrimary].
-const OnlyOnPrimary = `DO $$BEGIN IF ` + notPrimarySQL + ` THEN RAISE read_only_sql_transaction USING MESSAGE = '` + front.NotPrimary + `'; END IF; END$$; `
+// OnlyOnPrimary makes a Text fail on a standby if it precedes it. [Call.OnPrimary] does that for other calls.
+const OnlyOnPrimary = `DO $$BEGIN IF pg_catalog.pg_is_in_recovery() THEN RAISE read_only_sql_transaction` +
+	` USING MESSAGE = 'the pooler has passed a statement for the primary to a standby'; END IF; END$$; `

@@ -33,7 +33,7 @@ func TestFailoverFromAPrimaryInABlackHole(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true})
 	all := newCalls(t, c.Primary())
 	replicated(t, c)
-	dbs, closeAll := openAllModes(t, c, quickProbes...)
+	dbs, closeAll := openAllModes(t, c, append(quickProbes, "failover_wait=3m")...)
 	db := dbs[0]
 	ctx := pgtest.Context(t)
 	old, next := c.Primary(), c.Nodes[1]

@@ -283,3 +283,18 @@ func TestFunctionsInTheDSNNeedNoCatalog(t *testing.T) {
 		}
 	})
 }
+
+func TestAReadThatWaitsForAPrimaryTakesALateAnswerOfTheCatalog(t *testing.T) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
+			late := pgfake.CatalogReply()
+			if !q.Describing {
+				late.Delay = 2 * time.Second
+			}
+			return late, pgfake.IsCatalogQuery(q.SQL)
+		})
+		s.Node(1).Kill()
+		s.Pass(5 * time.Second)
+		wantRead(s, "with a slow catalog and no primary", "n2")
+	})
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
@@ -236,7 +237,7 @@ func (r *run) requirePrimary(call *pool.Call) {
 	case call.Text == "":
 		call.OnPrimary, call.CheckApart = true, r.dc.tx != nil || stmt.Class > router.Write
 	case !r.q.writes() && r.dc.tx == nil: // a standby refuses the writes of other texts
-		call.Text = pool.OnlyOnPrimary + call.Text
+		call.Text = front.RequirePrimary + call.Text
 	}
 }
 

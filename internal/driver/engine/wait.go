@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -41,6 +43,9 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 				continue // the read can use a replica
 			}
 		}
+		if errors.Is(err, fault.ErrNoPrimary) && c.learnedNames(ctx, q) {
+			continue
+		}
 		if !c.worthWaiting(r, q, err) {
 			return withNodes(err, r)
 		}
@@ -56,6 +61,21 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		}
 		t.behind, t.tried, t.onlyReached, t.unanswered = 0, t.tried[:0], false, false
 	}
+}
+
+// learnedNames is for a read that needs the primary because the catalog has not answered in time. It reports whether the
+// catalog knows by now that a replica can answer q.
+func (c *chooser) learnedNames(ctx context.Context, q *query) bool {
+	oneRead := q.stmt.Class == router.Read && q.batch == nil && !q.treatAsWrite
+	if !oneRead || q.writingTx || !q.stmt.HasUnknown() {
+		return false
+	}
+	answer := c.catalog.Check(ctx, q.stmt.SQL, q.ownPath, catalog.AnyNode)
+	if known := answer.Stmt; answer.MayWrite || known.HasUnknown() || known.Class != router.Read || known.Learned() {
+		return false
+	}
+	q.stmt = answer.Stmt
+	return true
 }
 
 // withNodes adds the states of all nodes to an error that means that no replica is suitable.

@@ -19,3 +19,9 @@ func Unconfirmed() error {
 
 // NotPrimary is the message of the driver's own check that precedes a statement for the primary behind a pooler.
 const NotPrimary = "the pooler has passed a statement for the primary to a standby, or to a primary that waits for its standbys"
+
+// NotPrimarySQL is true on a server that must not answer statements for the primary.
+const NotPrimarySQL = `(pg_catalog.pg_is_in_recovery() OR ` + UnconfirmedSQL + `)`
+
+// RequirePrimary is that check for a text with several statements that only read. It precedes them.
+const RequirePrimary = `DO $$BEGIN IF ` + NotPrimarySQL + ` THEN RAISE read_only_sql_transaction USING MESSAGE = '` + NotPrimary + `'; END IF; END$$; `
