@@ -43,7 +43,8 @@ type fakeNode struct {
 	leases     int           // number of leases granted
 	promotes   int
 
-	former bool // the node has the data from before a major upgrade
+	former      bool // the node has the data from before a major upgrade
+	formerFault error
 }
 
 func newFakeNode(name string) *fakeNode {

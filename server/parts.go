@@ -39,6 +39,7 @@ type nodeExtras interface {
 	restartable
 	upgrader
 	formerDataKeeper
+	formerDataChecker
 	configurable
 }
 
@@ -76,6 +77,8 @@ type (
 	}
 	// A formerDataKeeper may have the data from before a major upgrade.
 	formerDataKeeper interface{ HasFormerData() bool }
+	// A formerDataChecker tells whether it could start with that data.
+	formerDataChecker interface{ CheckFormerData() error }
 	// A configurable applies the configuration that the cluster stores. The default returns nil.
 	configurable interface{ PostgresConfig() *nodeconfig.Keeper }
 )
@@ -92,6 +95,7 @@ type fullNode struct {
 	restartable
 	upgrader
 	formerDataKeeper
+	formerDataChecker
 	configurable
 
 	restarts bool // restartable is the node's own
@@ -102,18 +106,19 @@ func completeNode(n Node) fullNode {
 	var defaults nodeExtras = nodeDefaults{n}
 	_, restarts := n.(restartable)
 	return fullNode{
-		Node:             n,
-		leaver:           ownOr[leaver](n, defaults),
-		unfounder:        ownOr[unfounder](n, defaults),
-		discarder:        ownOr[discarder](n, defaults),
-		halter:           ownOr[halter](n, defaults),
-		mover:            ownOr[mover](n, defaults),
-		recloner:         ownOr[recloner](n, defaults),
-		restartable:      ownOr[restartable](n, defaults),
-		upgrader:         ownOr[upgrader](n, defaults),
-		formerDataKeeper: ownOr[formerDataKeeper](n, defaults),
-		configurable:     ownOr[configurable](n, defaults),
-		restarts:         restarts,
+		Node:              n,
+		leaver:            ownOr[leaver](n, defaults),
+		unfounder:         ownOr[unfounder](n, defaults),
+		discarder:         ownOr[discarder](n, defaults),
+		halter:            ownOr[halter](n, defaults),
+		mover:             ownOr[mover](n, defaults),
+		recloner:          ownOr[recloner](n, defaults),
+		restartable:       ownOr[restartable](n, defaults),
+		upgrader:          ownOr[upgrader](n, defaults),
+		formerDataKeeper:  ownOr[formerDataKeeper](n, defaults),
+		formerDataChecker: ownOr[formerDataChecker](n, defaults),
+		configurable:      ownOr[configurable](n, defaults),
+		restarts:          restarts,
 	}
 }
 
@@ -142,6 +147,7 @@ func (d nodeDefaults) ForceReinit(ctx context.Context) error { return d.node.Rei
 func (nodeDefaults) CancelReinit() error                     { return errNoData }
 func (nodeDefaults) CheckRestart(context.Context) error      { return refused("", cannotRestart) }
 func (nodeDefaults) HasFormerData() bool                     { return false }
+func (nodeDefaults) CheckFormerData() error                  { return nil }
 func (nodeDefaults) PostgresConfig() *nodeconfig.Keeper      { return nil }
 
 func (nodeDefaults) RestartReplica(context.Context, time.Time) error {

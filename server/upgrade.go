@@ -51,8 +51,11 @@ func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgr
 	return a, nil
 }
 
-// handleFormerData answers for this companion's node.
+// handleFormerData answers for this companion's node. It refuses if the node could not start with that data.
 func (s *Server) handleFormerData(context.Context, empty) (bool, error) {
+	if err := s.node.CheckFormerData(); err != nil {
+		return false, refused("repair or install what is missing; a node whose old data is moved away is cloned", "%s: %s", s.cfg.Self.Name, strings.Join(strings.Fields(err.Error()), " "))
+	}
 	return s.node.HasFormerData(), nil
 }
 
@@ -228,21 +231,32 @@ func (s *Server) planRollback(ctx context.Context, state *failover.State, o api.
 		if loss = "lose " + writes; !step.AcceptLoss {
 			return step, nil, refused("save what you need first; helios upgrade rollback --accept_loss goes back all the same", "a rollback loses %s", writes)
 		}
-		if !s.findsFormerData(ctx, state) { // the rollback would empty all data directories
-			return step, nil, refused("start the companion of a node that has it; if it is deleted, run helios upgrade finish, or restore a backup",
-				"no node that answers has the data of PostgreSQL %d", u.From)
+		if err := s.checkFormerData(ctx, state); err != nil {
+			return step, nil, err
 		}
 	}
 	return step, []string{fmt.Sprintf("put the data of PostgreSQL %d back on all nodes", u.From), loss, fmt.Sprintf("start %s as the primary", u.Node)}, nil
 }
 
-// findsFormerData reports whether a node has the data from before the upgrade. A companion that does not
-// know the question is assumed to have it.
-func (s *Server) findsFormerData(ctx context.Context, state *failover.State) bool {
-	answers := askNodes(state.Members, func(m failover.Member) (bool, error) {
+// checkFormerData returns an error unless a node that can be elected has the data from before the upgrade, and no node has
+// such data that it cannot use. A companion that does not know the question is assumed to have it.
+func (s *Server) checkFormerData(ctx context.Context, state *failover.State) error {
+	found := false
+	for _, a := range askNodes(state.Members, func(m failover.Member) (bool, error) {
 		return callNode(ctx, s, peer.CallBudget, m.Name, pathFormerData, empty{}, s.handleFormerData)
-	})
-	return slices.ContainsFunc(answers, func(a nodeAnswer[bool]) bool { return a.out || errors.Is(a.err, &api.Error{Code: peer.CodeOlder}) })
+	}) {
+		if errors.Is(a.err, &api.Error{Code: api.CodeRefused}) {
+			return a.err
+		}
+		m, _ := state.Member(a.node)
+		has := a.out || errors.Is(a.err, &api.Error{Code: peer.CodeOlder})
+		found = found || (has && !m.NoCandidate)
+	}
+	if !found {
+		return refused("start the companion of a node that has it; if it is deleted, run helios upgrade finish, or restore a backup",
+			"no node that answers and can be elected has the data of PostgreSQL %d", state.Upgrade.From)
+	}
+	return nil
 }
 
 // upgradeHasEffect reports whether the log shows the effect of an order of an upgrade.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,6 +14,12 @@ func (n *fakeNode) HasFormerData() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.former
+}
+
+func (n *fakeNode) CheckFormerData() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.formerFault
 }
 
 // An operator has deleted the old data, to make room. A rollback would leave all data directories empty.
@@ -34,7 +41,13 @@ func TestARollbackNeedsANodeWithTheOldData(t *testing.T) {
 		}
 		n3 := c.members["n3"].node
 		n3.mu.Lock()
-		n3.former = true
+		n3.former, n3.formerFault = true, errors.New("a tablespace is missing")
+		n3.mu.Unlock()
+		if err := c.order("n2", rollback); err == nil || !strings.Contains(err.Error(), "n3: a tablespace is missing") {
+			t.Fatalf("a rollback to damaged data: %v, want a refusal", err)
+		}
+		n3.mu.Lock()
+		n3.formerFault = nil
 		n3.mu.Unlock()
 		if err := c.order("n2", rollback); err != nil || c.members["n2"].State().Upgrade.Stage != failover.UpgradeRolledBack {
 			t.Errorf("a rollback with old data on n3: %v, and the log has %+v", err, c.members["n2"].State().Upgrade)

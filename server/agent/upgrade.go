@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
@@ -118,6 +119,9 @@ func (w *upgrader) check(ctx context.Context, major int) (from int, programs str
 // HasFormerData reports whether the node has kept its data from before a major upgrade.
 func (a *Agent) HasFormerData() bool { return a.pg.Data().Former() != "" }
 
+// CheckFormerData returns an error if the node has such data, but could not start with it.
+func (a *Agent) CheckFormerData() error { return a.pg.CheckFormer() }
+
 // awaitUpgrade waits until an upgrade allows a clone, and returns the primary of that time. Without an
 // upgrade it returns m. The log may name a ready primary before the assignment does. After the restart that
 // follows setAside, it even names those of earlier epochs.
@@ -190,9 +194,19 @@ func (w *upgrader) doUpgradePart(ctx context.Context, u failover.Upgrade) error 
 	case failover.UpgradeRolledBack:
 		return w.rollBack(ctx, u)
 	case failover.UpgradeFinished:
-		return w.pg.Data().DropFormer()
+		return w.dropFormer(ctx)
 	}
 	return fmt.Errorf("agent: this release does not know the stage %q of an upgrade", u.Stage)
+}
+
+// dropFormer deletes the data of the old version.
+func (w *upgrader) dropFormer(ctx context.Context) error {
+	dir := w.pg.Data().Former()
+	err := w.pg.Data().DropFormer()
+	if err == nil && dir != "" && disk.Exists(dir) {
+		w.log.WarnContext(ctx, "kept WAL that was never archived, or files that are not PostgreSQL's; remove the directory when you have saved them", "directory", dir)
+	}
+	return err
 }
 
 // convert stops the primary and runs pg_upgrade.
@@ -330,10 +344,8 @@ func (w *upgrader) rollBack(ctx context.Context, u failover.Upgrade) error {
 	if err := w.stopForUpgrade(ctx); err != nil {
 		return err
 	}
-	// A primary of the new version has the writes that the rollback loses. Data of another cluster is
-	// never deleted either.
-	bothKnown := system != 0 && u.NewSystemID != 0
-	keep := bothKnown && (!w.cfg.isReplica() || system != u.NewSystemID)
+	// Each node may have the last copy of the writes that the rollback loses, and the old data may not start.
+	keep := system != 0 && u.NewSystemID != 0
 	if err := w.promises.setCatchUp(wal.Position{}); err != nil { // a position of the new system would keep the old data out of elections
 		return err
 	}

@@ -15,14 +15,10 @@ import (
 // Delete deletes the data directory, but not the WAL and the tablespaces to which its links lead.
 func (d *Dir) Delete() error { return os.RemoveAll(d.path) }
 
-// Discard is like Delete for a directory that may be a mount point or a link. It leaves lost+found.
+// Discard is like Delete for a directory that may be a mount point or a link. It leaves lost+found, and old
+// data that is kept inside.
 func (d *Dir) Discard() error {
-	all, err := os.ReadDir(d.path)
-	for _, e := range all {
-		if e.Name() != LostFound {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(d.path, e.Name())))
-		}
-	}
+	err := emptyDir(d.path)
 	syscall.Rmdir(d.path) //nolint:errcheck // a mount point or a link stays
 	return err
 }
@@ -33,23 +29,27 @@ func (d *Dir) DropPartialCopy() error {
 	if disk.Exists(filepath.Join(d.state, replacementFile)) {
 		return nil
 	}
-	err := d.dropOldData(d.DataSwap(false).New)
 	path := filepath.Join(d.state, placesFile)
-	list, readErr := os.ReadFile(path)
-	if readErr != nil {
-		return errors.Join(err, disk.IgnoreGone(readErr))
+	list, err := os.ReadFile(path)
+	if err != nil {
+		return disk.IgnoreGone(err)
 	}
 	for place := range strings.SplitSeq(string(list), "\n") {
-		if d.isMadePlace(place) && !slices.Contains(linkedPlaces(d.path), disk.Resolved(place)) {
+		made := d.isMadePlace(place) || place == d.copyPlace()
+		if made && !slices.Contains(linkedPlaces(d.path), disk.Resolved(place)) {
 			err = errors.Join(err, d.dropOldData(place))
 		}
 	}
 	return errors.Join(err, os.Remove(path), disk.SyncDir(d.state))
 }
 
-// dropOldData removes a data directory that was replaced, with its tablespaces and its WAL.
+// dropOldData removes a copy, or a data directory that was replaced, with its tablespaces and its WAL.
 func (d *Dir) dropOldData(dir string) error {
-	return errors.Join(d.dropPlaces(linkedPlaces(dir)), os.RemoveAll(dir))
+	err := d.dropPlaces(linkedPlaces(dir))
+	if strings.Contains(filepath.Base(dir), "."+oldLabel+"."+d.name+"-") {
+		return errors.Join(err, dropServerFiles(dir))
+	}
+	return errors.Join(err, os.RemoveAll(dir))
 }
 
 // dropPlaces removes directories for tablespaces or WAL that a clone of this server has created, unless
@@ -77,7 +77,8 @@ func (d *Dir) DropKeptInside() error {
 	return nil
 }
 
-// DropFormer deletes the former data, or what an interrupted call has left of it. The server may run.
+// DropFormer deletes the former data, or what an interrupted call has left of it. It leaves foreign files, and all
+// WAL if some of it was never archived. The server may run.
 func (d *Dir) DropFormer() error {
 	f, err := d.readFormer()
 	if err != nil || len(f.Swaps) == 0 {
@@ -86,17 +87,33 @@ func (d *Dir) DropFormer() error {
 	if disk.Exists(filepath.Join(d.state, replacementFile)) { // it may be moving the former data
 		return d.failed(errors.New("the data directory is being replaced"))
 	}
-	var dirs []string
+	data := f.Swaps[0].Old
 	if Major(d.path) != f.Major {
-		dirs = VersionDirs(f.Swaps[0].Old, f.Major)
+		err = removeAll(VersionDirs(data, f.Major))
+	}
+	var keep []string
+	if HasUnarchived(data) {
+		keep = append(keep, WALLink)
 	}
 	for _, s := range f.Swaps {
-		dirs = append(dirs, s.Old)
+		if !slices.Contains(keep, s.Link) {
+			err = errors.Join(err, dropServerFiles(s.Old, keep...))
+		}
 	}
-	if err := removeAll(dirs); err != nil {
+	if err != nil {
 		return d.failed(err)
 	}
 	return d.failed(errors.Join(os.Remove(filepath.Join(d.state, formerFile)), disk.SyncDir(d.state)))
+}
+
+// HasUnarchived reports whether a data directory has WAL that waits for the archiver (xlogarchive.c).
+func HasUnarchived(dir string) bool {
+	pgWAL := filepath.Join(dir, WALLink)
+	statuses, _ := Entries(filepath.Join(pgWAL, "archive_status")) // without it there is nothing to archive
+	return slices.ContainsFunc(statuses, func(status string) bool {
+		name, ready := strings.CutSuffix(status, ".ready")
+		return ready && disk.HasEntry(pgWAL, name)
+	})
 }
 
 // DropSlots deletes the replication slots in a restored backup or a new copy.

@@ -34,6 +34,8 @@
 //
 // # Invariants
 //
+//   - Only a record in the state directory makes a directory beside the data one that may be deleted.
+//   - Old data is deleted without its foreign files, see foreign.go.
 //   - New files replace a server's files only when they are complete, and on the same volumes. The
 //     directories themselves stay, so each may be a mount point.
 //   - The state of a [Dir] is on disk, so that the next process can continue. A Dir has no lock. The

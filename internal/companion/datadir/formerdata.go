@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
@@ -45,6 +46,30 @@ func (d *Dir) Former() string {
 		return ""
 	}
 	return f.Swaps[0].Old
+}
+
+// CheckFormer returns an error if a part of the former data is missing. It returns nil if there is no former data.
+func (d *Dir) CheckFormer() error {
+	dir := d.Former()
+	if dir == "" {
+		return nil
+	}
+	for _, part := range []string{"global/pg_control", "base", "pg_xact", WALLink} {
+		if path := filepath.Join(dir, part); !disk.Exists(path) {
+			return fmt.Errorf("%s is missing", path)
+		}
+	}
+	major := Major(dir)
+	for link, place := range LinksOf(dir) {
+		names, err := Entries(place)
+		if err != nil {
+			return err
+		}
+		if link != WALLink && !slices.ContainsFunc(names, func(name string) bool { return IsVersionDir(name, major) }) {
+			return fmt.Errorf("the tablespace in %s lacks the files of PostgreSQL %d", place, major)
+		}
+	}
+	return nil
 }
 
 // ConfiguredDir returns the directory with the server's own configuration files. That is the former data

@@ -38,10 +38,19 @@ func (d *Dir) madePlace(place string, labels ...string) string {
 	return nearby(place, strings.Join(append(labels, fmt.Sprintf("%s-%d", d.name, time.Now().UnixMilli())), "."))
 }
 
+// oldLabel is in the name of a place with files that a replacement has moved away, and does not keep.
+const oldLabel = "old"
+
+// copyPlace returns the usual directory for a copy of the data directory. It may be somebody else's, unless placesFile has it.
+func (d *Dir) copyPlace() string { return nearby(d.RealDir(), cloneSuffix[1:]) }
+
 // DataSwap returns the swap for the data directory, without its lists of names.
 func (d *Dir) DataSwap(keepOld bool) Swap {
 	dir := d.RealDir()
-	s := Swap{Dir: dir, New: nearby(dir, cloneSuffix[1:]), Old: d.madePlace(dir, "old")}
+	s := Swap{Dir: dir, New: d.copyPlace(), Old: d.madePlace(dir, oldLabel)}
+	if disk.HasEntry(filepath.Split(s.New)) {
+		s.New = d.madePlace(dir, cloneSuffix[1:])
+	}
 	if keepOld {
 		s.Old = nearby(dir, keptName+stamp())
 	}
@@ -54,7 +63,7 @@ func (d *Dir) PlaceSwap(dir, link string, keepOld bool) Swap {
 	if data := d.RealDir(); disk.IsBelow(dir, data) && !isMountPoint(dir) && !isMountPoint(filepath.Dir(dir)) {
 		near = data // the parent of dir may not exist yet
 	}
-	s := Swap{Dir: dir, Link: link, New: d.madePlace(near, label), Old: d.madePlace(near, label, "old")}
+	s := Swap{Dir: dir, Link: link, New: d.madePlace(near, label), Old: d.madePlace(near, label, oldLabel)}
 	if keepOld {
 		s.Old = nearby(near, keptName+stamp()+"."+label)
 	}

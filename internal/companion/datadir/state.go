@@ -40,10 +40,7 @@ func (d *Dir) SetBroken(broken bool) error {
 	if err != nil {
 		return err
 	}
-	if err := d.MakeState(); err != nil {
-		return err
-	}
-	return errors.Join(d.user.WriteFile(path, identity), disk.SyncDir(d.state))
+	return d.writeState(brokenFile, identity)
 }
 
 // IsBroken reports whether SetBroken has recorded the present data directory.
@@ -53,7 +50,13 @@ func (d *Dir) IsBroken() bool {
 		return false
 	}
 	identity, err := identityOf(d.path)
-	return err == nil && string(of) == identity
+	if err != nil {
+		return false
+	}
+	// The number of the device may change with a boot. A record that an earlier release has not flushed may be empty.
+	_, inode, _ := strings.Cut(identity, ":")
+	_, recorded, complete := strings.Cut(string(of), ":")
+	return !complete || recorded == inode
 }
 
 // identityOf returns an identifier of a directory. If another directory gets the same name, it has

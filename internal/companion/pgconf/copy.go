@@ -12,9 +12,6 @@ import (
 	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
-// maxConfigFile is the largest size of a configuration file.
-const maxConfigFile = 4 << 20
-
 // serverFiles are the files in a data directory that PostgreSQL creates.
 var serverFiles = []string{
 	"PG_VERSION", "postmaster.pid", "postmaster.opts", "backup_label", "backup_label.old", "backup_manifest",
@@ -37,7 +34,7 @@ func configFiles(dir string) ([]string, error) {
 		if !e.Type().IsRegular() || byServer {
 			continue
 		}
-		if info, err := e.Info(); err == nil && info.Size() <= maxConfigFile {
+		if info, err := e.Info(); err == nil && info.Size() <= datadir.MaxConfigFile {
 			found = append(found, e.Name())
 		}
 	}

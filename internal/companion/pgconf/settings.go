@@ -156,7 +156,7 @@ func (f *Files) writeData(name, text string) error {
 	if info, err := os.Stat(f.data.Path()); err == nil && info.Mode().Perm()&0o040 != 0 {
 		mode = 0o640
 	}
-	return f.user.Replace(filepath.Join(f.data.Path(), name), strings.NewReader(text), mode, false)
+	return f.user.Replace(filepath.Join(f.data.Path(), name), strings.NewReader(text), mode, true)
 }
 
 // settingsTextLocked returns the content of our files, by name.

@@ -202,6 +202,10 @@ func (c *backupConfig) problems() []Problem {
 			add("the backup has no "+name+" of its own", "copy the file of the source into "+c.dir)
 		}
 	}
+	if place, other := datadir.SharedPlace(c.dir); place != "" {
+		add(fmt.Sprintf("the backup has a link to %s, which belongs to the server in %s", place, other),
+			"copy that directory too, and change the link in "+c.dir+"; the recovery would destroy the other server's files")
+	}
 	for _, l := range c.Lines {
 		if leaves(l) && !c.isInside(l.File) {
 			add(fmt.Sprintf("%s sets %s, and is outside the backup", l.File, l.Name), "include a copy of the file in "+c.dir+" instead")

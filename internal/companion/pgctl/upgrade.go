@@ -225,6 +225,19 @@ func (i *Instance) SetAside(ctx context.Context) error {
 	})
 }
 
+// CheckFormer returns an error if the server has former data with which it could not start.
+func (i *Instance) CheckFormer() error {
+	dir := i.data.Former()
+	if dir == "" {
+		return nil
+	}
+	_, err := i.programs.of(datadir.Major(dir))
+	if err := errors.Join(err, i.data.CheckFormer()); err != nil {
+		return fmt.Errorf("the old data in %s cannot be used: %w", dir, err)
+	}
+	return nil
+}
+
 // RestoreFormer gives a stopped server its former data back. Without former data, it empties the data
 // directory. If keep is true, the present files are kept, and it returns their directory.
 func (i *Instance) RestoreFormer(ctx context.Context, keep bool) (kept string, err error) {

@@ -32,6 +32,7 @@ type upgradeFacts struct {
 	Subscriptions string            `json:"subscriptions"`
 	HBA           string            `json:"hba"`      // path of pg_hba.conf
 	Archive       []string          `json:"archive"`  // the commands and libraries that write or read the archive; "off" if archiving begins at the next start
+	ArchiveFails  bool              `json:"failing"`  // whether the archiver's last attempt has failed
 	Settings      map[string]string `json:"settings"` // that the new server needs while the schema is restored
 }
 
@@ -44,6 +45,7 @@ var upgradeFactsSQL = strings.ReplaceAll(`SELECT encode(convert_to(json_build_ob
  'archive', ARRAY(SELECT setting FROM pg_settings WHERE setting <> ''
    AND (name = 'restore_command' OR name IN ('archive_command', 'archive_library') AND current_setting('archive_mode') <> 'off')
    AND setting <> '(disabled)' OR name = 'archive_mode' AND setting = 'off' AND pending_restart),
+ 'failing', (SELECT last_failed_time > coalesce(last_archived_time, '-infinity') FROM pg_stat_archiver),
  'settings', (SELECT json_object_agg(name, setting) FROM pg_settings
    WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_worker_processes'))
  )::text, 'UTF8'), 'hex') AS answer FROM pg_database d WHERE datname = 'template0'`, "\n", " ")
@@ -152,6 +154,9 @@ func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 	o.Archive = facts.Archive
 	if !primary {
 		facts.Slots = "" // copies of the primary's slots are removed some time after them
+	}
+	if primary && facts.ArchiveFails && datadir.HasUnarchived(u.data.Path()) {
+		return o, errors.New("its WAL cannot be archived, and the new version would never archive it; repair archive_command first")
 	}
 	trial := filepath.Join(u.data.State(), "upgrade-check")
 	remove := func() error {

@@ -56,15 +56,7 @@ func (w *Dir) Files() (map[string]File, error) {
 }
 
 // HasUnarchived reports whether a file in pg_wal has the status ready.
-func (w *Dir) HasUnarchived() bool {
-	files, _ := w.Files() // without pg_wal there is nothing to archive
-	for _, f := range files {
-		if f.Ready {
-			return true
-		}
-	}
-	return false
-}
+func (w *Dir) HasUnarchived() bool { return datadir.HasUnarchived(w.data.Path()) }
 
 // SetReady gives a file in pg_wal to the archiver, even if its status is done.
 func (w *Dir) SetReady(name string) error {
