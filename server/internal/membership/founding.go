@@ -30,8 +30,6 @@ type founding struct {
 	file    string      // stores backing; "" for none
 	refused atomic.Bool // a companion has called without the right token
 
-	quorumSince time.Time // since when more than half of the peers answer; used by step only
-
 	mu      sync.Mutex
 	ballot  uint64 // this companion's own offer; 0 for none
 	backing backing
@@ -42,10 +40,6 @@ type backing struct {
 	Addr   string `json:"addr"`
 	Ballot uint64 `json:"ballot"`
 }
-
-// latePeers is how long a majority of the peers waits for the others before it creates a cluster. One
-// of them may have the data.
-const latePeers = 5 * time.Second
 
 func newFounding(stateDir string) *founding {
 	f := &founding{began: time.Now()}
@@ -83,7 +77,7 @@ func (f *founding) step(self Hello, answers []Answer) error {
 			return fmt.Errorf("%s creates the cluster", a.Self.Name)
 		}
 	}
-	founder, err := chooseFounder(Answer{Hello: self}, answers, f.waitedForLatePeers(answers))
+	founder, err := chooseFounder(Answer{Hello: self}, answers)
 	if err != nil || founder.Run != self.Run {
 		f.ballot = 0
 		return errors.Join(f.back(backing{founder.Addr, founder.Ballot}), cmp.Or(err, fmt.Errorf("%s creates the cluster", founder.Self.Name)))
@@ -119,28 +113,9 @@ func (f *founding) back(b backing) error {
 	return nil
 }
 
-// waitedForLatePeers reports whether more than half of the peers have answered for long enough.
-func (f *founding) waitedForLatePeers(answers []Answer) bool {
-	present := 1
-	for _, a := range answers {
-		if a.Err == nil {
-			present++
-		}
-	}
-	if present <= (len(answers)+1)/2 {
-		f.quorumSince = time.Time{}
-		return false
-	}
-	if f.quorumSince.IsZero() {
-		f.quorumSince = time.Now()
-	}
-	return time.Since(f.quorumSince) >= latePeers
-}
-
-// chooseFounder returns the peer that should create the cluster, or why none may. Either all peers
-// must answer, or more than half of them must be without data, and must have waited for the others.
-// A server that exists is never passed over for a new one.
-func chooseFounder(self Answer, others []Answer, waited bool) (Answer, error) {
+// chooseFounder returns the peer that should create the cluster, or why none may. All peers must
+// answer, because the last one may have the data. A server that exists is never passed over for a new one.
+func chooseFounder(self Answer, others []Answer) (Answer, error) {
 	var present, withData, candidates []Answer
 	var missing []string
 	for _, a := range append([]Answer{self}, others...) {
@@ -162,9 +137,9 @@ func chooseFounder(self Answer, others []Answer, waited bool) (Answer, error) {
 		}
 		present = append(present, a)
 	}
-	switch empty := len(present) - len(withData); {
-	case len(missing) > 0 && (empty <= (len(others)+1)/2 || !waited):
-		return Answer{}, fmt.Errorf("a new cluster needs all peers, or more than half of them without data: %s", strings.Join(missing, "; "))
+	switch {
+	case len(missing) > 0:
+		return Answer{}, fmt.Errorf("a new cluster needs all peers, since any of them may have data; start them, or list only the others in peers: %s", strings.Join(missing, "; "))
 	case len(withData) > 0:
 		return onlyPrimary(withData)
 	case len(candidates) == 0:

@@ -33,36 +33,34 @@ func peerLike(name, what string) Answer {
 
 func TestTheFounderIsChosenByWhatThePeersHave(t *testing.T) {
 	for name, tt := range map[string]struct {
-		peers  []string // n1, n2, …
-		waited bool
-		want   string // the founder, or a part of the error
+		peers []string // n1, n2, …
+		want  string   // the founder, or a part of the error
 	}{
-		"all are empty":                  {[]string{"", "", ""}, false, "n1"},
-		"a single peer":                  {[]string{""}, false, "n1"},
-		"a witness is first":             {[]string{"witness", "", ""}, false, "n2"},
-		"nocandidate is last":            {[]string{"nocandidate", "", ""}, false, "n2"},
-		"by priority":                    {[]string{"", "", "priority"}, false, "n3"},
-		"a majority waits":               {[]string{"", "", "away"}, false, "needs all peers"},
-		"a majority has waited":          {[]string{"", "witness", "away"}, true, "n1"},
-		"a minority":                     {[]string{"", "away", "away"}, true, "needs all peers"},
-		"half of the peers":              {[]string{"", "", "away", "away"}, true, "needs all peers"},
-		"an existing server":             {[]string{"", "", "primary"}, false, "n3"},
-		"an existing cluster":            {[]string{"replica", "primary", "replica"}, false, "n2"},
-		"data, and a peer is away":       {[]string{"primary", "", "away"}, true, "needs all peers"},
-		"data, and most peers are empty": {[]string{"", "", "", "primary", "away"}, true, "n4"},
-		"only a replica has data":        {[]string{"", "", "replica"}, true, "only replicas have data (n3)"},
-		"two primaries":                  {[]string{"primary", "", "primary"}, true, "primary (n1, n3)"},
-		"the data is on a joining node":  {[]string{"", "", "primary join"}, true, "n3 has the data"},
-		"a peer founds by itself":        {[]string{"", "", "alone"}, true, "n3 has no peers"},
-		"a peer refuses":                 {[]string{"", "", "refuses"}, true, "wrong token"},
-		"only witnesses":                 {[]string{"witness", "witness", "away"}, true, "no peer that answers"},
+		"all are empty":                  {[]string{"", "", ""}, "n1"},
+		"a single peer":                  {[]string{""}, "n1"},
+		"a witness is first":             {[]string{"witness", "", ""}, "n2"},
+		"nocandidate is last":            {[]string{"nocandidate", "", ""}, "n2"},
+		"by priority":                    {[]string{"", "", "priority"}, "n3"},
+		"the backup may be late":         {[]string{"away", "", ""}, "needs all peers"},
+		"a minority":                     {[]string{"", "away", "away"}, "needs all peers"},
+		"half of the peers":              {[]string{"", "", "away", "away"}, "needs all peers"},
+		"an existing server":             {[]string{"", "", "primary"}, "n3"},
+		"an existing cluster":            {[]string{"replica", "primary", "replica"}, "n2"},
+		"data, and a peer is away":       {[]string{"primary", "", "away"}, "needs all peers"},
+		"data, and most peers are empty": {[]string{"", "", "", "primary", "away"}, "needs all peers"},
+		"only a replica has data":        {[]string{"", "", "replica"}, "only replicas have data (n3)"},
+		"two primaries":                  {[]string{"primary", "", "primary"}, "primary (n1, n3)"},
+		"the data is on a joining node":  {[]string{"", "", "primary join"}, "n3 has the data"},
+		"a peer founds by itself":        {[]string{"", "", "alone"}, "n3 has no peers"},
+		"a peer refuses":                 {[]string{"", "", "refuses"}, "wrong token"},
+		"only witnesses":                 {[]string{"witness", "witness"}, "no peer that answers"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var all []Answer
 			for i, what := range tt.peers {
 				all = append(all, peerLike(fmt.Sprintf("n%d", i+1), what))
 			}
-			got, err := chooseFounder(all[0], all[1:], tt.waited)
+			got, err := chooseFounder(all[0], all[1:])
 			if got.Self.Name != tt.want && (err == nil || len(tt.want) == 2 || !strings.Contains(err.Error(), tt.want)) {
 				t.Errorf("chooseFounder(%q) = %q, %v; want %q", tt.peers, got.Self.Name, err, tt.want)
 			}
@@ -95,7 +93,7 @@ func TestThereIsNeverASecondFounder(t *testing.T) {
 				case i == founder:
 					continue
 				case random.IntN(15) == 0:
-					side = random.Uint64()
+					side = random.Uint64() * random.Uint64N(2) // often all reach each other
 				case random.IntN(15) == 0:
 					peers[i] = newFounding(dirs[i])
 				}
