@@ -105,6 +105,8 @@ type NextStart struct {
 	Pending []string `json:"pending,omitempty"`
 	// Limits has the settings that a replica needs at least as high as its primary, by name.
 	Limits map[string]Limit `json:"limits"`
+	// Unlogged is true if the server had unlogged relations at the last check for a restart. No replica has their rows.
+	Unlogged bool `json:"unlogged,omitempty"`
 }
 
 // A Limit is the value of a setting such as max_connections on one node.

@@ -45,7 +45,8 @@ type process struct {
 	gateCheck gateCheck    // whether the commit gate can connect to it
 	standIn   standIn
 
-	next *failover.NextStart // what a restart would change; nil until it is read
+	next     *failover.NextStart // what a restart would change; nil until it is read
+	unlogged bool                // see failover.NextStart.Unlogged
 }
 
 // noteRunning records that a server was started or adopted.

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/companion/pglog"
+	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
 // readNextStart reads what a restart would change.
@@ -30,7 +31,7 @@ func (a *Agent) readNextStart(ctx context.Context) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.process.known && read.StartedAt.Equal(a.facts.StartedAt) { // otherwise the server was restarted meanwhile
-		a.process.next = next
+		a.process.next, next.Unlogged = next, a.process.unlogged
 	}
 	return nil
 }
@@ -41,13 +42,37 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 	if err := a.pg.Trials().CheckStart(ctx); err != nil {
 		return errors.New(failover.ReasonConfig + pglog.OneLine(err.Error()))
 	}
+	unlogged := a.gate.primaryEpoch() != 0 && a.pg.Data().HasUnlogged()
+	a.mu.Lock()
+	a.process.unlogged = unlogged
+	a.mu.Unlock()
 	if err := a.readNextStart(ctx); err != nil {
 		return fmt.Errorf("its settings cannot be read: %w", err)
+	}
+	if err := a.checkFloors(); err != nil {
+		return err
 	}
 	if err := a.checks.checkRestart(ctx); err != nil {
 		return err
 	}
 	return a.checks.checkReturn(ctx)
+}
+
+// checkFloors returns an error if a restart would lower a limit below what the companions need. The server would start,
+// but without a walsender for the gate it acknowledges no commit.
+func (a *Agent) checkFloors() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.process.next == nil {
+		return nil
+	}
+	for name, limit := range a.process.next.Limits {
+		if least := pgconfig.Least(name); limit.Configured < min(limit.Running, least) {
+			return fmt.Errorf("%s%s would be %d, but the companions need at least %d; ALTER SYSTEM RESET may remove the value",
+				failover.ReasonConfig, name, limit.Configured, least)
+		}
+	}
+	return nil
 }
 
 // RestartReplica stops the standby whose postmaster started at startedAt. The next step starts it

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -45,3 +46,14 @@ func IsVersionDir(name string, major int) bool {
 
 // SocketPrefix is the prefix of the names of a server's Unix socket and of its lock file.
 const SocketPrefix = ".s.PGSQL."
+
+// HasUnlogged reports whether a database has an unlogged relation. These have a fork with the suffix _init
+// (storage-init.html). It reads the directories of all databases.
+func (d *Dir) HasUnlogged() bool {
+	for _, pattern := range []string{"base/*/*_init", fmt.Sprintf("pg_tblspc/*/PG_%d_*/*/*_init", d.Major())} {
+		if found, _ := fs.Glob(os.DirFS(d.path), pattern); len(found) > 0 { // the pattern is well-formed
+			return true
+		}
+	}
+	return false
+}

@@ -130,3 +130,6 @@ var floors = map[string]floor{
 	"transaction_timeout":            {least: "1s", base: 1e3, off: "0", units: milliseconds},
 	"temp_file_limit":                {least: "16MB", base: 16 << 10, off: "-1", units: kilobytes},
 }
+
+// Least returns the lowest value of a parameter without a unit with which the companions work; 0 if there is none.
+func Least(name string) int { return int(floors[name].base) }

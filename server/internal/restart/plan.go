@@ -87,10 +87,13 @@ func planned(node string, method failover.RestartMethod, settings []string) fail
 // method returns how the primary is restarted. own are its pending settings, and before the steps that
 // precede it. After a switchover, applications get the settings of another node. So the primary stays
 // unless each possible successor gets the same changes first. A successor also keeps the limits that it
-// has needed as a replica, so a switchover lowers none.
+// has needed as a replica, so a switchover lowers none. And it lacks some slots, and the rows of unlogged tables.
 func (c Cluster) method(o failover.Restart, own []string, before []failover.RestartStep) failover.RestartMethod {
 	successors := slices.DeleteFunc(c.replicas(), func(m failover.Member) bool { return !c.canTakeOver(m) })
 	if o.InPlace || len(successors) == 0 || lowers(c.primary(), own) {
+		return failover.RestartInPlace
+	}
+	if r := c.primary(); len(r.BoundSlots) > 0 || (r.NextStart != nil && r.NextStart.Unlogged) {
 		return failover.RestartInPlace
 	}
 	for _, m := range successors {

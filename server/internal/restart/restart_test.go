@@ -370,3 +370,22 @@ func TestALowerLimitIsPendingOnReplicasOnlyIfThePrimaryLowersItToo(t *testing.T)
 		w.configure("n1", connections, 50)
 	}
 }
+
+func TestAPrimaryKeepsWhatNoReplicaHas(t *testing.T) {
+	for name, tt := range map[string]struct {
+		has  func(*failover.Report)
+		want failover.RestartMethod
+	}{
+		"nothing":         {func(*failover.Report) {}, failover.RestartSwitchover},
+		"a logical slot":  {func(r *failover.Report) { r.BoundSlots = []string{"feed"} }, failover.RestartInPlace},
+		"unlogged tables": {func(r *failover.Report) { r.NextStart.Unlogged = true }, failover.RestartInPlace},
+	} {
+		w := newWorld(t, 3)
+		w.set("n1 n2 n3", "shared_buffers")
+		w.edit("n1", tt.has)
+		o, why := Plan(failover.Restart{Pending: true}, w.Cluster)
+		if step, _ := stepOf(o.Steps, "n1"); why != nil || step.Method != tt.want {
+			t.Errorf("with %s: the primary restarts by %q, %v; want %q", name, step.Method, why, tt.want)
+		}
+	}
+}
