@@ -23,7 +23,7 @@ func (a *Agent) Promote(ctx context.Context, p failover.Promote) failover.Promot
 	took, err := a.promote(ctx, p)
 	if err != nil {
 		a.log.ErrorContext(ctx, "promotion failed", "epoch", p.Epoch, "error", err)
-		done.Err, done.Lacks = err.Error(), errors.Is(err, errLacks)
+		done.Err, done.Lacks = oneLine(err.Error()), errors.Is(err, errLacks)
 		return done
 	}
 	done.Timeline, done.SwitchLSN = took.Timeline, took.SwitchLSN

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 )
 
 // Reinit requests a new clone of the data directory from the primary. It returns an error if the clone
@@ -213,4 +214,4 @@ func (c *cloneStatus) addTo(reason string, state failover.ServerState, now time.
 }
 
 // oneLine joins the lines of a text.
-func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+func oneLine(text string) string { return strings.Join(strings.Fields(pglog.OneLine(text)), " ") }

@@ -30,7 +30,7 @@ const sealBudget = time.Second
 func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAnswer {
 	answer := failover.SealAnswer{Epoch: epoch, Node: a.cfg.Name, Sealed: failover.Sealed{Node: a.cfg.Name}}
 	if err := a.promiseEpoch(epoch); err != nil {
-		answer.Err = err.Error()
+		answer.Err = oneLine(err.Error())
 		return answer
 	}
 	answer.Sealed.Reign = a.promises.get().WALEpoch
@@ -38,10 +38,10 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 	ctx, cancel := context.WithTimeoutCause(ctx, sealBudget, fmt.Errorf("no answer within %v", sealBudget))
 	defer cancel()
 	if err := a.readPosition(ctx, &answer.Sealed); err != nil {
-		answer.Sealed.Err = err.Error()
+		answer.Sealed.Err = oneLine(err.Error())
 	}
 	if err := a.promises.checkCaughtUp(answer.Sealed.Position); err != nil {
-		answer.Sealed.Position, answer.Sealed.ReplayLSN, answer.Sealed.Err = wal.Position{}, 0, err.Error()
+		answer.Sealed.Position, answer.Sealed.ReplayLSN, answer.Sealed.Err = wal.Position{}, 0, oneLine(err.Error())
 	}
 	answer.Sealed.Began = a.files.began(answer.Sealed.Position.Timeline)
 	at := a.relay.Replicator().Position()

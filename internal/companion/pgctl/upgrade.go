@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -146,7 +145,12 @@ func (u *upgrader) runUpgrade(ctx context.Context, to Binaries, made string, mor
 	}, more...)
 	printed, err := u.tools.runPlain(ctx, work, nil, to.Program("pg_upgrade"), args...)
 	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w %s", err, upgradeComplaint(printed, work, made))
+		complaint, logs := upgradeComplaint(printed, work, made)
+		path := filepath.Join(u.data.State(), upgradeLog)
+		if logs != "" && errors.Join(u.data.MakeState(), u.user.WriteFile(path, logs)) == nil {
+			complaint += " [its logs are kept in " + path + "]"
+		}
+		return fmt.Errorf("%w %s", err, complaint)
 	}
 	return err
 }
@@ -154,33 +158,37 @@ func (u *upgrader) runUpgrade(ctx context.Context, to Binaries, made string, mor
 // complaintLimit is the number of bytes that an error quotes of each output of pg_upgrade.
 const complaintLimit = 1000
 
-// passwordOnward matches the rest of a line after the word "password". The logs of pg_upgrade quote the
-// statements that create roles and user mappings.
-var passwordOnward = regexp.MustCompile(`(?i)(password).*`)
+// upgradeLog is the file in the state directory with the logs of the last pg_upgrade that has failed.
+const upgradeLog = "pg_upgrade.log"
 
-// upgradeComplaint returns what pg_upgrade has printed after its last successful step, on one line. It adds
-// the end of the reports that this text names, because their directories are removed.
-func upgradeComplaint(printed, work, made string) string {
+// upgradeComplaint returns what pg_upgrade has printed after its last successful step, on one line, with the end of the
+// lists of objects that this text names. The logs that it names are returned apart, because they quote statements with
+// passwords and the definitions of views, and the complaint is published.
+func upgradeComplaint(printed, work, made string) (complaint, logs string) {
 	if at := strings.LastIndex(printed, " ok\n"); at >= 0 {
 		printed = printed[at+len(" ok\n"):]
 	}
 	tail := func(text string) string {
-		text = passwordOnward.ReplaceAllString(text, "$1 …")
 		return strings.ToValidUTF8(strings.Join(strings.Fields(text[max(0, len(text)-complaintLimit):]), " "), "")
 	}
-	complaint := []string{tail(printed)}
+	complaint = tail(printed)
 	for _, pattern := range []string{work + "/*", made + "/pg_upgrade_output.d/*/*", made + "/pg_upgrade_output.d/*/log/*"} {
 		files, _ := filepath.Glob(pattern) // a path that is no valid pattern has no reports
 		for _, file := range files {
-			if !strings.Contains(printed, filepath.Base(file)) {
+			name := filepath.Base(file)
+			if !strings.Contains(printed, name) {
 				continue
 			}
-			if text, err := os.ReadFile(file); err == nil {
-				complaint = append(complaint, fmt.Sprintf("[%s: %s]", filepath.Base(file), tail(string(text))))
+			switch text, err := os.ReadFile(file); {
+			case err != nil: // a directory
+			case strings.HasSuffix(name, ".txt"):
+				complaint += fmt.Sprintf(" [%s: %s]", name, tail(string(text)))
+			default:
+				logs += fmt.Sprintf("== %s\n%s\n", name, text)
 			}
 		}
 	}
-	return strings.Join(complaint, " ")
+	return complaint, logs
 }
 
 // convert does the work of [Instance.Upgrade].

@@ -129,11 +129,16 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	expectOnly(newer)
 }
 
-func TestTheComplaintOfPgUpgradeHasItsReportButNoPassword(t *testing.T) {
+func TestTheComplaintOfPgUpgradeHasItsListsButNoStatement(t *testing.T) {
+	const statements = "ALTER ROLE app PASSWORD 'secret';\nCREATE VIEW v AS SELECT 'key';\nERROR:  no space\n"
 	work := t.TempDir()
-	ok(t, os.WriteFile(filepath.Join(work, "utility.log"), []byte("ALTER ROLE app PASSWORD 'secret';\nERROR:  no space\n"), 0o600))
-	got := upgradeComplaint("Checking   ok\nRestoring roles\nSee utility.log\n", work, work)
-	if want := "Restoring roles See utility.log [utility.log: ALTER ROLE app PASSWORD … ERROR: no space]"; got != want {
+	ok(t, os.WriteFile(filepath.Join(work, "utility.log"), []byte(statements), 0o600))
+	ok(t, os.WriteFile(filepath.Join(work, "tables.txt"), []byte("public.t\n"), 0o600))
+	got, logs := upgradeComplaint("Checking   ok\nRestoring roles\nSee utility.log and tables.txt\n", work, work)
+	if want := "Restoring roles See utility.log and tables.txt [tables.txt: public.t]"; got != want {
 		t.Errorf("upgradeComplaint = %q, want %q", got, want)
+	}
+	if want := "== utility.log\n" + statements + "\n"; logs != want {
+		t.Errorf("the logs are %q, want %q", logs, want)
 	}
 }

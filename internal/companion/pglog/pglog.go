@@ -12,7 +12,7 @@ import (
 
 // An End is the reason why a server has ended.
 type End struct {
-	Cause   string // a message of the log; "" if the log names none, for example after SIGKILL
+	Cause   string // one of causes, or where to look; "" if the log names none, for example after SIGKILL
 	Ordered bool   // the server was told to shut down
 }
 
@@ -55,20 +55,20 @@ func read(log string) reader {
 func (r *reader) add(level, text string) {
 	switch {
 	case level == "PANIC":
-		r.end.Cause = cmp.Or(r.end.Cause, text)
-	case level == "FATAL" && containsAny(text, summaries) && r.log != "":
-		r.fatal = text + ": " + r.log
+		r.end.Cause = cmp.Or(r.end.Cause, causeIn(text))
+	case level == "FATAL" && containsAny(text, summaries) && causeIn(r.log) != unlisted:
+		r.fatal = causeIn(text) + ": " + causeIn(r.log)
 	case level == "FATAL" && !containsAny(text, ofSessions):
-		r.fatal = text
+		r.fatal = causeIn(text)
 	case level != "LOG":
 	case strings.HasPrefix(text, "starting PostgreSQL"), strings.HasPrefix(text, "database system is ready to accept"):
 		*r = reader{}
 	case strings.HasPrefix(text, "received ") && strings.HasSuffix(text, " shutdown request"):
 		if r.end.Cause == "" {
-			r.end = End{Cause: text, Ordered: true}
+			r.end = End{Cause: causeIn(text), Ordered: true}
 		}
 	case strings.Contains(text, ") was terminated by signal"):
-		r.end.Cause = cmp.Or(r.end.Cause, text)
+		r.end.Cause = cmp.Or(r.end.Cause, causeIn(text))
 	case strings.HasPrefix(text, "startup process (PID"), text == "database system is shut down":
 		r.end.Cause = cmp.Or(r.end.Cause, r.fatal)
 	default:
@@ -79,8 +79,11 @@ func (r *reader) add(level, text string) {
 // EndOf returns why the server of a data directory has ended. The parameter output is the file with
 // its standard error. With logging_collector, the file that current_logfiles names counts if it is newer.
 func EndOf(dataDir, output string) End {
-	end := read(tail(newer(output, collected(dataDir)))).end
-	end.Cause = shorten(end.Cause)
+	path := newer(output, collected(dataDir))
+	end := read(tail(path)).end
+	if end.Cause == unlisted {
+		end.Cause = "the cause is in " + path
+	}
 	return end
 }
 
@@ -133,8 +136,8 @@ func tail(path string) string {
 	return lines
 }
 
-// OneLine returns the text of an error on one line. Of a quoted log it keeps only the message that names
-// the cause.
+// OneLine returns the text of an error on one line. Of a quoted log it keeps only the cause, which may be
+// shown to everybody.
 func OneLine(text string) string {
 	if !strings.Contains(text, "\n") {
 		return text
@@ -148,17 +151,7 @@ func OneLine(text string) string {
 	}
 	if log = strings.TrimSpace(log); quotes && log != "" {
 		r := read(log)
-		lines = append(lines, shorten(cmp.Or(r.end.Cause, r.fatal, log[strings.LastIndexByte(log, '\n')+1:])))
+		lines = append(lines, cmp.Or(r.end.Cause, r.fatal, causeInOutput(log[strings.LastIndexByte(log, '\n')+1:])))
 	}
 	return strings.ReplaceAll(strings.Join(lines, "; "), ":; ", ": ")
-}
-
-// longest is the largest number of bytes of a message.
-const longest = 400
-
-func shorten(text string) string {
-	if len(text) <= longest {
-		return text
-	}
-	return strings.ToValidUTF8(text[:longest], "") + "…"
 }

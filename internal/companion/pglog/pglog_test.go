@@ -30,8 +30,8 @@ func TestTheCauseOfAnEndIsFound(t *testing.T) {
 		"killed after a refused session": {logOf(ready, `FATAL:  role "x" does not exist`), End{}},
 		"killed after an earlier crash":  {logOf("PANIC:  old", ready), End{}},
 		"a statement looks like a cause": {logOf(ready, "STATEMENT:  SELECT 'PANIC:  secret\n\tPANIC:  secret'"), End{}},
-		"a long log":                     {strings.Repeat(logOf(ready), 2000) + logOf("PANIC:  last"), End{Cause: "last"}},
-		"no log_line_prefix":             {"PANIC:  bare\n", End{Cause: "bare"}},
+		"a long log":                     {strings.Repeat(logOf(ready), 2000) + logOf("PANIC:  out of memory"), End{Cause: "out of memory"}},
+		"no log_line_prefix":             {"PANIC:  out of memory\n", End{Cause: "out of memory"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -47,9 +47,32 @@ func TestTheFileOfTheLoggingCollectorIsRead(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "out"), logOf("LOG:  redirecting log output to logging collector process"))
 	write(t, filepath.Join(dir, "current_logfiles"), "csvlog other.csv\nstderr today.log\n")
-	write(t, filepath.Join(dir, "today.log"), logOf("PANIC:  collected"))
-	if got := EndOf(dir, filepath.Join(dir, "out")); got.Cause != "collected" {
+	write(t, filepath.Join(dir, "today.log"), logOf("PANIC:  out of memory"))
+	if got := EndOf(dir, filepath.Join(dir, "out")); got.Cause != "out of memory" {
 		t.Errorf("EndOf = %+v, want the message of today.log", got)
+	}
+}
+
+// With log_line_prefix = '%qPANIC:  ', each line of a session looks like the end of the server.
+func TestNoTextOfASessionIsPublished(t *testing.T) {
+	for _, line := range []string{
+		`PANIC:  ERROR:  invalid input syntax for type integer: "4111-1111"`,
+		`PANIC:  invalid input syntax for type integer: "4111-1111"`,
+		`PANIC:  could not open file "a/b" for reading 4111`,
+		`FATAL:  invalid value for parameter "work_mem": "4111"`,
+		`LOG:  statement: SELECT '4111 (PID 1) was terminated by signal 9'`,
+		"LOG:  statement: SELECT 4111\nFATAL:  could not load pg_hba.conf",
+		`postgres: LOG:  statement: SELECT 4111`,
+		"\tWHERE card = 4111",
+	} {
+		for _, log := range []string{line + "\n", line + "\n" + shutDown + "\n"} {
+			output := filepath.Join(t.TempDir(), "out")
+			write(t, output, log)
+			said := strings.ReplaceAll(EndOf("", output).Cause, output, "") + OneLine("the server's log ends with:\n"+log)
+			if strings.Contains(said, "4111") {
+				t.Errorf("%q is published as %q", log, said)
+			}
+		}
 	}
 }
 
