@@ -460,8 +460,11 @@ func (c *crowd) writers(replayed int) []context.Context {
 	return sessions
 }
 
+// rareChecks keeps the catalog from asking the replica, whose answer would spare the reads their proof.
+const rareChecks = "&track=all"
+
 func TestOneProofAndOnePositionServeAGroup(t *testing.T) {
-	playCrowd(t, "", func(c *crowd) {
+	playCrowd(t, rareChecks, func(c *crowd) {
 		sessions := c.writers(callers)
 		c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, shared)
 		if proofs, sights := c.count(proofQuery), c.count(sightQuery); proofs != 1 || sights != 1 {
@@ -489,7 +492,7 @@ func TestAProofInTheSnapshotOfAGroupDoesNotCount(t *testing.T) {
 		_, err := conn.Exec(ctx, "SET default_transaction_isolation = 'repeatable read'")
 		return err
 	})
-	playCrowd(t, "", func(c *crowd) {
+	playCrowd(t, rareChecks, func(c *crowd) {
 		sessions := c.writers(callers)
 		c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, alone+stage.Trip)
 		if got := c.count("FROM echo"); got != 2*callers {
