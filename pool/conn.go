@@ -253,7 +253,7 @@ func (c *Conn) SearchPath(ctx context.Context) (string, error) {
 	if path := c.pg.ParameterStatus("search_path"); path != "" {
 		return path, nil
 	}
-	row, err := c.ask(ctx, "SHOW search_path")
+	row, err := c.ask(ctx, "SELECT pg_catalog.current_setting('search_path')")
 	if err != nil || len(row) != 1 {
 		return "", err
 	}

@@ -26,7 +26,7 @@ func (n *Node) comparePath(ctx context.Context, conn *pool.Conn) error {
 	}
 	path, err := conn.SearchPath(ctx)
 	if fault.IsServerError(err) && conn.Usable() {
-		return nil // a proxy that does not know SHOW
+		return nil // for example a standby, if sessions are serializable by default
 	}
 	if err != nil {
 		conn.Close()
