@@ -120,10 +120,12 @@ func (t *tx) commit(ctx context.Context) error {
 	if call.Committed {
 		asked = dc.cluster.ledger.Ask()
 	}
+	watchdog := n.Watch(conn)
 	err := conn.Send(ctx)
 	if err == nil {
 		err = conn.Drain(ctx)
 	}
+	watchdog.End()
 	defer t.releaseConn()
 	mode := commitMode(conn, call, t.setsLocal)
 	t.setsLocal = t.setsLocal || conn.Touched()

@@ -199,3 +199,28 @@ func TestHealthyNodesStayInUseIfAllProbesFail(t *testing.T) {
 		s.WantError("a write while all nodes are down", err, helios.ErrNoPrimary)
 	})
 }
+
+// While no node answers probes, statements use the last primary. Its connections have been closed once by then.
+func TestACommitOnANodeThatIsDownDoesNotWaitForEver(t *testing.T) {
+	stage.Play(t, 1, "", func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
+			return pgfake.Reply{Fault: pgfake.Fault{Then: pgfake.Silent}}, stage.IsProbe(q.SQL)
+		})
+		s.Pass(time.Minute)
+		tx, err := s.DB.Begin()
+		if err != nil {
+			s.Fatal(err)
+		}
+		s.Exec(helios.Node(s.Context(), s.Node(1).Address()), tx, stage.Insert)
+		s.Node(1).BlackHole()
+		committed := make(chan error, 1)
+		go func() { committed <- tx.Commit() }()
+		s.Pass(time.Minute)
+		if len(committed) == 0 {
+			s.Error("Commit still waits after a minute")
+		}
+		s.Node(1).Heal()
+		<-committed
+	})
+}
