@@ -29,14 +29,6 @@ type witness struct {
 
 // ready returns the node of the witness. If there is none, it returns nil, and connects to one in the background.
 func (w *witness) ready() *nodes.Node {
-	select {
-	case w.link = <-w.dialed:
-		w.dialed = nil
-		if w.link.conn == nil {
-			w.fail()
-		}
-	default:
-	}
 	r := w.nodes.Routes()
 	if w.follow(r); w.link.conn != nil {
 		return w.link.node
@@ -86,8 +78,16 @@ func (w *witness) fail() {
 	w.failures++
 }
 
-// follow gives up a replica that gets no reads any more.
+// follow takes the result of a dial, and gives up a replica that gets no reads any more.
 func (w *witness) follow(r *nodes.Routes) {
+	select {
+	case w.link = <-w.dialed:
+		w.dialed = nil
+		if w.link.conn == nil {
+			w.fail()
+		}
+	default:
+	}
 	if !slices.Contains(r.Current, w.link.node) || !w.link.isOpen(w.link.node) {
 		w.link.close()
 	}
