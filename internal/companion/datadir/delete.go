@@ -47,7 +47,7 @@ func (d *Dir) DropPartialCopy() error {
 func (d *Dir) dropOldData(dir string) error {
 	err := d.dropPlaces(linkedPlaces(dir))
 	if strings.Contains(filepath.Base(dir), "."+oldLabel+"."+d.name+"-") {
-		return errors.Join(err, dropServerFiles(dir))
+		return errors.Join(err, d.dropServerFiles(dir))
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }
@@ -97,7 +97,7 @@ func (d *Dir) DropFormer() error {
 	}
 	for _, s := range f.Swaps {
 		if !slices.Contains(keep, s.Link) {
-			err = errors.Join(err, dropServerFiles(s.Old, keep...))
+			err = errors.Join(err, d.dropServerFiles(s.Old, keep...))
 		}
 	}
 	if err != nil {

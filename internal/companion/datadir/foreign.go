@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -24,13 +25,13 @@ const MaxConfigFile = 4 << 20
 var serverDirName = regexp.MustCompile(`^(base|global|log|PG_\d+_\d+|pgsql_tmp|pg_(commit_ts|dynshmem|log|logical|multixact|notify|replslot|serial|` +
 	`snapshots|stat|stat_tmp|subtrans|tblspc|twophase|upgrade_output\.d|wal|xact))$`)
 
-// isForeign reports whether an entry of a data directory is foreign, and is not copied as configuration.
-func isForeign(dir string, e fs.DirEntry) bool {
+// isForeign reports whether an entry of a data directory is foreign, and has no copy in the directory copies.
+func isForeign(dir string, e fs.DirEntry, copies string) bool {
 	switch name := e.Name(); {
 	case name == LostFound, name == "backup_manifest", WALName.MatchString(name):
 		return false
 	case e.IsDir():
-		return !serverDirName.MatchString(name) && !hasOnlyConfiguration(filepath.Join(dir, name))
+		return !serverDirName.MatchString(name) && !isCopied(filepath.Join(dir, name), filepath.Join(copies, name))
 	default:
 		return isLarge(e)
 	}
@@ -42,19 +43,30 @@ func isLarge(e fs.DirEntry) bool {
 	return err != nil || (info.Mode().IsRegular() && info.Size() > MaxConfigFile)
 }
 
-// hasOnlyConfiguration reports whether dir has nothing but files for include_dir.
-func hasOnlyConfiguration(dir string) bool {
-	all, err := os.ReadDir(dir)
-	return err == nil && !slices.ContainsFunc(all, func(e fs.DirEntry) bool {
-		return e.IsDir() || !strings.HasSuffix(e.Name(), ".conf") || isLarge(e)
-	})
+// isCopied reports whether all files below dir are small, and have the same content below other.
+func isCopied(dir, other string) bool {
+	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		if isLarge(e) {
+			return fs.ErrNotExist
+		}
+		original, err := os.ReadFile(path)
+		copied, missing := os.ReadFile(other + strings.TrimPrefix(path, dir))
+		if !bytes.Equal(original, copied) {
+			return fs.ErrNotExist
+		}
+		return errors.Join(err, missing)
+	}) == nil
 }
 
 // Foreign returns the foreign files and directories in the data directory, and in the directories of tablespaces and WAL.
-func (d *Dir) Foreign() (paths []string) {
+// It leaves out the directories that have a copy in saved.
+func (d *Dir) Foreign(saved string) (paths []string) {
 	all, _ := os.ReadDir(d.path) // the tools report a directory that cannot be read
 	for _, e := range all {
-		if isForeign(d.path, e) {
+		if isForeign(d.path, e, saved) {
 			paths = append(paths, filepath.Join(d.path, e.Name()))
 		}
 	}
@@ -77,14 +89,14 @@ func (d *Dir) Foreign() (paths []string) {
 
 // dropServerFiles deletes the files of a server that were moved to dir. The directory stays if it has foreign files, or
 // one of the entries in keep.
-func dropServerFiles(dir string, keep ...string) error {
+func (d *Dir) dropServerFiles(dir string, keep ...string) error {
 	all, err := os.ReadDir(dir)
 	if err != nil {
 		return disk.IgnoreGone(err)
 	}
 	stays := false
 	for _, e := range all {
-		if isForeign(dir, e) || slices.Contains(keep, e.Name()) {
+		if isForeign(dir, e, d.path) || slices.Contains(keep, e.Name()) {
 			stays = true
 		} else {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))

@@ -39,7 +39,7 @@ func filesBelow(t *testing.T, dir string) (names []string) {
 const segment = "000000010000000000000007"
 
 var (
-	ofServer   = []string{VersionFile, "global/pg_control", "base/1/1259", "pg_xact/0000", "pg_wal/" + segment, "postgresql.conf", "conf.d/a.conf"}
+	ofServer   = []string{VersionFile, "global/pg_control", "base/1/1259", "pg_xact/0000", "pg_wal/" + segment, "postgresql.conf"}
 	ofOperator = []string{"dumps/monday.sql", "large.dump", "pg_dumps/tuesday.sql"}
 )
 
@@ -100,8 +100,10 @@ func TestForeignFilesAreFoundInAllDirectoriesOfTheServer(t *testing.T) {
 	d, space, wal := newDir(t, "n1"), disk.Resolved(t.TempDir()), disk.Resolved(t.TempDir())
 	makeData(t, d.Path(), space)
 	ok(t, os.Symlink(wal, filepath.Join(d.Path(), WALLink)))
-	put(t, d.Path(), ofServer...)
-	if got := d.Foreign(); len(got) > 0 {
+	saved := t.TempDir()
+	put(t, d.Path(), slices.Concat(ofServer, []string{"tls/server.key"})...)
+	put(t, saved, "tls/server.key", "dumps/sunday.sql")
+	if got := d.Foreign(saved); len(got) > 0 {
 		t.Errorf("Foreign = %q, want none", got)
 	}
 	put(t, d.Path(), ofOperator...)
@@ -109,7 +111,7 @@ func TestForeignFilesAreFoundInAllDirectoriesOfTheServer(t *testing.T) {
 	put(t, wal, "saved/"+segment)
 	want := []string{d.Path() + "/dumps", d.Path() + "/large.dump", d.Path() + "/pg_dumps", space + "/PG_17_202406281", space + "/notes.txt", wal + "/saved"}
 	slices.Sort(want)
-	if got := d.Foreign(); !slices.Equal(got, want) {
+	if got := d.Foreign(saved); !slices.Equal(got, want) {
 		t.Errorf("Foreign = %q, want %q", got, want)
 	}
 }

@@ -74,7 +74,7 @@ func (f *Files) SaveConfigFiles() error {
 	if err := f.data.MakeState(); err != nil {
 		return err
 	}
-	dir := filepath.Join(f.data.State(), savedDir)
+	dir := f.SavedDir()
 	if err := errors.Join(datadir.DropScratch(dir), f.user.Mkdir(dir)); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (f *Files) SaveConfigFiles() error {
 // RestoreConfigFiles restores the files that SaveConfigFiles has saved, even if the process that
 // saved them has crashed. It does nothing if there is no complete copy.
 func (f *Files) RestoreConfigFiles() error {
-	dir := filepath.Join(f.data.State(), savedDir)
+	dir := f.SavedDir()
 	if _, err := os.Stat(filepath.Join(dir, savedDoneFile)); err != nil {
 		if disk.Gone(err) {
 			return nil
@@ -207,3 +207,6 @@ func (f *Files) CopyOwnConfiguration(to string) error {
 	}
 	return errors.Join(err, f.copyConfigFiles(from, to), disk.IgnoreGone(f.user.Install(filepath.Join(from, datadir.OptsFile), filepath.Join(to, datadir.OptsFile))))
 }
+
+// SavedDir returns the directory to which [Files.SaveConfigFiles] copies.
+func (f *Files) SavedDir() string { return filepath.Join(f.data.State(), savedDir) }

@@ -68,3 +68,16 @@ func TestARewindAndACloneKeepTheCertificatesInASubdirectory(t *testing.T) {
 		run(ctx, t, p.now, "DELETE FROM t WHERE x = 3")
 	}
 }
+
+func TestAServerWithFilesOfAnOperatorIsClonedAndTheyAreKept(t *testing.T) {
+	ctx := testContext(t)
+	p := failedOver(ctx, t, nil)
+	p.diverge(ctx, t, stopFast)
+	ok(t, errors.Join(MakeDir(filepath.Join(p.old.Dir(), "dumps")), WriteFile(filepath.Join(p.old.Dir(), "dumps/monday.sql"), "rows")))
+	opt := p.options()
+	opt.DropOld = true
+	p.rejoin(ctx, t, opt, Reclone)
+	if left, err := filepath.Glob(p.old.Dir() + ".old.*/*/*"); err != nil || len(left) != 1 || filepath.Base(left[0]) != "monday.sql" {
+		t.Errorf("the old files are %q, %v; want only the dump", left, err)
+	}
+}

@@ -120,9 +120,6 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	if kept := rw.data.KeptInside(); len(kept) > 0 {
 		return fmt.Errorf("%w: pg_rewind would remove the old data in %s", errCannotRewind, kept[0])
 	}
-	if foreign := rw.data.Foreign(); len(foreign) > 0 {
-		return fmt.Errorf("%w: pg_rewind would remove %s, which is not the server's; move it elsewhere to allow rewinds", errCannotRewind, foreign[0])
-	}
 	// pg_rewind needs the files of a server that was shut down cleanly. It could perform recovery
 	// itself, but does not know where the configuration is.
 	if err := rw.recoverSingleUser(ctx, c); err != nil {
@@ -130,6 +127,10 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	}
 	if err := rw.conf.SaveConfigFiles(); err != nil {
 		return err
+	}
+	if foreign := rw.data.Foreign(rw.conf.SavedDir()); len(foreign) > 0 {
+		err := fmt.Errorf("%w: pg_rewind would remove %s, which is not the server's; move it elsewhere to allow rewinds", errCannotRewind, foreign[0])
+		return errors.Join(err, rw.conf.RestoreConfigFiles())
 	}
 	if err := rw.data.SetBroken(true); err != nil {
 		return err
