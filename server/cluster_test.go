@@ -44,6 +44,7 @@ type fakeNode struct {
 	promotes   int
 
 	former      bool // the node has the data from before a major upgrade
+	staysDown   bool // an assignment does not start the server
 	formerFault error
 }
 
@@ -110,7 +111,7 @@ func (n *fakeNode) Assign(as failover.Assignment, sent time.Duration) {
 		n.leases++
 	}
 	if as.Phase == failover.PhaseReady && as.Primary.Name != n.name {
-		n.primary, n.timeline, n.down = false, as.Timeline, false
+		n.primary, n.timeline, n.down = false, as.Timeline, n.staysDown
 	}
 }
 

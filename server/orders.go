@@ -290,6 +290,9 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 	if b, _ := s.board.peek(); !f.Force && slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == f.To && n.ApplyDelay != "" }) {
 		return refused("helios failover --force promotes it all the same", "the replay of %s is delayed", f.To)
 	}
+	if before.Phase == failover.PhaseReady && s.primaryIsUp() && s.isKnownNotUp(f.To) {
+		return refused("helios status shows why; repeat the order when it is up", "%s admits no session, so the primary %s would be fenced for nothing", f.To, before.Primary)
+	}
 	reason := "ordered"
 	if by != "" {
 		reason += " by " + by
@@ -308,6 +311,12 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 		return refused("the election continues as soon as it can", "%s", strings.Join(b.Warnings, "; "))
 	}
 	return s.awaitState(ctx, done)
+}
+
+// isKnownNotUp reports whether the last bulletin has the node, in another state than up.
+func (s *Server) isKnownNotUp(node string) bool {
+	b, _ := s.board.peek()
+	return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == node && n.State != string(failover.ServerUp) })
 }
 
 // reinit tells a node to replace its data directory with a new copy of the primary's.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
@@ -41,4 +43,22 @@ func TestANodeThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAForcedFailoverToAServerThatIsDownLeavesThePrimaryAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "n1", "n2", "n3")
+		c.await("n1 is primary of three", c.ready("n1", "n1"))
+		n3 := c.members["n3"].node
+		n3.mu.Lock()
+		n3.staysDown = true
+		n3.mu.Unlock()
+		n3.crash()
+		time.Sleep(5 * time.Second)
+		epoch := c.members["n1"].State().Epoch
+		err := c.order("n2", api.Order{Failover: &api.Failover{To: "n3", Force: true, AcceptLoss: "n1"}})
+		if now := c.members["n1"].State().Epoch; err == nil || !strings.Contains(err.Error(), "n3 admits no session") || now != epoch {
+			t.Errorf("the order = %v, and the epoch has gone from %d to %d; want a refusal, and no new epoch", err, epoch, now)
+		}
+	})
 }

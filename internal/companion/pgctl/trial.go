@@ -194,7 +194,7 @@ var trialLine = regexp.MustCompile(`^(?:.*? \[\d+\] )?(?:(LOG|WARNING|FATAL|PANI
 
 // trialNoise matches the lines that say nothing about the cause of a failure.
 var trialNoise = regexp.MustCompile(`^(starting PostgreSQL|listening on|database system|configuration file .* contains errors|` +
-	`could not load .*pg_hba.conf|hostssl record cannot match|Set "?ssl = on|` + parametersPassed + `)`)
+	`skipping missing configuration file|could not load .*pg_hba.conf|hostssl record cannot match|Set "?ssl = on|` + parametersPassed + `)`)
 
 // judgeTrial returns a RejectedError unless the trial has come as far as the message passed. A library
 // only warns about a wrong value for one of its parameters (define_custom_variable in guc.c), so

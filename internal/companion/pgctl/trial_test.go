@@ -62,3 +62,10 @@ func TestSharedParametersStayText(t *testing.T) {
 		t.Errorf("the server has %s, and Shared = %q, %v, %v; want %s", got, read, own, err, value)
 	}
 }
+
+func TestARefusalDoesNotMentionSkippedFiles(t *testing.T) {
+	out := "LOG:  skipping missing configuration file \"pgsql_tmp.pgctl.conf\"\nFATAL:  invalid value\n"
+	if rejected, _ := errors.AsType[*RejectedError](judgeTrial(out, parametersPassed, nil)); rejected == nil || *rejected != (RejectedError{"invalid value"}) {
+		t.Errorf("judgeTrial = %v, want only the invalid value", rejected)
+	}
+}
