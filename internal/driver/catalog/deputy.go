@@ -11,15 +11,15 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// witnessLimit is the time limit for the answer of a witness. Statements may wait, and the primary can answer too.
-const witnessLimit = 100 * time.Millisecond
+// deputyLimit is the time limit for the answer of a deputy. Statements may wait, and the primary can answer too.
+const deputyLimit = 100 * time.Millisecond
 
-// witnessPauses are the times without a witness after failures in a row.
-var witnessPauses = wait.Backoff{First: 5 * time.Second, Longest: 5 * time.Minute}
+// deputyPauses are the times without a deputy after failures in a row.
+var deputyPauses = wait.Backoff{First: 5 * time.Second, Longest: 5 * time.Minute}
 
-// A witness is a replica that compares known objects with its catalog, so that the primary need not. Its answer counts only
+// A deputy is a replica that compares known objects with its catalog, so that the primary need not. Its answer counts only
 // if it has replayed a position of the primary, and finds no change. Only the follower uses it.
-type witness struct {
+type deputy struct {
 	nodes     *nodes.Set
 	link      link
 	dialed    chan link // gets the result of the running dial; nil if there is none
@@ -27,8 +27,8 @@ type witness struct {
 	notBefore time.Time // of the next dial
 }
 
-// ready returns the node of the witness. If there is none, it returns nil, and connects to one in the background.
-func (w *witness) ready() *nodes.Node {
+// ready returns the node of the deputy. If there is none, it returns nil, and connects to one in the background.
+func (w *deputy) ready() *nodes.Node {
 	r := w.nodes.Routes()
 	if w.follow(r); w.link.conn != nil {
 		return w.link.node
@@ -43,7 +43,7 @@ func (w *witness) ready() *nodes.Node {
 }
 
 // dial returns a link to n on which the query is planned. It has no connection after an error.
-func (w *witness) dial(n *nodes.Node) link {
+func (w *deputy) dial(n *nodes.Node) link {
 	ctx, cancel := context.WithTimeoutCause(w.nodes.Context(), n.DialLimit()+roundLimit, errTimeout)
 	defer cancel()
 	l := link{node: n}
@@ -56,8 +56,8 @@ func (w *witness) dial(n *nodes.Node) link {
 }
 
 // confirms reports whether the objects with the given keys were as known when the primary had the position at.
-func (w *witness) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
-	ctx, cancel := context.WithTimeoutCause(ctx, witnessLimit, errTimeout)
+func (w *deputy) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
+	ctx, cancel := context.WithTimeoutCause(ctx, deputyLimit, errTimeout)
 	defer cancel()
 	l := &w.link
 	found, err := l.query(ctx, keys, known)
@@ -72,14 +72,14 @@ func (w *witness) confirms(ctx context.Context, at wal.Position, keys []key, kno
 	return onTimeline && proves && call.Position >= at.LSN && !slices.ContainsFunc(found, func(o *object) bool { return o != nil })
 }
 
-func (w *witness) fail() {
+func (w *deputy) fail() {
 	w.link.close()
-	w.notBefore = time.Now().Add(witnessPauses.After(w.failures))
+	w.notBefore = time.Now().Add(deputyPauses.After(w.failures))
 	w.failures++
 }
 
 // follow takes the result of a dial, and gives up a replica that gets no reads any more.
-func (w *witness) follow(r *nodes.Routes) {
+func (w *deputy) follow(r *nodes.Routes) {
 	select {
 	case w.link = <-w.dialed:
 		w.dialed = nil
@@ -94,7 +94,7 @@ func (w *witness) follow(r *nodes.Routes) {
 }
 
 // close closes the connection. It waits for a running dial only if the nodes are closed, which ends the dial.
-func (w *witness) close() {
+func (w *deputy) close() {
 	w.link.close()
 	if w.dialed != nil && (len(w.dialed) > 0 || w.nodes.Context().Err() != nil) {
 		w.link, w.dialed = <-w.dialed, nil
