@@ -28,8 +28,8 @@ func TestStatusNamesTheConditionOfNodes(t *testing.T) {
 			n.Archive = &wal.Archive{Mode: "on", Complete: wal.Position{Timeline: 2, LSN: 0x5000000}, Missing: []string{"000000010000000000000003"}, Waiting: 3}
 		}, cli.ExitOK, "archive: INCOMPLETE, it lacks 000000010000000000000003; later WAL is there up to 2:0/5000000, 3 files wait"},
 		"a reason that quotes the log": {func(_, n *topology.Reported) {
-			n.Reason = "is not running\nthe server's log ends with:\n[7] LOG:  starting\n[7] FATAL:  no directory\n[7] LOG:  database system is shut down"
-		}, cli.ExitOK, "is not running; no directory\n"},
+			n.Reason = "is not running\nthe server's log ends with:\n[7] LOG:  starting\n[7] FATAL:  out of memory\n[7] LOG:  database system is shut down"
+		}, cli.ExitOK, "is not running; out of memory\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := startFake(t)
