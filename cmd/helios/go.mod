@@ -19,9 +19,9 @@ require (
 	github.com/hashicorp/go-msgpack/v2 v2.1.2 // indirect
 	github.com/hashicorp/golang-lru v0.5.0 // indirect
 	github.com/hashicorp/raft v1.7.3 // indirect
-	github.com/heliosdb/helios v0.0.0-20261226190404-2d122a916e92
-	github.com/heliosdb/helios/failover/consensus v0.0.0-20261226190404-2d122a916e92
-	github.com/heliosdb/helios/server v0.0.0-20261226190404-2d122a916e92
+	github.com/heliosdb/helios v0.0.0-20261227074526-8d6a4df156c2
+	github.com/heliosdb/helios/failover/consensus v0.0.0-20261227074526-8d6a4df156c2
+	github.com/heliosdb/helios/server v0.0.0-20261227074526-8d6a4df156c2
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
@@ -36,7 +36,7 @@ require (
 	github.com/prometheus/procfs v0.22.0 // indirect
 	github.com/sony/gobreaker/v2 v2.4.0 // indirect
 	go.etcd.io/bbolt v1.4.4 // indirect
-	golang.org/x/sync v0.24.0 // indirect
+	golang.org/x/sync v0.24.0
 	golang.org/x/sys v0.49.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
 	golang.org/x/tools v0.51.0 // indirect
