@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -158,6 +159,9 @@ func (u *upgrader) runUpgrade(ctx context.Context, to Binaries, made string, mor
 // complaintLimit is the number of bytes that an error quotes of each output of pg_upgrade.
 const complaintLimit = 1000
 
+// passwordOnward matches the rest of a line after the word "password".
+var passwordOnward = regexp.MustCompile(`(?i)(password).*`)
+
 // upgradeLog is the file in the state directory with the logs of the last pg_upgrade that has failed.
 const upgradeLog = "pg_upgrade.log"
 
@@ -169,6 +173,7 @@ func upgradeComplaint(printed, work, made string) (complaint, logs string) {
 		printed = printed[at+len(" ok\n"):]
 	}
 	tail := func(text string) string {
+		text = passwordOnward.ReplaceAllString(text, "$1 …")
 		return strings.ToValidUTF8(strings.Join(strings.Fields(text[max(0, len(text)-complaintLimit):]), " "), "")
 	}
 	complaint = tail(printed)

@@ -142,3 +142,12 @@ func TestTheComplaintOfPgUpgradeHasItsListsButNoStatement(t *testing.T) {
 		t.Errorf("the logs are %q, want %q", logs, want)
 	}
 }
+
+func TestTheComplaintOfPgUpgradeHasNoPassword(t *testing.T) {
+	work := t.TempDir()
+	ok(t, os.WriteFile(filepath.Join(work, "roles.txt"), []byte("app PASSWORD 'secret'\nother\n"), 0o600))
+	got, _ := upgradeComplaint("SQL command failed: password=secret\nSee roles.txt\n", work, work)
+	if want := "SQL command failed: password … See roles.txt [roles.txt: app PASSWORD … other]"; got != want {
+		t.Errorf("upgradeComplaint = %q, want %q", got, want)
+	}
+}
