@@ -79,7 +79,8 @@ const (
 	// helperSilentCode is like helperStandbys, for Call.RunsCode. It also asks whether a function or procedure of the
 	// application may switch warnings off.
 	helperSilentCode
-	// helperMessage is like helperConfirm, whatever client_min_messages is. It follows if one of the last two says yes.
+	// helperMessage is like helperConfirm, but always switches warnings on and writes its WAL record. It is sent if
+	// helperStandbys or helperSilentCode has returned true.
 	helperMessage
 
 	helperCount

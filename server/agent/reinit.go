@@ -213,5 +213,5 @@ func (c *cloneStatus) addTo(reason string, state failover.ServerState, now time.
 	return reason + "; " + note
 }
 
-// oneLine joins the lines of a text.
+// oneLine joins the lines of a text. Of a quoted server log it keeps only the cause, see [pglog.OneLine].
 func oneLine(text string) string { return strings.Join(strings.Fields(pglog.OneLine(text)), " ") }

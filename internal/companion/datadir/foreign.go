@@ -14,7 +14,7 @@ import (
 )
 
 // A foreign file is one in a directory of the server that neither PostgreSQL nor helios has made, such as a dump. No
-// other node need have it, so it is never deleted.
+// other node need have it, so it is kept. Files inside PostgreSQL's own subdirectories, such as base, count as the server's.
 
 // MaxConfigFile is the largest size of a configuration file. Each replacement of a data directory copies the files
 // up to this size.

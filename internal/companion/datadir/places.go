@@ -41,7 +41,8 @@ func (d *Dir) madePlace(place string, labels ...string) string {
 // oldLabel is in the name of a place with files that a replacement has moved away, and does not keep.
 const oldLabel = "old"
 
-// copyPlace returns the usual directory for a copy of the data directory. It may be somebody else's, unless placesFile has it.
+// copyPlace returns the usual directory for a copy of the data directory. An operator may have made a directory of that
+// name: it belongs to helios only if placesFile lists it.
 func (d *Dir) copyPlace() string { return nearby(d.RealDir(), cloneSuffix[1:]) }
 
 // DataSwap returns the swap for the data directory, without its lists of names.

@@ -25,7 +25,7 @@ const (
 	doubtPause, doubtCredit     = 500 * time.Millisecond, 5 * time.Second
 )
 
-// A Place says where a statement may run, whatever its names mean.
+// A Place says to which node a hint, a transaction or a held connection binds a statement.
 type Place uint8
 
 // The places.
@@ -140,7 +140,7 @@ func (c *Catalog) withRoutes(ctx context.Context) (context.Context, context.Canc
 	return ctx, cancel
 }
 
-// isWrite reports whether stmt needs the primary whatever its names mean.
+// isWrite reports whether stmt needs the primary even if all its functions and views only read.
 func (c *Catalog) isWrite(stmt *router.Statement) bool {
 	if stmt.Class < router.Write {
 		return false
@@ -258,22 +258,17 @@ func (c *Catalog) request() {
 	}
 }
 
-// Verdict returns the class of sql if its names were checked recently, and otherwise nil. It never waits, but has the names
-// checked in the background when that is due. Unlike Check, it also does so without replicas.
-func (c *Catalog) Verdict(sql string) *router.Statement {
+// Refresh has the names in sql checked in the background when that is due. Unlike Check, it also does so without replicas.
+func (c *Catalog) Refresh(sql string) {
 	stmt := c.Classify(sql, false)
 	if !stmt.HasUnknown() && c.isRecent(stmt) {
-		return stmt
+		return
 	}
 	now := c.now()
 	noteUse(stmt, now)
 	if oldest(stmt, checked) > c.altered.get() || c.affordsRound(now) {
 		c.want(stmt)
 	}
-	if !isValid(stmt, c.limit(now, c.maxAge)) {
-		return nil
-	}
-	return stmt
 }
 
 // Await returns the class of sql for any search_path. It waits for unknown names like Check, also if sql is a write.

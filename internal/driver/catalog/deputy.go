@@ -28,23 +28,23 @@ type deputy struct {
 }
 
 // ready returns the node of the deputy. If there is none, it returns nil, and connects to one in the background.
-func (w *deputy) ready() *nodes.Node {
-	r := w.nodes.Routes()
-	if w.follow(r); w.link.conn != nil {
-		return w.link.node
+func (d *deputy) ready() *nodes.Node {
+	r := d.nodes.Routes()
+	if d.follow(r); d.link.conn != nil {
+		return d.link.node
 	}
-	if w.dialed == nil && len(r.Current) > 0 && !time.Now().Before(w.notBefore) {
+	if d.dialed == nil && len(r.Current) > 0 && !time.Now().Before(d.notBefore) {
 		n, dialed := r.Current[rand.N(len(r.Current))], make(chan link, 1) //nolint:gosec // it only spreads the processes
-		if w.nodes.Go(func() { dialed <- w.dial(n) }) {
-			w.dialed = dialed
+		if d.nodes.Go(func() { dialed <- d.dial(n) }) {
+			d.dialed = dialed
 		}
 	}
 	return nil
 }
 
 // dial returns a link to n on which the query is planned. It has no connection after an error.
-func (w *deputy) dial(n *nodes.Node) link {
-	ctx, cancel := context.WithTimeoutCause(w.nodes.Context(), n.DialLimit()+roundLimit, errTimeout)
+func (d *deputy) dial(n *nodes.Node) link {
+	ctx, cancel := context.WithTimeoutCause(d.nodes.Context(), n.DialLimit()+roundLimit, errTimeout)
 	defer cancel()
 	l := link{node: n}
 	var err error
@@ -56,48 +56,48 @@ func (w *deputy) dial(n *nodes.Node) link {
 }
 
 // confirms reports whether the objects with the given keys were as known when the primary had the position at.
-func (w *deputy) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
+func (d *deputy) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
 	ctx, cancel := context.WithTimeoutCause(ctx, deputyLimit, errTimeout)
 	defer cancel()
-	l := &w.link
+	l := &d.link
 	found, err := l.query(ctx, keys, known)
 	if err != nil {
-		w.fail()
+		d.fail()
 		return false
 	}
-	w.failures = 0
-	call, r := l.conn.Result(), w.nodes.Routes()
+	d.failures = 0
+	call, r := l.conn.Result(), d.nodes.Routes()
 	onTimeline := r.View.Timeline == at.Timeline && slices.Contains(r.Current, l.node)
 	proves := call.HasPosition && call.Recovering && (call.CheckApart || !l.conn.OneSnapshot()) && l.node.Vouches(l.conn, call)
 	return onTimeline && proves && call.Position >= at.LSN && !slices.ContainsFunc(found, func(o *object) bool { return o != nil })
 }
 
-func (w *deputy) fail() {
-	w.link.close()
-	w.notBefore = time.Now().Add(deputyPauses.After(w.failures))
-	w.failures++
+func (d *deputy) fail() {
+	d.link.close()
+	d.notBefore = time.Now().Add(deputyPauses.After(d.failures))
+	d.failures++
 }
 
 // follow takes the result of a dial, and gives up a replica that gets no reads any more.
-func (w *deputy) follow(r *nodes.Routes) {
+func (d *deputy) follow(r *nodes.Routes) {
 	select {
-	case w.link = <-w.dialed:
-		w.dialed = nil
-		if w.link.conn == nil {
-			w.fail()
+	case d.link = <-d.dialed:
+		d.dialed = nil
+		if d.link.conn == nil {
+			d.fail()
 		}
 	default:
 	}
-	if !slices.Contains(r.Current, w.link.node) || !w.link.isOpen(w.link.node) {
-		w.link.close()
+	if !slices.Contains(r.Current, d.link.node) || !d.link.isOpen(d.link.node) {
+		d.link.close()
 	}
 }
 
 // close closes the connection. It waits for a running dial only if the nodes are closed, which ends the dial.
-func (w *deputy) close() {
-	w.link.close()
-	if w.dialed != nil && (len(w.dialed) > 0 || w.nodes.Context().Err() != nil) {
-		w.link, w.dialed = <-w.dialed, nil
-		w.link.close()
+func (d *deputy) close() {
+	d.link.close()
+	if d.dialed != nil && (len(d.dialed) > 0 || d.nodes.Context().Err() != nil) {
+		d.link, d.dialed = <-d.dialed, nil
+		d.link.close()
 	}
 }

@@ -238,14 +238,14 @@ func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 // confirm tries to end a round on the primary without the query for objects. That is possible if no transaction has ended
 // since the last checks, or if a deputy finds no change.
 func (f *follower) confirm(ctx context.Context, due *round) (done bool, err error) {
-	oldest, needed := always, always
+	earliest, needed := always, always
 	for _, e := range due.entries {
-		oldest = min(oldest, e.confirmed.get())
+		earliest = min(earliest, e.confirmed.get())
 		if e.wanted.Load() {
 			needed = min(needed, e.confirmed.get())
 		}
 	}
-	if !f.link.primary || oldest <= f.altered.get() { // a name is new, or has probably changed
+	if !f.link.primary || earliest <= f.altered.get() { // a name is new, or has probably changed
 		return false, nil
 	}
 	state, err := f.link.askState(ctx)
@@ -257,7 +257,7 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	}
 	needed = min(needed, f.written.get())
 	canWait := needed > f.doubted.get() && f.now()-needed < f.maxAge-2*replayPause
-	if oldest < f.stateSince && !f.askDeputy(ctx, due, canWait) {
+	if earliest < f.stateSince && !f.askDeputy(ctx, due, canWait) {
 		return false, nil
 	}
 	f.mu.Lock()
@@ -418,7 +418,8 @@ func (f *follower) rest() {
 	f.findOldestWrittenLocked()
 }
 
-// tidy frees what was not used for keptFor: the connections, and names if there are many.
+// tidy closes the connections if no round has begun for keptFor. If over half of maxNames or maxObjects is taken, it
+// also forgets the names that no statement has used for that long.
 func (f *follower) tidy() {
 	now := f.now()
 	if now-f.begun.get() > keptFor {

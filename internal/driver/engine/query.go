@@ -94,7 +94,8 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	return nil
 }
 
-// placeOf returns where q may run, whatever its text is. heldPath means that dc holds a connection with its own search_path.
+// placeOf returns the node to which the transaction, the held connection or the hint of the context binds q.
+// heldPath means that dc holds a connection with its own search_path.
 func (dc *Conn) placeOf(q *query, heldPath bool) catalog.Place {
 	switch tx := dc.tx; {
 	case tx != nil && tx.onReplica:

@@ -30,7 +30,7 @@ func (s *sharing) worthTrying(r *run, t *tries) bool {
 	}
 	// Without replicas, nothing else has the names looked up. The answer serves the next reads of this text.
 	if c := r.dc.cluster; r.q.forRows && r.q.stmt.Class == router.Read && len(c.nodes.Routes().Replicas) == 0 {
-		c.catalog.Verdict(r.q.stmt.SQL)
+		c.catalog.Refresh(r.q.stmt.SQL)
 	}
 	return mayShare(r)
 }

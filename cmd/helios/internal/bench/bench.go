@@ -207,10 +207,10 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 	if err != nil {
 		return nil, refuse("%v", err)
 	}
-	if i := slices.IndexFunc(b.workloads, func(w workload) bool { return w.local }); i >= 0 && !b.local {
+	switch i := slices.IndexFunc(b.workloads, func(w workload) bool { return w.local }); {
+	case i >= 0 && !b.local:
 		return nil, refuse("--workload %s needs --local", b.workloads[i].name)
-	}
-	if i := slices.IndexFunc(b.workloads, func(w workload) bool { return w.local }); i >= 0 && b.oneServer {
+	case i >= 0 && b.oneServer:
 		return nil, refuse("--workload %s needs a replica", b.workloads[i].name)
 	}
 	if want == 1 {
