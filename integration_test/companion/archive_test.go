@@ -37,10 +37,7 @@ func startArchiving(t *testing.T, conf string) *archivingCluster {
 	c.dir = harness.TempDirOfServers(t)
 	pgtest.OK(t, pgctl.MakeDir(c.archived("")))
 	n1 := c.Nodes[0]
-	path := filepath.Join(n1.Dir, "postgresql.conf")
-	text := must.ReadFile(t, path)
-	conf = "archive_mode = on\nwal_keep_size = 0\n" + strings.ReplaceAll(conf, "ARCHIVE", c.archived(""))
-	pgtest.OK(t, pgctl.WriteFile(path, string(text)+conf))
+	appendConf(t, n1, "archive_mode = on\nwal_keep_size = 0\n"+strings.ReplaceAll(conf, "ARCHIVE", c.archived("")))
 	pgtest.OK(t, n1.StopPostgres(pgtest.Context(t), pgctl.Fast))
 	harness.Await(t, "the restart", func() bool { return valueOn(t, n1, "SHOW archive_mode") == "on" })
 	c.add("n2", false)

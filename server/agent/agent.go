@@ -181,6 +181,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.reconcile(ctx) })
 	parts.Go(func() { a.instructGuard(ctx) })
 	parts.Go(func() { a.keepArchive(ctx) })
+	parts.Go(func() { a.checks.watchRestoreCommand(ctx) })
 	parts.Go(func() { cancel(a.upgrade.followUpgrade(ctx)) })
 	parts.Go(func() { a.delayed.standInForReceiver(ctx) })
 	parts.Go(func() { a.parameters.Run(ctx) })

@@ -18,6 +18,7 @@ type condition struct {
 	activity  activity
 	disks     diskCondition
 	logins    []topology.Problem
+	restore   []topology.Problem // of restore_command
 	config    configCondition
 	replay    replayWaitKind
 	stalled   string        // why commits wait for standbys; "" if they do not
@@ -30,7 +31,7 @@ type condition struct {
 // cluster's parameters on this node.
 func (c *condition) addTo(r *failover.Report, node nodeState, delay string, parameters []topology.Problem) {
 	answers := r.Postgres == failover.ServerUp
-	r.Problems = slices.Concat(c.disks.problems, parameters)
+	r.Problems = slices.Concat(c.disks.problems, c.restore, parameters)
 	if c.failure != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "postgres_ended", What: "PostgreSQL has ended: " + c.failure,

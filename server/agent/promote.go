@@ -40,7 +40,7 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 	if err := a.promisePrimary(p.Epoch); err != nil {
 		return pgctl.Promotion{}, err
 	}
-	if err := a.startForPromotion(ctx, p); err != nil {
+	if err := errors.Join(a.pg.Conf().SetArchiveNeeded(false), a.startForPromotion(ctx, p)); err != nil {
 		return pgctl.Promotion{}, err
 	}
 	recovery, err := a.inRecovery(ctx)

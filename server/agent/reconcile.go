@@ -114,7 +114,7 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 	if did == last.of && a.clock() < last.until && !ends {
 		return did, errTooSoon
 	}
-	err := a.perform(ctx, did.step, v.assignment)
+	err := errors.Join(a.noteArchiveNeed(v.assignment), a.perform(ctx, did.step, v.assignment))
 	if v.assignment.Phase == failover.PhaseReady && !ends { // also after a failure, which new parameters may repair
 		a.parameters.Apply(ctx)
 	}

@@ -637,10 +637,11 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 	n1.exec("INSERT INTO t SELECT generate_series(2, 1000)")
 	at := n1.lsn("pg_current_wal_flush_lsn()")
 	await(t, "n2 has flushed the rows", func() bool { return n2.lsn("pg_last_wal_receive_lsn()") >= at })
-	// After the crash there is no delay, but a restore_command that takes its time for the last segment.
+	// After the crash there is no delay, but a restore_command that suspends the replay at the last segment.
+	// The command is in the process group of the startup process (InitPostmasterChild in miscinit.c).
 	proceed := filepath.Join(n2.cfg.DataDir, "proceed")
 	n2.exec("ALTER SYSTEM RESET recovery_min_apply_delay")
-	n2.exec(fmt.Sprintf("ALTER SYSTEM SET restore_command = 'while test %%f = %s -a -e postmaster.pid -a ! -e proceed; do sleep 0.05; done; exit 1'",
+	n2.exec(fmt.Sprintf("ALTER SYSTEM SET restore_command = 'test %%f = %s -a ! -e proceed && kill -STOP 0; exit 1'",
 		walfile.SegmentSizeIn(n2.files.dir()).Name(1, at)))
 	pgtest.OK(t, n1.pg.Kill())
 	pgtest.OK(t, n2.pg.Kill())
@@ -654,7 +655,13 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 		t.Errorf("n2 was sealed at %s before it had replayed its WAL up to %s", p, at)
 	}
 	pgtest.OK(t, os.WriteFile(proceed, nil, 0o600))
-	await(t, "n2 is sealed", func() bool { answer = n2.Seal(pgtest.Context(t), epoch); return answer.Sealed.Err == "" })
+	var startup int
+	pgtest.OK(t, n2.conn().QueryRow(pgtest.Context(t), "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'").Scan(&startup))
+	await(t, "n2 is sealed", func() bool {
+		pgtest.OK(t, syscall.Kill(-startup, syscall.SIGCONT))
+		answer = n2.Seal(pgtest.Context(t), epoch)
+		return answer.Sealed.Err == ""
+	})
 	if answer.Sealed.Position.LSN < at {
 		t.Errorf("n2 was sealed at %s, but has flushed %s", answer.Sealed.Position, at)
 	}

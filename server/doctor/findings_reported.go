@@ -26,6 +26,7 @@ var consequences = map[string]string{
 	"read_only":              "it refuses writes, also as the primary",
 	"refuses_sessions":       "no client can connect; a primary is replaced if this lasts longer than promote_budget",
 	"replay_waits":           "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"restore_command":        "a failover does not need it; but a replica that falls far behind must be cloned, and a restore with this command would fail",
 	"wrong_password":         whyLogin,
 }
 

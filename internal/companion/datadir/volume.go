@@ -80,7 +80,7 @@ func Contents(dir string) ([]string, error) {
 			empty, _ := IsEmpty(filepath.Join(dir, name)) // false after an error
 			return empty
 		}
-		return name == SettingsFile || name == GateFile || name == "standby.signal"
+		return name == SettingsFile || name == GateFile || name == "standby.signal" || strings.HasPrefix(name, InsidePrefix+"restore.")
 	}), err
 }
 

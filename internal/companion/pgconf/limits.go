@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // heldSeparator separates the operator's command line from the limits that a start has added. It is a
@@ -16,6 +18,7 @@ const heldSeparator = "helios.held=on"
 // heldArgsLocked returns the arguments that give the server its primary's limits where the settings
 // file cannot: postgresql.auto.conf and the command line take precedence over that file, and the last
 // argument wins. The operator's values stay where they are, and apply when the primary's are low enough.
+// A restore_command on the command line is wrapped in the same way.
 func (f *Files) heldArgsLocked() ([]string, error) {
 	above, err := f.aboveOursLocked()
 	if err != nil {
@@ -26,6 +29,9 @@ func (f *Files) heldArgsLocked() ([]string, error) {
 		if value, ok := above[name]; ok && limitValue(value) < limitValue(f.required[name]) {
 			held = append(held, "-c", name+"="+f.required[name])
 		}
+	}
+	if command := parseArgs(f.args).set[restorecmd.Setting]; command != "" {
+		held = append(held, "-c", restorecmd.Setting+"="+restorecmd.Wrap(command))
 	}
 	if len(held) == 0 {
 		return nil, nil

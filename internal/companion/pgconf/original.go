@@ -2,7 +2,6 @@ package pgconf
 
 import (
 	"errors"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -65,7 +64,10 @@ func (f *Files) DropOurSettings(all bool) error {
 		for _, name := range GateSettings {
 			delete(f.settings, name)
 		}
-		return f.writeSettingsLocked()
+		if err := f.writeSettingsLocked(); err != nil {
+			return err
+		}
+		return f.dropGateLocked()
 	}
 	path, err := f.configFileLocked()
 	if err != nil {
@@ -82,12 +84,21 @@ func (f *Files) DropOurSettings(all bool) error {
 	}
 	f.settings, f.required, f.loaded = f.baseSettings(), nil, false
 	maps.Copy(f.settings, f.cfg.Settings)
-	for _, name := range []string{datadir.SettingsFile, datadir.GateFile} {
-		if err := os.Remove(filepath.Join(f.data.Path(), name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
+	return f.removeData(append([]string{datadir.SettingsFile, datadir.GateFile}, restoreFiles...)...)
+}
+
+// dropGateLocked empties GateFile, and removes the script that it names. Without that file, the data
+// would count as a backup.
+func (f *Files) dropGateLocked() error {
+	return errors.Join(f.writeData(datadir.GateFile, gateTitle), f.removeData(restoreFiles...))
+}
+
+// removeData removes files of the data directory, if they exist.
+func (f *Files) removeData(names ...string) (err error) {
+	for _, name := range names {
+		err = errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(f.data.Path(), name))))
 	}
-	return nil
+	return err
 }
 
 // WithoutInclude removes the line that includes our settings from postgresql.conf, together with the

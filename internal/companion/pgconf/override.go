@@ -83,6 +83,18 @@ func overrides(settings, set map[string]string, by string) []Override {
 
 // DropFromAutoConf removes settings from the file of a stopped server.
 func (f *Files) DropFromAutoConf(entries []Override) error {
+	return f.editAutoConf(func(name string) bool {
+		return slices.ContainsFunc(entries, func(o Override) bool { return o.Name == name })
+	}, "")
+}
+
+// ReplaceInAutoConf sets settings in the file of a stopped server.
+func (f *Files) ReplaceInAutoConf(settings map[string]string) error {
+	return f.editAutoConf(func(name string) bool { _, ok := settings[name]; return ok }, Text(settings))
+}
+
+// editAutoConf removes the lines of some settings from postgresql.auto.conf, and adds others at its end.
+func (f *Files) editAutoConf(drop func(name string) bool, added string) error {
 	path := filepath.Join(f.data.Path(), AutoConf)
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -90,10 +102,9 @@ func (f *Files) DropFromAutoConf(entries []Override) error {
 	}
 	var kept strings.Builder
 	for line := range strings.Lines(string(text)) {
-		name, _ := ParseSetting(line)
-		if !slices.ContainsFunc(entries, func(o Override) bool { return o.Name == name }) {
-			kept.WriteString(line)
+		if name, _ := ParseSetting(line); !drop(name) {
+			kept.WriteString(strings.TrimSuffix(line, "\n") + "\n")
 		}
 	}
-	return f.user.Rewrite(path, kept.String())
+	return f.user.Rewrite(path, kept.String()+added)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/confline"
 	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // MaxIncludes is the depth to which configuration files may include each other (CONF_FILE_MAX_DEPTH
@@ -83,6 +84,10 @@ func (r *Reader) Read(path string, depth int) {
 		case "include_dir":
 			for _, file := range FilesIn(target) {
 				r.Read(file, depth-1)
+			}
+		case restorecmd.Setting:
+			if filepath.Base(path) != datadir.GateFile { // that value is derived from another line
+				r.Lines = append(r.Lines, Setting{path, name, restorecmd.Unwrap(value)})
 			}
 		default:
 			r.Lines = append(r.Lines, Setting{path, name, value})

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // Unconfigure removes a setting that was given to [Files.Configure], so that the server's own
@@ -34,6 +35,9 @@ func (f *Files) Unconfigure(name string) (bool, error) {
 
 // GateSettings are the settings in GateFile.
 var GateSettings = []string{"synchronous_standby_names", "default_transaction_read_only", "synchronized_standby_slots", "helios.unconfirmed"}
+
+// gateTitle begins GateFile.
+const gateTitle = "# Not part of base backups.\n"
 
 // requiredTitle begins the part of the settings file that depends on the primary. Every start as a
 // replica writes this part anew.
@@ -108,6 +112,7 @@ func (f *Files) loadSettingsLocked() error {
 	}
 	saved := Parse(body)
 	maps.Copy(saved, Parse(string(gate)))
+	delete(saved, restorecmd.Setting) // it is derived from the operator's
 	maps.Copy(saved, f.settings)
 	f.settings = saved
 	return nil
@@ -136,7 +141,7 @@ func (f *Files) writeSettingsLocked() error {
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{datadir.GateFile, datadir.SettingsFile} { // SettingsFile includes GateFile
+	for _, name := range []string{restorecmd.ScriptFile, datadir.GateFile, datadir.SettingsFile} { // each names the one before it
 		text, ok := files[name]
 		if !ok {
 			continue
@@ -179,10 +184,16 @@ func (f *Files) settingsTextLocked() (map[string]string, error) {
 	if len(required) > 0 {
 		text += requiredTitle + Text(required)
 	}
-	return map[string]string{
-		datadir.GateFile:     "# Not part of base backups.\n" + Text(gate),
-		datadir.SettingsFile: text + "include_if_exists '" + datadir.GateFile + "'\n",
-	}, nil
+	files := map[string]string{datadir.SettingsFile: text + "include_if_exists '" + datadir.GateFile + "'\n"}
+	command, err := f.restoreCommandLocked()
+	if command != "" {
+		gate[restorecmd.Setting] = restorecmd.Wrap(command)
+	}
+	if command != "" || disk.HasEntry(f.data.Path(), restorecmd.ScriptFile) {
+		files[restorecmd.ScriptFile] = restorecmd.Script(cmp.Or(command, "exit 1"))
+	}
+	files[datadir.GateFile] = gateTitle + Text(gate)
+	return files, err
 }
 
 // Text returns settings as lines of a configuration file, sorted by name.
@@ -209,7 +220,7 @@ func (f *Files) Outdated() (bool, error) {
 			return true, f.failed(err)
 		}
 	}
-	return false, f.failed(err)
+	return f.hasBareRestoreCommand(), f.failed(err)
 }
 
 // noteFileLocked remembers the settings file, to notice when another process replaces it.
@@ -331,7 +342,7 @@ func (f *Files) Planned(settings map[string]string) (now, then map[string]string
 func (f *Files) Launch(start func(args []string, sockets string) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err := f.writeSettingsLocked(); err != nil {
+	if err := errors.Join(f.writeSettingsLocked(), f.prepareRestoreCommand()); err != nil {
 		return err
 	}
 	args, err := f.argsLocked()

@@ -240,7 +240,7 @@ func (cl *cloner) checkNextWAL(ctx context.Context, conn *pgx.Conn, opt RejoinOp
 	}
 	if was.Empty { // restore_command may need a server in the data directory, and there is no old data to lose
 		kept = readBackupConfig(copied).Values()["restore_command"] != ""
-	} else if command, _ := cl.conf.Configured(ctx, "restore_command"); command != "" { // an error counts as no command
+	} else if command, _ := cl.conf.RestoreCommand(); command != "" { // an error counts as no command
 		const local = "RECOVERYXLOG"                           // PostgreSQL's own name for this copy
 		defer os.Remove(filepath.Join(cl.pgWAL.Path(), local)) //nolint:errcheck // PostgreSQL removes it too
 		kept = slices.ContainsFunc(names, func(name string) bool { return cl.pgWAL.RunCommand(ctx, command, name, local) == nil })

@@ -7,12 +7,17 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // ClearOverrides removes the settings that [pgconf.Files.Overridden] finds in
 // postgresql.auto.conf, and returns them. For a running server it uses ALTER SYSTEM
-// RESET, because the server may write the file itself. Call [Instance.Reload] afterwards.
+// RESET, because the server may write the file itself. It also wraps a restore_command in that
+// file. Call [Instance.Reload] afterwards.
 func (i *Instance) ClearOverrides(ctx context.Context) ([]pgconf.Override, error) {
+	if err := i.changeAutoRestoreCommand(ctx, restorecmd.Wrap); err != nil {
+		return nil, i.failed(err)
+	}
 	found, err := i.conf.Overridden()
 	if err != nil {
 		return nil, err
@@ -28,6 +33,17 @@ func (i *Instance) ClearOverrides(ctx context.Context) ([]pgconf.Override, error
 		return found, i.failed(i.resetSettings(ctx, found))
 	}
 	return found, i.failed(i.conf.DropFromAutoConf(found))
+}
+
+// changeAutoRestoreCommand changes the restore_command in postgresql.auto.conf. It writes the file itself
+// if the server does not: a standby may accept no connection yet, and allow_alter_system may be off.
+func (i *Instance) changeAutoRestoreCommand(ctx context.Context, change func(string) string) error {
+	value := i.conf.AutoRestoreCommand()
+	changed := map[string]string{restorecmd.Setting: change(value)}
+	if change(value) == value || i.alterSystem(ctx, changed) == nil {
+		return nil
+	}
+	return i.conf.ReplaceInAutoConf(changed)
 }
 
 // resetSettings has the server remove settings from postgresql.auto.conf.

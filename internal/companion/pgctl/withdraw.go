@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // Withdraw returns an adopted server to the configuration that it had before
@@ -27,9 +27,12 @@ func (i *Instance) Withdraw(ctx context.Context) error {
 	}
 	adopted := err == nil
 	if adopted {
-		if err := i.restoreOverrides(ctx, pgconf.Parse(string(original))); err != nil {
+		if err := i.alterSystem(ctx, pgconf.Parse(string(original))); err != nil {
 			return i.failed(err)
 		}
+	}
+	if err := i.changeAutoRestoreCommand(ctx, restorecmd.Unwrap); err != nil {
+		return i.failed(err)
 	}
 	if err := i.conf.DropOurSettings(adopted); err != nil {
 		return i.failed(err)
@@ -45,28 +48,20 @@ func (i *Instance) Withdraw(ctx context.Context) error {
 	return i.failed(os.Remove(i.cfg.Original))
 }
 
-// restoreOverrides sets settings of ALTER SYSTEM again.
-func (i *Instance) restoreOverrides(ctx context.Context, settings map[string]string) error {
+// alterSystem sets settings in postgresql.auto.conf.
+func (i *Instance) alterSystem(ctx context.Context, settings map[string]string) error {
 	if len(settings) == 0 {
 		return nil
 	}
-	names := slices.Sorted(maps.Keys(settings))
 	if !i.Running() {
-		path := filepath.Join(i.cfg.Dir, pgconf.AutoConf)
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		now := pgconf.Parse(string(text))
-		maps.DeleteFunc(settings, func(name, value string) bool { return now[name] == value })
-		return i.user.Rewrite(path, string(text)+pgconf.Text(settings))
+		return i.conf.ReplaceInAutoConf(settings)
 	}
 	conn, err := i.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // the server may be stopping
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		// The statement takes no parameters.
 		value := "'" + strings.ReplaceAll(settings[name], "'", "''") + "'"
 		if strings.Contains(value, `\`) {

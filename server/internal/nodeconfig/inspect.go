@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
@@ -52,7 +54,8 @@ SELECT coalesce(lower(s.name), f.name),
             THEN current_setting(s.name) ELSE coalesce(f.setting, s.boot_val, '') END,
        coalesce(f.setting, ''), coalesce(f.sourcefile, ''), coalesce(s.source = 'command line', false)
   FROM pg_settings s FULL JOIN (SELECT DISTINCT ON (1) lower(name) AS name, setting, sourcefile FROM pg_file_settings
-                                 WHERE name IS NOT NULL ORDER BY 1, seqno DESC) f ON f.name = lower(s.name)`
+                                 WHERE name IS NOT NULL AND NOT (name = 'restore_command' AND sourcefile LIKE '%/` + datadir.GateFile + `')
+                                 ORDER BY 1, seqno DESC) f ON f.name = lower(s.name)`
 
 // inspectLimit limits the time for a View.
 const inspectLimit = 3 * time.Second
@@ -118,6 +121,9 @@ func (k *Keeper) readSettings(ctx context.Context) (map[string]Setting, error) {
 	var name, value, written, file string
 	var commandLine bool
 	_, err = pgx.ForEachRow(rows, []any{&name, &value, &written, &file, &commandLine}, func() error {
+		if name == restorecmd.Setting {
+			value, written = restorecmd.Unwrap(value), restorecmd.Unwrap(written)
+		}
 		s := Setting{Value: Comparable(name, value), Written: Comparable(name, written)}
 		s.Pending = slices.Contains(next.Pending, name) || next.Limits[name].Running != next.Limits[name].Configured
 		if commandLine {

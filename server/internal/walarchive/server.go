@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -49,6 +50,7 @@ func readServer(ctx context.Context, conn *pgx.Conn) (s server, err error) {
 	if err != nil {
 		return s, err
 	}
+	s.restoreCommand = restorecmd.Unwrap(s.restoreCommand)
 	s.end, err = wal.ParseLSN(end)
 	return s, err
 }

@@ -1,0 +1,68 @@
+package companion_test
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/topology"
+)
+
+// Whatever restore_command does, a standby is promoted and the others follow it.
+func TestAFailoverDoesNotNeedTheArchive(t *testing.T) {
+	for _, tt := range []struct {
+		name, command string
+		inFile        bool   // the command is in postgresql.conf, and not set by ALTER SYSTEM
+		reported      string // within seconds
+	}{
+		{"no such program", "pgbackrst archive-get %f %p", true, "does not exist or cannot be run"},
+		{"hangs", "while [ -e PG_VERSION ] && [ -e postmaster.pid ]; do sleep 1; done; exit 1", false, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{semisyncFlag}})
+			k := startLedgerWriters(t, c, 1)
+			for _, n := range c.Nodes {
+				if tt.inFile {
+					appendConf(t, n, "restore_command = '"+tt.command+"'")
+				} else {
+					execOn(t, n, "ALTER SYSTEM SET restore_command = '"+tt.command+"'")
+				}
+				execOn(t, n, "SELECT pg_reload_conf()")
+			}
+			if companions.Program() == "" {
+				for _, n := range c.Nodes {
+					harness.Await(t, n.Name+" to wrap the command", func() bool { return valueOn(t, n, "SHOW restore_command") == restorecmd.Wrap(tt.command) })
+				}
+			}
+			k.await(20)
+			old := primaryOf(t, c)
+			pgtest.OK(t, old.Kill())
+			awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name))
+			k.await(20)
+			pgtest.OK(t, old.Start())
+			awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
+			k.audit(0)
+			if tt.reported != "" {
+				awaitBulletin(t, c, "the old primary reports the command", func(b *topology.Bulletin) bool {
+					return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool {
+						return n.Name == old.Name && slices.ContainsFunc(n.Problems, func(p topology.Problem) bool { return strings.Contains(p.What, tt.reported) })
+					})
+				})
+			}
+		})
+	}
+}
+
+// appendConf adds lines to the postgresql.conf of a node.
+func appendConf(t *testing.T, n *companions.Node, lines string) {
+	t.Helper()
+	path := filepath.Join(n.Dir, "postgresql.conf")
+	pgtest.OK(t, pgctl.WriteFile(path, string(must.ReadFile(t, path))+lines+"\n"))
+}
