@@ -113,8 +113,8 @@ func (e *Engine) recordLost(node string) {
 	p.probeRound++
 }
 
-// provenDead reports whether the node is surely dead. The proof has two parts. First, the
-// connection to its companion broke. Second, since the last report of the node, two other
+// provenDead reports whether the node is surely dead. The proof has two parts. First, the node
+// has closed the connection to its companion. Second, since the last report of the node, two other
 // companions have found both of its ports closed. If there is only one other companion, its result
 // is enough. Then no process on the node can confirm a commit, so its lease has ended too. Without
 // proof, provenDead requests more probes.

@@ -161,7 +161,7 @@ type (
 	Applied struct{ State *State }
 	// Heard carries a report. The caller has verified its leadership after the report arrived.
 	Heard struct{ Report Report }
-	// Lost says that the permanent connection to a node's companion broke.
+	// Lost says that a node has closed the permanent connection to its companion.
 	Lost struct{ Node string }
 	// Observed is the answer to the Probe with the same Round. It contains the results of dialling
 	// both ports of Node.

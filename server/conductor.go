@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"sync"
@@ -477,16 +478,28 @@ func (p *parks) reconcile(ctx context.Context, s *failover.State) {
 	}
 }
 
-// park keeps a connection to a companion open, and reports to the engine when it breaks.
+// park keeps a connection to a companion open, and reports to the engine when the node has closed
+// it, as its kernel does for a process that ends. A connection that is reset or refused says nothing:
+// a firewall does that too, while the node goes on.
 func (p *parks) park(ctx context.Context, node string) {
+	closed := false
 	for ctx.Err() == nil {
 		m, _ := p.c.log.State().Member(node)
-		err := p.c.peers.Park(ctx, m, func(at peer.Contact) { p.c.where.noteContact(node, at) })
+		reached := false
+		err := p.c.peers.Park(ctx, m, func(at peer.Contact) {
+			reached = true
+			p.c.where.noteContact(node, at)
+		})
 		if ctx.Err() != nil {
 			return
 		}
 		p.c.logger.DebugContext(ctx, "the connection to a companion ended", "node", node, "error", err)
-		p.c.send(ctx, failover.Lost{Node: node})
+		if reached {
+			closed = errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+		}
+		if closed {
+			p.c.send(ctx, failover.Lost{Node: node})
+		}
 		wait.For(ctx, 250*time.Millisecond)
 	}
 }

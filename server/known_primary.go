@@ -28,7 +28,7 @@ func knownPrimaryOf(s *failover.State) knownPrimary {
 // uses a new connection, because an existing one may still hang after a network failure has
 // ended. The own log counts as an answer: the leader may reach this companion while this one
 // looks for the others at outdated addresses, whose ports are closed.
-func askKnownPrimary(ctx context.Context, s *failover.State, self string, callers *peer.Client) agent.Around {
+func askKnownPrimary(ctx context.Context, s *failover.State, self string, callers *peer.Client, stops *announcedStops) agent.Around {
 	var seen agent.Around
 	note := func(k knownPrimary) {
 		if k.Primary != "" && k.Epoch > seen.Epoch {
@@ -51,8 +51,11 @@ func askKnownPrimary(ctx context.Context, s *failover.State, self string, caller
 			err := callers.CallMember(ctx, m, peer.PathKnown, empty{}, &k)
 			mu.Lock()
 			defer mu.Unlock()
-			if isSilent(err) {
+			if err != nil { // an answer with an error may come from another program at the address
 				seen.Silent++
+			}
+			if errors.Is(err, syscall.ECONNREFUSED) && stops.has(m.Name) {
+				seen.Stopped++
 			}
 			note(k)
 		})
@@ -60,7 +63,3 @@ func askKnownPrimary(ctx context.Context, s *failover.State, self string, caller
 	asking.Wait()
 	return seen
 }
-
-// isSilent reports whether a companion may be running but has not told its primary. err is the result
-// of the call. That includes an answer with an error, which may come from another program at the address.
-func isSilent(err error) bool { return err != nil && !errors.Is(err, syscall.ECONNREFUSED) }

@@ -27,16 +27,27 @@ func TestAskAroundReturnsTheNewestKnownPrimary(t *testing.T) {
 			state.Members = append(state.Members, m)
 		}
 		callers := peer.NewClient(nil, c.net.DialContext, nil).WithoutKeepAlives()
+		var stops announcedStops
 		ask := func(s *failover.State) agent.Around {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return askKnownPrimary(ctx, s, "n1", callers)
+			return askKnownPrimary(ctx, s, "n1", callers, &stops)
 		}
-		want := agent.Around{Voters: 5, Silent: 1, Epoch: 1, Primary: "n1"}
+		stops.handle(t.Context(), stopCall{"n4", true})
+		stops.handle(t.Context(), stopCall{"n5", true})
+		want := agent.Around{Voters: 5, Silent: 2, Stopped: 1, Epoch: 1, Primary: "n1"}
 		if got := ask(&state); got != want {
 			t.Errorf("askKnownPrimary = %+v, want %+v", got, want)
 		}
-		time.Sleep(5 * time.Second)
+		stops.handle(t.Context(), stopCall{"n5", false})
+		if got := ask(&state); got.Stopped != 0 {
+			t.Errorf("after the return of n5 askKnownPrimary = %+v, want no voter stopped", got)
+		}
+		stops.handle(t.Context(), stopCall{"n5", true})
+		time.Sleep(stopMemory)
+		if got := ask(&state); got.Stopped != 0 {
+			t.Errorf("%v after the stop of n5 askKnownPrimary = %+v, want no voter stopped", stopMemory, got)
+		}
 		c.members["n1"].node.crash()
 		c.awaitSuccessor()
 		if got := ask(&state); got.Epoch != 2 || got.Primary != c.members["n2"].State().Primary {
@@ -61,9 +72,9 @@ func TestAskAroundWithOutdatedAddresses(t *testing.T) {
 			dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 				return c.net.DialContext(ctx, network, addr)
 			}
-			return askKnownPrimary(t.Context(), c.members["n1"].State(), "n1", peer.NewClient(nil, dial, nil).WithoutKeepAlives())
+			return askKnownPrimary(t.Context(), c.members["n1"].State(), "n1", peer.NewClient(nil, dial, nil).WithoutKeepAlives(), &announcedStops{})
 		}
-		for addr, silent := range map[string]int{"n1:7101": 2, "n2:7101": 1, "stranger:7101": 2, "closed:7101": 0} {
+		for addr, silent := range map[string]int{"n1:7101": 2, "n2:7101": 1, "stranger:7101": 2, "closed:7101": 2} {
 			if got := askAt(addr); got.Silent != silent {
 				t.Errorf("with both voters looked for at %s, askKnownPrimary = %+v, want %d silent", addr, got, silent)
 			}

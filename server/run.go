@@ -142,6 +142,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 	}
 	c.guard = w.guarding
 	c.server = New(Config{
+		stops:     &w.stops,
 		hook:      w.hook(),
 		ui:        cfg.UI,
 		identity:  w.identity,
@@ -171,6 +172,7 @@ func knownState(log *consensus.Node) func() *failover.State {
 
 // wiring holds what the parts of a companion share.
 type wiring struct {
+	stops    announcedStops
 	bulletin func() *topology.Bulletin // valid once the server is made
 
 	cfg   config.Config
@@ -306,8 +308,10 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		CloneCommand:  w.cfg.CloneCommand, CloneCommandOnly: w.cfg.CloneCommandOnly,
 
 		SyncStandbys: waits,
-		Around:       func(ctx context.Context) agent.Around { return askKnownPrimary(ctx, state(), w.cfg.Name, others) },
-		HBA:          credentials.AccessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,
+		Around: func(ctx context.Context) agent.Around {
+			return askKnownPrimary(ctx, state(), w.cfg.Name, others, &w.stops)
+		},
+		HBA: credentials.AccessRules(role), Ident: ident, Password: password, Role: role, Certificates: w.cfg.TLS, CertificateLoads: loads,
 		Name: w.cfg.Name, DataDir: w.cfg.PGData, StateDir: w.cfg.State, State: state, Binaries: binaries,
 		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,
 		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -53,6 +54,7 @@ type Config struct {
 	password  string               // of the superuser of a server that this node creates
 	peerToken *peer.Token          // follows the file of Token; nil: Token does not change, and Raft does not need it
 
+	stops    *announcedStops // of other companions, for the agent; nil if it does not ask
 	hook     *hook.Runner    // nil for none
 	identity *certs.Identity // nil without TLS
 	ui       bool            // whether the page is served
@@ -208,6 +210,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.members.YieldToClaim(ctx) })
 	group.Go(func() error { return s.recheckSubscribers(ctx) })
 	group.Go(func() error { return s.recordFormats(ctx) })
+	group.Go(func() error { return s.announceStart(ctx) })
 	if s.cfg.Metrics != nil {
 		group.Go(func() error { return s.measureMachine(ctx) })
 	}
@@ -229,6 +232,9 @@ const awayMargin = 24
 // context of Run ends.
 func (s *Server) Leave(ctx context.Context, d time.Duration) {
 	s.leaving.Store(int64(d))
+	var announcing sync.WaitGroup
+	defer announcing.Wait()
+	announcing.Go(func() { s.announce(ctx, true) })
 	if s.conductor.isLeading() {
 		if err := s.log.Transfer(ctx, ""); err != nil {
 			s.logger.InfoContext(ctx, "no other companion can take over the leadership", "error", err)
@@ -288,6 +294,7 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+peer.PathKnown, handle(func(context.Context, empty) (knownPrimary, error) {
 		return knownPrimaryOf(s.log.State()), nil
 	}))
+	peers.HandleFunc("POST "+peer.PathStops, handle(cmp.Or(s.cfg.stops, &announcedStops{}).handle))
 	peers.HandleFunc("POST "+peer.PathPassword, handle(s.members.HandlePassword))
 	peers.HandleFunc("POST "+peer.PathHello, handle(s.members.HandleHello))
 	s.configurer.register(peers)

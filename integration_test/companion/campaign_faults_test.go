@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/topology"
 )
@@ -164,4 +167,18 @@ func (r *campaign) foreignTimeline() {
 	r.inject(primary.Kill())
 	r.mayFailOver(primary)
 	r.repair(primary, restart)
+}
+
+// hangArchive crashes the primary while the archive answers no command. All nodes must be healthy before
+// the archive is back.
+func (r *campaign) hangArchive() {
+	old := r.begin(true)
+	r.must(errors.Join(r.archive.Hang(), old.Kill()))
+	r.must(r.awaitSuccessor(r.limit(), old))
+	r.repair(old, restart)
+	_, err := r.awaitHealthy(r.limit())
+	r.inject(err)
+	for _, n := range r.c.Nodes { // in the next round, the nodes must find out again that the archive hangs
+		r.must(os.RemoveAll(filepath.Join(n.Dir, restorecmd.LateFile)))
+	}
 }

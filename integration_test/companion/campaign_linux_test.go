@@ -18,10 +18,11 @@ import (
 func linuxFaults() []campaignFault {
 	return []campaignFault{
 		{"refused-sessions", heliosSystem, "the primary refuses sessions", onCompanions((*campaign).refuseSessions)},
-		{"packets-from", heliosSystem, "packets from the primary are lost", onPartitionable((*netns.Network).CutOneWay)},
-		{"packets-to", heliosSystem, "packets to the primary are lost", onPartitionable(func(n *netns.Network, primary, other string) error {
+		{"packets-from", heliosSystem, "packets from the primary are lost", onPartitionable(dropping((*netns.Network).CutOneWay))},
+		{"packets-to", heliosSystem, "packets to the primary are lost", onPartitionable(dropping(func(n *netns.Network, primary, other string) error {
 			return n.CutOneWay(other, primary)
-		})},
+		}))},
+		{"firewall", heliosSystem, "a firewall rejects the primary's packets", onPartitionable((*campaign).rejectPackets)},
 	}
 }
 
@@ -46,9 +47,8 @@ func (r *campaign) refuseSessions() {
 	}
 }
 
-// onPartitionable returns the function that runs a fault of the network. The function cut drops
-// the packets between the primary and another node in one direction. Clients reach all nodes.
-func onPartitionable(cut func(n *netns.Network, primary, other string) error) func(*testing.T, *campaignResult) {
+// onPartitionable returns the function that runs a fault of the network. Clients reach all nodes.
+func onPartitionable(round func(*campaign, *partitionable)) func(*testing.T, *campaignResult) {
 	return func(t *testing.T, result *campaignResult) {
 		r := newCampaign(t)
 		d := startPartitionable(t, semisyncFlag)
@@ -58,7 +58,15 @@ func onPartitionable(cut func(n *netns.Network, primary, other string) error) fu
 			cmd.Env = append(cmd.Env, "HELIOS_TOKEN_FILE="+secret)
 			d.net.Wrap(clients, cmd)
 		}
-		r.run(d.k, result, failingOver(nodeFault{
+		r.run(d.k, result, func(r *campaign) { round(r, d) })
+	}
+}
+
+// dropping returns a round in which the function cut drops the packets between the primary and each
+// other node in one direction.
+func dropping(cut func(n *netns.Network, primary, other string) error) func(*campaign, *partitionable) {
+	return func(r *campaign, d *partitionable) {
+		failingOver(nodeFault{
 			inject: func(primary *companions.Node) (err error) {
 				for _, n := range d.c.Nodes {
 					if n != primary {
@@ -68,6 +76,19 @@ func onPartitionable(cut func(n *netns.Network, primary, other string) error) fu
 				return err
 			},
 			repair: func(*companions.Node) error { return d.net.Heal() },
-		}))
+		})(r)
 	}
+}
+
+// rejectPackets puts a firewall between the primary and the other nodes. It rejects with ICMP in one
+// round, and with resets in the next. The old primary must stop answering reads.
+func (r *campaign) rejectPackets(d *partitionable) {
+	needFirewall(r.t)
+	old := r.begin(true)
+	other := r.standby(old)
+	how := []string{netns.ByICMP, netns.ByReset}[r.round%2]
+	r.inject(d.net.Reject(how, old.Name, other.Name, thirdOf(d.c, old, other).Name))
+	r.must(r.awaitSuccessor(r.limit(), old))
+	d.directReader(clients, old).awaitRefusal()
+	r.repair(old, func(*companions.Node) error { return d.net.Heal() })
 }

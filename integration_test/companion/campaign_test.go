@@ -45,6 +45,7 @@ func campaignFaults() []campaignFault {
 		{"reverted-disk", heliosSystem, "the primary's disk is reverted to a snapshot", onCompanions((*campaign).revertDisk)},
 		{"emptied-disk", heliosSystem, "the primary's disk is emptied", onCompanions((*campaign).emptyDisk)},
 		{"foreign-timeline", heliosSystem, "the archive has a foreign timeline, and the primary crashes", onCompanions((*campaign).foreignTimeline)},
+		{"hanging-archive", heliosSystem, "the archive hangs, and the primary crashes", onCompanions((*campaign).hangArchive)},
 	}, linuxFaults())
 }
 

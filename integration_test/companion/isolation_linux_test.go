@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,6 +48,57 @@ func (v *directReader) reads() (began time.Time, err error) {
 	return began, err
 }
 
+// awaitRefusal waits until the server answers no read.
+func (v *directReader) awaitRefusal() {
+	v.t.Helper()
+	harness.Await(v.t, "the old primary to refuse reads", func() bool { _, err := v.reads(); return err != nil })
+}
+
+// needFirewall skips the test if [netns.Network.Reject] lacks its program.
+func needFirewall(t *testing.T) {
+	t.Helper()
+	if _, err := exec.LookPath("iptables"); err != nil && os.Getenv("CI") != "true" {
+		t.Skip("a firewall needs iptables: ", err)
+	}
+}
+
+// A firewall makes the ports of running nodes look closed, on both of its sides. The old primary is
+// stopped all the same, and its successor is not elected before its lease has ended.
+func TestAPrimaryBehindARejectingFirewallIsStopped(t *testing.T) {
+	needFirewall(t)
+	for _, tt := range []struct {
+		name, how string
+		killed    bool // the primary has no companion
+	}{
+		{"resets", netns.ByReset, false},
+		{"ICMP, without a companion", netns.ByICMP, true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			d := startPartitionable(t, "--hard_stop_grace=1s")
+			d.inject(func(n *netns.Network) error { return n.Reject(tt.how, d.primary.Name, d.leader.Name, d.standby.Name) })
+			if tt.killed {
+				pgtest.OK(t, d.primary.KillCompanion())
+			}
+			d.awaitSuccessor()
+			wantNoWrites(t, d.primary, "ledger")
+			d.directReader(clients, d.primary).awaitRefusal()
+			d.heal()
+			if tt.killed {
+				pgtest.OK(t, d.primary.Start())
+			}
+			d.healed("primary behind a firewall, " + tt.name)
+			d.audit()
+			o, err := d.orders.History(pgtest.Context(t), 0)
+			pgtest.OK(t, err)
+			for _, change := range o.Transitions {
+				if strings.Contains(change.Reason, "is dead") {
+					t.Errorf("the lease of a running primary was ended early: %s", change.Reason)
+				}
+			}
+		})
+	}
+}
+
 // A primary is cut off, but clients on its machine can still read from it. After the failover its
 // data is outdated, so the server is stopped soon. When the network is back, the server becomes a
 // standby.
@@ -55,7 +109,7 @@ func TestAPrimaryThatIsCutOffStopsAnsweringReads(t *testing.T) {
 	pgtest.OK(t, err)
 	d.inject(func(n *netns.Network) error { return n.Isolate(d.primary.Name) })
 	d.awaitSuccessor()
-	harness.Await(t, "the old primary to refuse reads", func() bool { _, err := v.reads(); return err != nil })
+	v.awaitRefusal()
 	t.Logf("FIGURES the old primary refused reads %v after the cut", time.Since(d.cut).Round(time.Millisecond))
 	d.heal()
 	d.healed("primary and its readers cut off from all other hosts, async")
@@ -64,7 +118,7 @@ func TestAPrimaryThatIsCutOffStopsAnsweringReads(t *testing.T) {
 	d.audit()
 }
 
-// Two of three companions are down, and their ports are closed. So no other node can have become
+// Two of three companions have announced their stop, and their ports are closed. So no other node can have become
 // the primary. The primary acknowledges no commits, but it still answers reads. When the companions
 // are back, it is still the primary.
 func TestAPrimaryWithoutAQuorumKeepsAnsweringReads(t *testing.T) {
@@ -72,7 +126,7 @@ func TestAPrimaryWithoutAQuorumKeepsAnsweringReads(t *testing.T) {
 	v := d.directReader(clients, d.primary)
 	began, err := v.reads()
 	pgtest.OK(t, err)
-	d.inject(func(*netns.Network) error { return errors.Join(d.leader.KillCompanion(), d.standby.KillCompanion()) })
+	d.inject(func(*netns.Network) error { return errors.Join(d.leader.StopCompanion(), d.standby.StopCompanion()) })
 	harness.Await(t, "commits to wait much longer than a lease", func() bool {
 		_, last := d.k.ledger.AckSpan(d.timeline)
 		return time.Since(last) > d.lease()+6*time.Second
@@ -81,7 +135,7 @@ func TestAPrimaryWithoutAQuorumKeepsAnsweringReads(t *testing.T) {
 		t.Errorf("without a quorum: the server started at %v, want %v; error %v", now, began, err)
 	}
 	pgtest.OK(t, errors.Join(d.leader.Start(), d.standby.Start()))
-	d.healed("two of three companions killed, async")
+	d.healed("two of three companions stopped, async")
 	d.stays()
 	if now, err := v.reads(); err != nil || !now.Equal(began) {
 		t.Errorf("with a quorum again: the server started at %v, want %v; error %v", now, began, err)

@@ -96,10 +96,10 @@ func waitsForStandby(ctx context.Context, t *testing.T, n *companions.Node, pid 
 	return err == nil && waits
 }
 
-// All companions are killed. No other primary can be elected, so the primary's server continues to
-// run. When the companions are back, it is still the primary and takes writes.
+// All companions are killed, and are back within hard_stop_grace. The primary's server continues to
+// run, with its waiting commit.
 func TestAPrimaryOutlivesAllCompanions(t *testing.T) {
-	c := startCompanions(t, companions.Options{Nodes: 3})
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--hard_stop_grace=1m"}})
 	primary := primaryOf(t, c)
 	conn := connectTo(t, primary)
 	defer conn.Close(context.Background())

@@ -106,6 +106,7 @@ func (a *Agent) addOthersLocked(o *guard.Orders) {
 		}
 	}
 	failsOver := candidates > 0 && s.Settings.AutoFailover && !s.Paused
+	o.Grace = a.cfg.HardStopGrace
 	o.Stop = failsOver && a.stepDown.awayUntil == 0 && a.cfg.Fencing == FencingStrict
 }
 

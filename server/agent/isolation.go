@@ -13,7 +13,8 @@ import (
 // Around is what the other companions answered when this one asked them all.
 type Around struct {
 	Voters  int            // voting members, including this one if it votes
-	Silent  int            // voters that neither told their primary nor refused the connection
+	Silent  int            // voters that have not told their primary
+	Stopped int            // silent voters that have announced their stop, and whose ports are closed
 	Epoch   failover.Epoch // the newest epoch with a primary that any of the companions knows
 	Primary string         // primary of Epoch
 }
@@ -27,9 +28,10 @@ func (a Around) replaced(self string, epoch failover.Epoch) string {
 	return ""
 }
 
-// outvoted reports whether the silent voters could elect a primary without this node. A voter whose
-// port refuses connections is not silent: no companion runs there, so it cannot vote.
-func (a Around) outvoted() bool { return a.Silent > a.Voters/2 }
+// outvoted reports whether the silent voters could elect a primary without this node. A closed port
+// alone does not show that a voter is stopped: a firewall or an outdated address looks the same. One
+// announcement may be outdated too, so only those of a majority count.
+func (a Around) outvoted() bool { return a.Silent > a.Voters/2 && a.Stopped <= a.Voters/2 }
 
 const (
 	// askOthersTimeout is the time limit for the answers of the other companions.

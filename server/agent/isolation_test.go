@@ -9,6 +9,7 @@ import (
 func TestIsolationOfAPrimaryWithoutALease(t *testing.T) {
 	const s = time.Second
 	silent := func(n, of int) Around { return Around{Voters: of, Silent: n} }
+	stopped := func(n int) Around { return Around{Voters: 3, Silent: 2, Stopped: n} }
 	elected := func(primary string) Around { return Around{Voters: 3, Silent: 1, Epoch: 5, Primary: primary} }
 	strict := isolationRules{self: "n1", epoch: 4, grace: 3 * s}
 	lenient := strict
@@ -26,6 +27,8 @@ func TestIsolationOfAPrimaryWithoutALease(t *testing.T) {
 		"one of two voters is silent":                              {strict, []question{{0, s, silent(1, 2)}, {9 * s, 10 * s, silent(1, 2)}}, ""},
 		"one of three voters is silent":                            {strict, []question{{0, s, silent(1, 3)}, {9 * s, 10 * s, silent(1, 3)}}, ""},
 		"two of three voters are silent":                           {strict, []question{{0, s, silent(2, 3)}, {2 * s, 3 * s, silent(2, 3)}}, "2 of 3 voters are unreachable"},
+		"both have announced their stop":                           {strict, []question{{0, s, stopped(2)}, {9 * s, 10 * s, stopped(2)}}, ""},
+		"only one has announced its stop":                          {strict, []question{{0, s, stopped(1)}, {9 * s, 10 * s, stopped(1)}}, "2 of 3"},
 		"silent for too short a time":                              {strict, []question{{0, s, silent(2, 3)}, {s, 2 * s, silent(2, 3)}}, ""},
 		"one question that lasted while the machine was suspended": {strict, []question{{0, 3600 * s, silent(2, 3)}}, ""},
 		"one of them answered in between":                          {strict, []question{{0, s, silent(2, 3)}, {s, 2 * s, silent(1, 3)}, {2 * s, 3 * s, silent(2, 3)}, {3 * s, 4 * s, silent(2, 3)}}, ""},

@@ -54,15 +54,20 @@ func (a *Archive) Settings() map[string]string {
 	return map[string]string{
 		"archive_mode":    "on",
 		"archive_command": fmt.Sprintf(`sh "%s" %%p %%f`, a.path("archive.sh")),
-		"restore_command": fmt.Sprintf(`cp "%s/%%f" %%p 2>/dev/null`, a.path("wal")),
+		"restore_command": fmt.Sprintf(`while [ -e "%s" ]; do sleep 0.2; done; cp "%s/%%f" %%p 2>/dev/null`, a.path("hang"), a.path("wal")),
 	}
 }
 
 // Stall makes archive_command wait until Resume is called, like an archive that is slow.
 func (a *Archive) Stall() error { return pgctl.WriteFile(a.path("stall"), "") }
 
-// Resume ends a stall, if there is one.
-func (a *Archive) Resume() error { return os.RemoveAll(a.path("stall")) }
+// Hang makes restore_command wait too, like a dead network file system.
+func (a *Archive) Hang() error { return errors.Join(a.Stall(), pgctl.WriteFile(a.path("hang"), "")) }
+
+// Resume ends the wait of the commands.
+func (a *Archive) Resume() error {
+	return errors.Join(os.RemoveAll(a.path("stall")), os.RemoveAll(a.path("hang")))
+}
 
 // Backup takes the base backup from the primary at conninfo.
 func (a *Archive) Backup(ctx context.Context, conninfo string) (err error) {

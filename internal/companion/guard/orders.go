@@ -13,11 +13,12 @@ type Orders struct {
 	// WritesUntil is the earliest time at which another node may become the primary. It is 0 if the
 	// server is not the primary. From this time on, the guard protects the cluster if the companion
 	// has ended or is frozen: it makes the server refuse writes, or stops the server if Stop is set.
-	// The guard waits while too few of the companions in Others run to elect a primary.
+	// It does nothing if Others are too few to elect a primary.
 	WritesUntil time.Duration
 	Stop        bool
-	Voters      int      // voting companions, including this one if it votes
-	Others      []string // addresses of the other voting companions
+	Grace       time.Duration // how long after WritesUntil the server may still run while the ports of Others are closed
+	Voters      int           // voting companions, including this one if it votes
+	Others      []string      // addresses of the other voting companions
 	// RefuseWrites makes the server refuse writes at once, although the companion runs.
 	RefuseWrites bool
 

@@ -10,13 +10,12 @@ import (
 	"time"
 )
 
-// othersTimeout limits the wait for connections to the other companions. A companion that does not
-// answer within this time counts as able to vote.
+// othersTimeout limits the wait for connections to the other companions.
 const othersTimeout = 200 * time.Millisecond
 
-// othersCanElect reports whether the other companions may be able to elect a primary. It counts
-// every companion, except those whose port refuses connections: they are certainly not running.
-func othersCanElect(ctx context.Context, o Orders) bool {
+// othersSeemDown reports whether so many other companions refuse connections that the rest cannot
+// elect a primary. That is no proof, because a firewall may refuse them too.
+func othersSeemDown(ctx context.Context, o Orders) bool {
 	ctx, cancel := context.WithTimeout(ctx, othersTimeout)
 	defer cancel()
 	var may atomic.Int64
@@ -33,5 +32,5 @@ func othersCanElect(ctx context.Context, o Orders) bool {
 		})
 	}
 	dialing.Wait()
-	return int(may.Load()) > o.Voters/2
+	return int(may.Load()) <= o.Voters/2
 }

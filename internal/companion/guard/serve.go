@@ -65,8 +65,8 @@ const (
 	// sweepInterval is the time between two searches for sessions that write although new transactions
 	// are read-only.
 	sweepInterval = 100 * time.Millisecond
-	// askInterval is the time between two calls of othersCanElect. An election takes longer.
-	askInterval = 500 * time.Millisecond
+	// idleInterval is the time between two looks at a server that needs no protection.
+	idleInterval = 500 * time.Millisecond
 	// launchLimit is how long the guard looks for a server after the companion has ended. The
 	// companion may have started a server just before, which has no postmaster.pid yet.
 	launchLimit = 5 * time.Second
@@ -166,14 +166,16 @@ func (g *guardian) perform(ctx context.Context, what task) (pause time.Duration,
 	o := g.watch.orders
 	running, err := g.server.find(ctx)
 	err = errors.Join(err, g.server.releaseIfEnding(ctx))
-	aboutToRefuseUnasked := what == taskRefuseWrites && !o.RefuseWrites && !g.server.refusesWrites()
 	switch {
 	case err != nil:
 	case !running:
 		return sweepInterval, g.watch.orphaned && clock()-g.watch.heard > launchLimit
-	case aboutToRefuseUnasked && !othersCanElect(ctx, o):
-		return askInterval, false // no other primary can be elected now, and commits wait for the companion
+	case what == taskRefuseWrites && !o.RefuseWrites && len(o.Others) <= o.Voters/2:
+		return idleInterval, false // no other primary can be elected, and commits wait for the companion
 	default:
+		if o.Stop && clock() < o.WritesUntil+g.watch.ahead+o.Grace && othersSeemDown(ctx, o) {
+			o.Stop = false // all companions may have crashed, and be back soon
+		}
 		done, err = g.server.perform(ctx, what, o)
 	}
 	g.report(ctx, what, err)

@@ -97,9 +97,6 @@ func (s *server) releaseIfEnding(ctx context.Context) error {
 	return s.writers.release()
 }
 
-// refusesWrites reports whether the server was made to refuse writes.
-func (s *server) refusesWrites() bool { return s.done == taskRefuseWrites }
-
 // connect opens a connection if there is none.
 func (s *server) connect(ctx context.Context) (err error) {
 	if s.conn == nil {

@@ -34,8 +34,9 @@ type Network struct {
 	prefix string
 	hosts  map[string]string // addresses by name
 
-	mu   sync.Mutex
-	cuts map[[2]string]bool // guarded by mu; by source and destination
+	mu        sync.Mutex
+	cuts      map[[2]string]bool // guarded by mu; by source and destination
+	firewalls []string           // guarded by mu; hosts that have one
 }
 
 // Available returns an error if networks cannot be created here.
@@ -197,7 +198,28 @@ func (n *Network) Isolate(host string) error {
 	return n.Cut(host, others...)
 }
 
-// Heal removes all cuts.
+// Ways in which a firewall rejects a packet. A connect fails with "connection refused" in both.
+const (
+	ByICMP  = "icmp-port-unreachable" // open connections hang
+	ByReset = "tcp-reset"             // open connections break
+)
+
+// Reject gives host a firewall that rejects all TCP packets from and to each of the others. It needs iptables.
+func (n *Network) Reject(how, host string, others ...string) (err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.firewalls = append(n.firewalls, host)
+	for _, other := range others {
+		// The firewall's own resets pass through OUTPUT too.
+		for _, match := range [][]string{{"INPUT", "-s"}, {"OUTPUT", "-d"}} {
+			err = errors.Join(err, ip("netns", "exec", n.space(host), "iptables", "-A", match[0], match[1], n.hosts[other],
+				"-p", "tcp", "--tcp-flags", "RST", "NONE", "-j", "REJECT", "--reject-with", how))
+		}
+	}
+	return err
+}
+
+// Heal removes all cuts and firewalls.
 func (n *Network) Heal() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -206,6 +228,10 @@ func (n *Network) Heal() error {
 		errs = append(errs, ip("-n", n.space(cut[0]), "neigh", "del", n.hosts[cut[1]], "dev", "eth0"))
 		delete(n.cuts, cut)
 	}
+	for _, host := range n.firewalls {
+		errs = append(errs, ip("netns", "exec", n.space(host), "iptables", "-F"))
+	}
+	n.firewalls = nil
 	return errors.Join(errs...)
 }
 

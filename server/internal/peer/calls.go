@@ -21,6 +21,7 @@ const (
 	PathKnown   = "/peer/known"
 	PathPark    = "/peer/park"
 	PathHello   = "/peer/hello"
+	PathStops   = "/peer/stops"
 
 	PathPassword = "/peer/password"
 
