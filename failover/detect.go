@@ -23,17 +23,8 @@ func (e *Engine) watchPrimary() {
 	case !s.Settings.AutoFailover:
 		e.warn("suspect", why+": auto_failover is off, so that an operator decides")
 	default:
-		e.proposeFence(Fence{Reason: why, Detect: e.now.Sub(e.lastHeard())})
+		e.proposeFence(Fence{Reason: why})
 	}
-}
-
-// lastHeard returns the time of the primary's last report. If this leader has not received any, it
-// returns the time at which its leadership began.
-func (e *Engine) lastHeard() time.Time {
-	if p := e.peer(e.state.Primary); !p.heardAt.IsZero() {
-		return p.heardAt
-	}
-	return e.ledSince
 }
 
 // suspicion returns the reason to replace the primary, or "" if there is no reason.

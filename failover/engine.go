@@ -154,6 +154,8 @@ type (
 	Leads struct {
 		Term  uint64
 		State *State
+		// Unserved is the time since this companion last heard of a primary that took writes; 0 if it has not.
+		Unserved time.Duration
 	}
 	// Follows says that this companion no longer leads.
 	Follows struct{}

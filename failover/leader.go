@@ -21,6 +21,7 @@ type Engine struct {
 	term             uint64 // Raft term in which this companion leads; 0 if another companion leads
 	ledSince         time.Time
 	phaseSince       time.Time // start of the current phase, or of this leadership if that is later
+	servedAt         time.Time // when a primary was last known to take writes
 	state            *State
 	assignmentNumber uint64 // number of the newest assignment
 	peers            map[string]*peer
@@ -130,6 +131,7 @@ func (e *Engine) startLeading(in Leads) {
 		lease: lease{holder: in.State.Primary, until: leaseEnd(e.now, max(in.State.Settings.Lease, in.State.LongestLease))},
 	}
 	e.enterPhase()
+	e.servedAt = e.now.Add(-in.Unserved)
 }
 
 // handle records the content of an input.
@@ -229,7 +231,7 @@ func (e *Engine) enterPhase() {
 		e.gate, e.gateNumber = SyncSet{}, 0
 	}
 	if e.state.Phase == PhaseReady {
-		e.wanted, e.conflict = "", ""
+		e.wanted, e.conflict, e.servedAt = "", "", e.now
 	}
 	if e.state.Phase == PhaseElected {
 		e.election.electedAt = e.now
@@ -263,6 +265,9 @@ func (e *Engine) propose(c Command) {
 // proposeFence proposes to close the epoch.
 func (e *Engine) proposeFence(f Fence) {
 	f.Epoch = e.state.Epoch + 1
+	if e.state.Phase == PhaseReady && !f.Planned {
+		f.Detect = e.now.Sub(e.servedAt)
+	}
 	e.propose(Command{Fence: &f})
 	if e.pending != nil && e.pending.at.Equal(e.now) {
 		e.election.proposedAt = e.now
@@ -504,6 +509,9 @@ func (e *Engine) grantLease(r Report) time.Duration {
 		until = e.lease.until // an earlier, longer lease is still valid
 	}
 	e.lease = lease{r.Node, r.Run, until}
+	if r.Postgres == ServerUp && r.NoWrites == "" {
+		e.servedAt = e.now
+	}
 	return s.Settings.Lease
 }
 

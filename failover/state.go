@@ -227,7 +227,7 @@ type Transition struct {
 
 // Timing shows how long each step of a transition took.
 type Timing struct {
-	Detect  time.Duration `json:"detect"`  // from the last report of the primary to the decision
+	Detect  time.Duration `json:"detect"`  // from the last report of a primary that took writes to the decision
 	Fence   time.Duration `json:"fence"`   // until the fence was committed
 	Seal    time.Duration `json:"seal"`    // until enough standbys had answered
 	Elect   time.Duration `json:"elect"`   // until the election was committed

@@ -21,6 +21,7 @@ type board struct {
 	mu      sync.Mutex
 	newest  *topology.Bulletin // guarded by mu
 	at      time.Time          // guarded by mu; when newest arrived
+	served  time.Time          // guarded by mu; when a primary last took writes, by the bulletins; zero if none has
 	changed chan struct{}      // guarded by mu; closed when newest is replaced
 }
 
@@ -43,6 +44,16 @@ func (b *board) read() (*topology.Bulletin, time.Time) {
 	return b.newest, b.at
 }
 
+// unserved returns the time since a primary last took writes; 0 if that is not known.
+func (b *board) unserved() time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.served.IsZero() {
+		return 0
+	}
+	return time.Since(b.served)
+}
+
 // post publishes a bulletin, unless the board holds a newer one.
 func (b *board) post(next *topology.Bulletin) {
 	b.mu.Lock()
@@ -51,6 +62,11 @@ func (b *board) post(next *topology.Bulletin) {
 		return
 	}
 	b.newest, b.at = next, time.Now()
+	for i := range next.Nodes {
+		if n := &next.Nodes[i]; n.Name == next.Primary && n.State == "up" && n.Reason == "" {
+			b.served = b.at.Add(-n.Age)
+		}
+	}
 	close(b.changed)
 	b.changed = make(chan struct{})
 }

@@ -34,13 +34,14 @@ type Log interface {
 // A conductor passes inputs to the engine and carries out the actions that the engine
 // returns.
 type conductor struct {
-	self   string
-	log    fullLog
-	local  Node
-	peers  *peer.Client
-	dial   func(ctx context.Context, network, addr string) (net.Conn, error)
-	logger *slog.Logger
-	onStep func(s *failover.State, warnings []string, in failover.Input) // called after each step of the engine, by run's goroutine
+	self     string
+	log      fullLog
+	local    Node
+	peers    *peer.Client
+	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
+	logger   *slog.Logger
+	unserved func() time.Duration                                          // see failover.Leads.Unserved
+	onStep   func(s *failover.State, warnings []string, in failover.Input) // called after each step of the engine, by run's goroutine
 
 	inputs  chan failover.Input
 	deposed chan struct{}  // signals that this companion has stopped leading; has room for one signal
@@ -93,7 +94,7 @@ func (c *conductor) run(ctx context.Context) error {
 			}
 			lead.ctx, lead.stop = context.WithCancel(ctx) //nolint:fatcontext // the previous context has been cancelled
 			state, changed = c.log.Watch()
-			in = failover.Leads{Term: term, State: state}
+			in = failover.Leads{Term: term, State: state, Unserved: c.unserved()}
 		case <-changed:
 			state, changed = c.log.Watch()
 			in = failover.Applied{State: state}

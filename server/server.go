@@ -154,13 +154,13 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	s.configurer = newConfigurer(s)
 	s.mux.PermitRaft = s.access.checkNode
 	s.api = api.New(api.Config{
-		Cluster: s, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,
+		Cluster: judged{s}, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,
 		LagThreshold: cfg.LagThreshold, Metrics: cfg.Metrics, Log: cfg.Log,
 	})
 	s.page = newPage(s)
 	edit := &bulletinWriter{s: s}
 	s.conductor = &conductor{
-		self: cfg.Self.Name, log: s.log, local: node, peers: s.peers, dial: cfg.Dial, logger: cfg.Log, onStep: edit.update,
+		self: cfg.Self.Name, log: s.log, local: node, peers: s.peers, dial: cfg.Dial, logger: cfg.Log, onStep: edit.update, unserved: s.board.unserved,
 		inputs: make(chan failover.Input, 64), waiting: make(map[reportKey]chan failover.Assignment), warned: make(map[string]time.Time), deposed: make(chan struct{}, 1),
 	}
 	return s

@@ -27,8 +27,8 @@ func doctorCommand() cli.Command {
 nodes. With --dsn it also queries all PostgreSQL servers, as the user of the DSN, and with
 --pgdata, --state and --tls it checks files on this machine. It changes nothing.
 
-Problems come first, then features that were disabled. The exit code is 1 if there is a
-problem.`,
+An outage comes first: no write is acknowledged. Risks follow, and then notes. Below each cause,
+"also" lists what only follows from it. The exit code is 1 if there is an outage or a risk.`,
 	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		e := &doctorRun{companion: c}
 		fs.StringVar(&e.dsn, "dsn", "", "`DSN` for queries to PostgreSQL, on its hosts and on all members")
@@ -57,7 +57,7 @@ func (e *doctorRun) run(ctx context.Context, s cli.Streams, args []string) error
 	findings := doctor.Look(ctx, request)
 	problems := 0
 	for i := range findings {
-		if findings[i].Severity == doctor.Problem {
+		if findings[i].Severity == doctor.Problem && findings[i].Cause == "" {
 			problems++
 		}
 	}
@@ -117,28 +117,25 @@ func connectTo(cfg *helios.Config, addr string) (*pgx.ConnConfig, error) {
 	return cfg.ConnConfig(helios.Host{Host: host, Port: uint16(n)})
 }
 
-// writeFindings writes three lines for each finding.
+// writeFindings writes all findings.
 func writeFindings(w io.Writer, findings []doctor.Finding) error {
-	colours := cli.Colourful(w)
+	var text strings.Builder
 	for i := range findings {
-		f := &findings[i]
-		subject := ""
-		if f.Node != "" {
-			subject = f.Node + ": "
-		}
-		shade := cli.Bad
-		if f.Severity == doctor.Note {
-			shade = cli.Warn
-		}
-		_, err := fmt.Fprintf(w, "%s  %s%s\n    why: %s\n    do:  %s\n", cli.Paint(string(f.Severity), shade, colours),
-			cli.Printable(subject), cli.Printable(f.What), cli.Printable(f.Why), cli.Printable(f.Fix))
-		if err != nil {
-			return err
-		}
+		text.WriteString(findingText(&findings[i], cli.Colourful(w), true))
 	}
-	if len(findings) == 0 {
-		_, err := fmt.Fprintln(w, "no problems found")
-		return err
+	_, err := io.WriteString(w, cmp.Or(text.String(), "no problems found\n"))
+	return err
+}
+
+// findingText returns the lines of a cause, with its reason if why is true, or the one line of an effect.
+func findingText(f *doctor.Finding, colours, why bool) string {
+	if f.Cause != "" {
+		return cli.Paint("    also: "+cli.Printable(f.Headline()), cli.Dim, colours) + "\n"
 	}
-	return nil
+	shade := map[doctor.Level]cli.Shade{doctor.LevelOutage: cli.Bad, doctor.LevelRisk: cli.Warn, doctor.LevelNote: cli.Dim}[f.Level]
+	text := cli.Paint(string(f.Level), shade, colours) + "  " + cli.Printable(f.Headline()) + "\n"
+	if why {
+		text += "    why:  " + cli.Printable(f.Why) + "\n"
+	}
+	return text + "    do:   " + cli.Printable(f.Fix) + "\n"
 }

@@ -17,9 +17,10 @@ func historyCommand() cli.Command {
 	return companionCommand(cli.Command{
 		Name:    "history",
 		Summary: "list failovers and switchovers with their durations",
-		About: `Durations are in milliseconds. DETECT is the time from the last sign of the old primary to the
-decision. The next steps are the commit of the fence, the answers of enough standbys, the election,
-and the promotion. FROM is the last node that took writes. The first primary has the KIND start.`,
+		About: `Durations are in milliseconds. TOTAL is the time without writes. DETECT lasts from the last sign
+that the old primary took writes to the decision. The next steps are the commit of the fence, the
+answers of enough standbys, the election, and the promotion. FROM is the last node that took writes.
+The first primary has the KIND start.`,
 	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		limit := fs.Int("n", 20, "the newest `N` transitions; 0 is all")
 		return show(c, func(ctx context.Context) (*api.History, error) { return c.client.History(ctx, *limit) }, writeHistory)

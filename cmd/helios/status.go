@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
+	"github.com/heliosdb/helios/server/doctor"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -30,7 +31,8 @@ func statusCommand() cli.Command {
 it has not received and not replayed. EPOCH and the remaining LEASE of a primary come from each
 node's own companion: - means that it does not answer.
 
-The exit code is 1 if no node takes writes, or if commits wait for missing standbys.`,
+Outages and risks are those of helios doctor. The exit code is 1 if there is an outage: no node
+takes writes, or commits wait.`,
 	}, func(_ *flag.FlagSet, c *companion) cli.Action {
 		return func(ctx context.Context, s cli.Streams, args []string) error {
 			if err := c.noArguments(args); err != nil {
@@ -40,16 +42,17 @@ The exit code is 1 if no node takes writes, or if commits wait for missing stand
 			if err != nil {
 				return err
 			}
-			seen := c.lookAtAll(ctx, overview.Members)
+			seen, silent := c.lookAtAll(ctx, overview.Members)
+			findings := append([]doctor.Finding{}, doctor.Judge(overview, seen, silent, time.Now())...)
 			if c.asJSON {
-				err = cli.WriteJSON(s.Out, statusAnswer{overview, seen})
+				err = cli.WriteJSON(s.Out, statusAnswer{overview, seen, findings})
 			} else {
-				err = writeStatus(s.Out, overview, seen)
+				err = writeStatus(s.Out, overview, seen, findings)
 			}
 			if err != nil {
 				return err
 			}
-			return cmp.Or(second, servingVerdict(overview, seen))
+			return cmp.Or(second, outageError(findings))
 		}
 	})
 }
@@ -58,20 +61,21 @@ The exit code is 1 if no node takes writes, or if commits wait for missing stand
 type statusAnswer struct {
 	*api.Overview
 
-	Health map[string]api.Health `json:"health"` // by node; reported by the node's own companion
+	Health   map[string]api.Health `json:"health"` // by node; reported by the node's own companion
+	Findings []doctor.Finding      `json:"findings"`
 }
 
 // healthTimeout is the time limit for a companion's answer about its own node.
 const healthTimeout = time.Second
 
-// lookAtAll queries the health of each member's node. Members that do not answer are
-// missing in the result.
-func (c *companion) lookAtAll(ctx context.Context, members []failover.Member) map[string]api.Health {
+// lookAtAll queries the health of each member's node. The second result says why the others
+// have not answered.
+func (c *companion) lookAtAll(ctx context.Context, members []failover.Member) (map[string]api.Health, map[string]error) {
 	options := c.options
 	options.Timeout = min(options.Timeout, healthTimeout)
 	var mu sync.Mutex
 	var looking sync.WaitGroup
-	seen := map[string]api.Health{}
+	seen, silent := map[string]api.Health{}, map[string]error{}
 	for _, m := range members {
 		looking.Go(func() {
 			asked, err := client.New([]string{m.Companion}, options)
@@ -79,64 +83,35 @@ func (c *companion) lookAtAll(ctx context.Context, members []failover.Member) ma
 				return
 			}
 			defer asked.Close()
-			if sight, err := asked.Look(ctx); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
+			sight, err := asked.Look(ctx)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				silent[m.Name] = err
+			} else {
 				seen[m.Name] = sight.Health
 			}
 		})
 	}
 	looking.Wait()
-	return seen
+	return seen, silent
 }
 
-// servingVerdict returns an error if the cluster takes no writes.
-func servingVerdict(o *api.Overview, seen map[string]api.Health) error {
-	switch {
-	case o.IsStranger():
-		return cli.Failed(fmt.Errorf("status: %s is not a member of the cluster, and its information is outdated", o.Companion), "use another companion with --companion; this one can be stopped")
-	case o.Bulletin != nil && o.Bulletin.Primary != "":
-		return primaryVerdict(o, seen)
-	case o.Leader.Name == "" && len(o.Members) == 0:
-		return cli.Failed(fmt.Errorf("status: %s was started, and no other companion has answered it yet", o.Companion), "start the companions of more than half of the nodes, in any order")
-	case o.Leader.Name == "":
-		return cli.Failed(errors.New("status: the cluster has no leader: more than half of the voting companions are needed"), "helios doctor shows which are missing; if they are lost permanently, see helios help failover")
-	case o.Paused:
-		return cli.Failed(errors.New("status: no node takes writes, and the cluster is paused"), "run helios promote NODE or helios resume")
-	default:
-		return cli.Failed(errors.New("status: no node takes writes"), "helios watch shows the progress of a failover, and helios doctor what prevents it")
+// outageError returns an error if the findings say that the cluster takes no writes.
+func outageError(findings []doctor.Finding) error {
+	if f, found := doctor.Outage(findings); found {
+		return cli.Failed(errors.New("status: outage: "+f.Headline()), f.Fix)
 	}
+	return nil
 }
 
-// primaryVerdict returns an error if the primary takes no writes. Without automatic
-// failover a dead primary stays the primary.
-func primaryVerdict(o *api.Overview, seen map[string]api.Health) error {
-	n, ok := reported(o.Bulletin, o.Bulletin.Primary)
-	own, answers := seen[n.Name]
-	switch up := n.State == "up" || n.State == "maintenance"; {
-	case !ok:
-		return nil
-	case up && n.Reason != "" && !strings.HasPrefix(n.Reason, failover.ReasonConfig): // an error in the files matters only at the next start
-		return cli.Failed(fmt.Errorf("status: no write is acknowledged: %s: %s", n.Name, pglog.OneLine(n.Reason)), "helios doctor shows all problems")
-	case up && o.Leader.Name == "" && answers && own.LeaseMS == 0: // the bulletin is that of the last leader
-		return cli.Failed(fmt.Errorf("status: no write is acknowledged: %s has no lease, because the cluster has no leader", n.Name), "helios doctor shows which companions are missing")
-	case up:
-		return nil
-	case own.LeaseMS > 0 && own.Role == "primary": // the node serves, but a new leader may have no report from it yet
-		return nil
-	}
-	text := fmt.Sprintf("status: no node takes writes: %s is %s", n.Name, n.State)
-	if n.Reason != "" {
-		text += ": " + pglog.OneLine(n.Reason)
-	}
-	return cli.Failed(errors.New(text), "helios watch shows the progress of a failover; if there is none, run helios failover")
-}
-
-// writeStatus writes a line about the cluster and a line for each member.
-func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health) error {
+// writeStatus writes a line about the cluster, its problems, and a line for each member.
+func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health, findings []doctor.Finding) error {
 	fmt.Fprintln(w, cli.Printable(headline(o)))
-	for _, line := range warningLines(o.Bulletin) {
-		fmt.Fprintln(w, cli.Printable(line))
+	for i := range findings {
+		if f := &findings[i]; f.Level != doctor.LevelNote {
+			fmt.Fprint(w, findingText(f, cli.Colourful(w), false))
+		}
 	}
 	for _, line := range restartLines(o.Restart) {
 		fmt.Fprintln(w, cli.Printable(line))

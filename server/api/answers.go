@@ -57,12 +57,12 @@ type Transition struct {
 
 // A Timing contains the durations of the steps of a transition.
 type Timing struct {
-	DetectMS  float64 `json:"detect_ms"`  // from the last sign of the old primary to the decision
+	DetectMS  float64 `json:"detect_ms"`  // from the last sign that the old primary took writes to the decision
 	FenceMS   float64 `json:"fence_ms"`   // until the fence is committed
 	SealMS    float64 `json:"seal_ms"`    // until enough standbys are sealed
 	ElectMS   float64 `json:"elect_ms"`   // until the election is committed
 	PromoteMS float64 `json:"promote_ms"` // until the new primary takes writes
-	TotalMS   float64 `json:"total_ms"`   // the sum
+	TotalMS   float64 `json:"total_ms"`   // the sum: the time without writes
 }
 
 // historyOf converts transitions for an answer.

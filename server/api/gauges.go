@@ -47,6 +47,9 @@ var (
 	leaseFigure     = gauge("helios_lease_remaining_seconds", "How long this node may still confirm commits.")
 	listenersFigure = gauge("helios_watch_listeners", "Number of open watch streams of this companion.")
 
+	outageFigure  = gauge("helios_outage", "1 if no write is acknowledged, or if this companion cannot know that.")
+	findingFigure = gauge("helios_finding", "Number of findings of helios doctor that follow from no other. The level is outage, risk or note.", "code", "level", "member")
+
 	termFigure      = gauge("helios_raft_term", "The current Raft term.")
 	committedFigure = gauge("helios_raft_commit_index", "Index of the last log entry that this companion knows to be committed.")
 	appliedFigure   = gauge("helios_raft_applied_index", "Index of the last log entry that this companion has applied.")
@@ -90,7 +93,9 @@ func (g gauges) Collect(to chan<- prometheus.Metric) {
 	}
 	g.state(put)
 	g.node(put)
-	g.bulletin(put)
+	o := g.Overview()
+	g.bulletin(put, o.Bulletin)
+	g.findings(put, o)
 	g.relay(put)
 	g.archive(put)
 }
@@ -149,8 +154,7 @@ func (g gauges) node(put put) {
 	put(contactFigure, log.LastContact.Seconds())
 }
 
-func (g gauges) bulletin(put put) {
-	b, _ := g.cfg.Cluster.Bulletin()
+func (g gauges) bulletin(put put, b *topology.Bulletin) {
 	if b == nil {
 		return
 	}

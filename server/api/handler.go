@@ -64,6 +64,7 @@ type Handler struct {
 	cfg        Config
 	planner    Planner    // cfg.Cluster; nil if it answers no dry runs
 	configured Configured // cfg.Cluster; nil if it stores no configuration
+	judge      Judge      // cfg.Cluster; nil if it is none
 	mux        http.ServeMux
 	authorizer authorizer
 	lines      encoder
@@ -81,6 +82,7 @@ func New(cfg Config) *Handler {
 	h := &Handler{cfg: cfg, closing: make(chan struct{}), authorizer: newAuthorizer(cfg), listeners: counter{limit: int64(cfg.MaxListeners)}}
 	h.planner, _ = cfg.Cluster.(Planner)
 	h.configured, _ = cfg.Cluster.(Configured)
+	h.judge, _ = cfg.Cluster.(Judge)
 	h.scraped = h.metricsHandler()
 	for path, methods := range resources(routes()) {
 		h.mux.Handle(path, resource{handler: h, methods: methods})

@@ -35,8 +35,14 @@ func (h *Handler) Overview() *Overview {
 	b, _ := h.cfg.Cluster.Bulletin()
 	b = withNodes(b)
 	name, addr := h.cfg.Cluster.Leader()
+	local := h.cfg.Cluster.Local()
+	if h.judge != nil && b != nil {
+		if age := h.judge.Outdated(); age > 0 {
+			b, name, addr = outdated(b, age, local), "", "" // a leader that sends nothing decides nothing
+		}
+	}
 	return &Overview{
-		Companion: h.cfg.Cluster.Local().Node, Leader: Leader{Name: name, Address: addr},
+		Companion: local.Node, Leader: Leader{Name: name, Address: addr},
 		SystemID: s.SystemID, Epoch: s.Epoch, Phase: phaseOf(s), Primary: s.Primary,
 		Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Paused: s.Paused, Settings: SettingsOf(settingsOf(s)),
 		SyncSet: syncSetOf(s), Members: append([]failover.Member{}, s.Members...), Switchover: s.Switchover, Bulletin: b,

@@ -16,11 +16,14 @@
 //  3. Add a row to TestEveryProblemIsFoundWithItsRemedy (findings_test.go), and the finding's code to
 //     "Findings of helios doctor" in docs/runbook.md.
 //
-// The web page shows the findings of [Review] (overview.go), which has only one companion's overview.
+// picture.diagnose (diagnosis.go) is the one function that judges a cluster. It gives the findings their
+// levels (outage.go), folds effects below their causes, and merges equal findings. helios status, the web
+// page and the metrics show its result through [Judge] (overview.go), which has only one companion's overview.
 //
 // # Invariants
 //
 //   - Look changes nothing and waits for no slow answer. A server that does not answer in
 //     time is a finding.
 //   - Each problem is reported once, for the node that has it, with the next step.
+//   - While no primary is up, no remedy deletes the data of a node.
 package doctor

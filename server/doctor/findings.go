@@ -70,6 +70,7 @@ func unreachable(p *picture) []Finding {
 // withAddress adds an address to the text of an error, unless the text already has it.
 func withAddress(err error, addr string) string {
 	text := strings.TrimPrefix(err.Error(), client.ErrAway.Error()+": ")
+	text = strings.NewReplacer("companion "+addr+": ", "", "dial tcp "+addr+": ", "", "connect: ", "").Replace(text)
 	if first, _, _ := strings.Cut(addr, ", "); strings.HasPrefix(text, first+": ") {
 		return text
 	}
@@ -111,7 +112,10 @@ func quorum(p *picture) []Finding {
 		Code: "no_quorum", Severity: Problem,
 		What: fmt.Sprintf("there is no leader: %d of %d votes are needed", len(voting)/2+1, len(voting)),
 		Why:  "without a leader the primary cannot renew its lease, so commits wait, and no failover is possible",
-		Fix:  "start the companions of " + strings.Join(silent, ", "),
+		Fix:  "start the companions of " + strings.Join(silent, ", ") + " with systemctl start helios",
+	}
+	if len(silent) > 0 {
+		f.What += ", and there is no answer from " + strings.Join(silent, ", ")
 	}
 	if 2*len(silent) > len(voting) {
 		f.Fix += "; if they are lost permanently, helios help failover explains how to continue without them"
@@ -212,14 +216,16 @@ func members(p *picture) []Finding {
 	for _, m := range p.Overview.Members {
 		at := slices.IndexFunc(p.Overview.Bulletin.Nodes, nodeNamed(m.Name))
 		switch {
-		case p.isUnreachable(m.Name): // unreachable() reports it
 		case at < 0 || p.Overview.Bulletin.Nodes[at].State == stateUnknown:
-			found = append(found, Finding{
-				Code: "never_heard", Severity: Problem, Node: m.Name,
-				What: "the leader gets no reports from it",
-				Why:  "it counts as a voter, but its node cannot be promoted",
-				Fix:  "start its companion, or remove it: helios replicas remove " + m.Name,
-			})
+			if p.Overview.Leader.Name != "" { // otherwise quorum() reports the cause
+				found = append(found, Finding{
+					Code: "never_heard", Severity: Problem, Node: m.Name,
+					What: "it is down or cut off: the leader gets no reports from it",
+					Why:  "it counts as a voter, but its node cannot be promoted",
+					Fix: "on " + m.Name + ": systemctl start helios; if that runs, check the firewalls between the nodes; " +
+						"if the machine is lost permanently, run helios replicas remove " + m.Name,
+				})
+			}
 		case !m.Witness:
 			found = append(found, serverProblems(m, p.Overview, at)...)
 		}
@@ -266,12 +272,7 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 	}
 	hasComplaint := n.Reason != "" && n.Reason != replayPaused
 	if n.State == "up" && hasComplaint && (n.Role == "primary" || n.Streaming) { // replication() reports the other replicas
-		return []Finding{{
-			Code: "impaired", Severity: Problem, Node: m.Name,
-			What: "its PostgreSQL answers, but " + n.Reason,
-			Why:  "a primary may acknowledge no commit in this state, and a replica cannot be promoted",
-			Fix:  "correct what the problem names; the companion notices it within a second",
-		}}
+		return []Finding{impaired(n)}
 	}
 	switch n.State {
 	case "up", "maintenance":
@@ -292,6 +293,16 @@ func serverProblems(m failover.Member, o *api.Overview, at int) []Finding {
 		Why:  "it serves no clients and cannot be promoted",
 		Fix:  "on " + m.Name + ": see journalctl -u helios, and PostgreSQL's own log",
 	}}
+}
+
+// impaired describes a server that answers, but has a complaint.
+func impaired(n topology.Reported) Finding {
+	return Finding{
+		Code: "impaired", Severity: Problem, Node: n.Name,
+		What: "its PostgreSQL answers, but " + n.Reason,
+		Why:  "a primary may acknowledge no commit in this state, and a replica cannot be promoted",
+		Fix:  "correct what the problem names; the companion notices it within a second",
+	}
 }
 
 // starting describes a server that accepts no connections yet. For a replica that is normal during a

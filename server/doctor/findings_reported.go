@@ -85,16 +85,27 @@ func warnings(p *picture) []Finding {
 		found = append(found, Finding{
 			Code: "warning", Severity: Problem, What: "the leader warns: " + text,
 			Why: "the companions cannot solve this by themselves",
-			Fix: "do what the warning says; helios watch shows when it is over",
+			Fix: p.warningRemedy(),
 		})
 	}
 	if b.Primary == "" && len(found) == 0 {
-		found = append(found, Finding{
-			Code: "no_primary", Severity: Problem, What: "no node takes writes: the cluster is " + b.Phase,
-			Why: "writes wait or fail", Fix: "helios watch shows the progress of the election",
-		})
+		found = append(found, p.noPrimary())
 	}
 	return found
+}
+
+// warningRemedy returns what to do about a warning of the leader. Most often it waits for a node.
+func (p *picture) warningRemedy() string {
+	var absent []string
+	for _, m := range p.Overview.Members {
+		if p.node(m.Name).State == stateUnknown {
+			absent = append(absent, m.Name)
+		}
+	}
+	if len(absent) == 0 {
+		return "correct the problem that the warning names; helios watch shows when it is over"
+	}
+	return "on " + strings.Join(absent, ", ") + ": systemctl start helios; if that is impossible, helios help failover explains how to continue"
 }
 
 // ahead describes a node that may have acknowledged commits which the primary lacks.
@@ -116,8 +127,7 @@ func (p *picture) spareAhead(findings []Finding) {
 	nodes := p.bulletin().Nodes
 	for i := range findings {
 		f := &findings[i]
-		discards := strings.Contains(f.Fix, "helios reinit") || strings.Contains(f.Fix, "helios replicas remove")
-		if f.Code == "ahead" || !discards {
+		if f.Code == "ahead" || !discards(f.Fix) {
 			continue
 		}
 		for j := range nodes {

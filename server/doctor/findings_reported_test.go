@@ -23,7 +23,7 @@ func TestWhatCompanionsReportIsFoundOnce(t *testing.T) {
 		}, "warning", "waiting for n2: start it"},
 		"no primary": {func(p *picture, _ *topology.Reported) {
 			p.Overview.Bulletin.Primary, p.Overview.Bulletin.Phase = "", "fenced"
-		}, "no_primary", "fenced"},
+		}, "no_primary", "a failover is under way"},
 		"a disk that is also checked here": {func(p *picture, n2 *topology.Reported) {
 			p.Local.Disks[0].Free = 0
 			n2.Problems = []topology.Problem{{Code: "disk_space", What: "the disk of the data directory (/data) is full"}}

@@ -231,7 +231,7 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 					p.Companions[i].Err, p.Companions[i].Sight = errors.New("refused"), nil
 				}
 			},
-			"no_quorum", "", "2 of 3 votes are needed", "start the companions of n1, n3; if they are lost permanently, helios help failover",
+			"no_quorum", "", "2 of 3 votes are needed", "start the companions of n1, n3 with systemctl start helios; if they are lost permanently, helios help failover",
 		},
 		"no quorum although all companions answer": {
 			func(p *picture) { p.Overview.Leader.Name = "" },
@@ -393,8 +393,8 @@ func TestOneFaultIsOneFinding(t *testing.T) {
 
 	p = healthyPicture()
 	p.Companions[2].Err, p.Companions[2].Sight, p.Overview.Bulletin.Nodes[2].State = errors.New("refused"), nil, "unknown"
-	if found := p.findings(); len(found) != 1 {
-		t.Errorf("Findings = %+v, want one", found)
+	if found := p.diagnose(); len(found) != 2 || found[1].Cause == "" {
+		t.Errorf("Findings = %+v, want one cause", found)
 	}
 }
 

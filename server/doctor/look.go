@@ -36,8 +36,8 @@ type Request struct {
 }
 
 // Look checks the companions, the servers and this machine, and returns the findings,
-// problems first. It returns when all have answered or the time limit is over.
-func Look(ctx context.Context, r Request) []Finding { return look(ctx, r).findings() }
+// outages first. Each cause is followed by its effects. Look returns when all have answered or the time limit is over.
+func Look(ctx context.Context, r Request) []Finding { return look(ctx, r).diagnose() }
 
 // look collects all answers concurrently.
 func look(ctx context.Context, r Request) *picture {

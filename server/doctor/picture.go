@@ -20,14 +20,39 @@ const (
 	Note Severity = "note"
 )
 
+// A Level says how urgent a finding is.
+type Level string
+
+const (
+	// LevelOutage means that no write is acknowledged, or that this cannot be known.
+	LevelOutage Level = "outage"
+	// LevelRisk is any other [Problem].
+	LevelRisk Level = "risk"
+	// LevelNote is a [Note].
+	LevelNote Level = "note"
+)
+
 // A Finding is one result of a check.
 type Finding struct {
 	Code     string   `json:"code"` // for programs
 	Severity Severity `json:"severity"`
-	Node     string   `json:"node,omitempty"` // the node concerned; "" for the whole cluster
+	Node     string   `json:"node,omitempty"` // the nodes concerned, with commas between them; "" for the whole cluster
 	What     string   `json:"what"`
 	Why      string   `json:"why"`
 	Fix      string   `json:"fix"` // a command, or another step
+
+	Level    Level    `json:"level"`              // of the cause, if there is one
+	Cause    string   `json:"cause,omitempty"`    // code of the finding before this one from which it only follows
+	Nodes    []string `json:"nodes,omitempty"`    // the names in Node
+	Commands []string `json:"commands,omitempty"` // the commands in Fix
+}
+
+// Headline returns the nodes and what is wrong with them.
+func (f Finding) Headline() string {
+	if f.Node == "" {
+		return f.What
+	}
+	return f.Node + ": " + f.What
 }
 
 // A picture contains all answers.

@@ -139,8 +139,12 @@ func (p *Page) state(now time.Time) state {
 			s.Silent = append(s.Silent, m.Name)
 		}
 	}
-	s.Verdict = judge(o, silent, &p.recorder, now)
-	s.Findings = append([]doctor.Finding{}, doctor.Review(o, silent, now)...)
+	asked := silent
+	if s.Current { // the bulletin says it all
+		asked = nil
+	}
+	s.Findings = append([]doctor.Finding{}, doctor.Review(o, asked, now)...)
+	s.Verdict = judge(o, silent, s.Findings, &p.recorder, now)
 	return s
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/doctor"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -70,10 +71,10 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 		{"semisync", 3, semisync(1, 1), "Survives 1 more failure; good A failover loses no commit"},
 		{"semisync needs all replicas", 3, semisync(2, 2), "Survives no further"},
 		{"semisync without standbys", 3, func(o *api.Overview) { semisync(1, 0)(o); o.SyncSet.K = 0 }, "warning A failover could lose"},
-		{"the primary is down", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].State = "down" }, "bad No node takes writes; neutral"},
-		{"commits wait", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].Reason = "commits wait" }, "bad n1 acknowledges no writes"},
-		{"failover", 3, func(o *api.Overview) { o.Phase, o.Bulletin.Primary = failover.PhaseFenced, "" }, "bad Failover under way"},
-		{"upgrade", 3, func(o *api.Overview) { o.Upgrade.Stage, o.Bulletin.Primary = failover.UpgradeConverting, "" }, "bad Major upgrade under way"},
+		{"the primary is down", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].State = "down" }, "bad No write is acknowledged; neutral"},
+		{"commits wait", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].Reason = "commits wait" }, "bad No write is acknowledged"},
+		{"failover", 3, func(o *api.Overview) { o.Phase, o.Bulletin.Primary = failover.PhaseFenced, "" }, "bad No write is acknowledged"},
+		{"upgrade", 3, func(o *api.Overview) { o.Upgrade.Stage, o.Bulletin.Primary = failover.UpgradeConverting, "" }, "bad No write is acknowledged"},
 		{"no leader", 3, func(o *api.Overview) { o.Leader = api.Leader{} }, "bad n2 reaches no leader: writes probably wait; bad No failover"},
 		{"a gap", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Missing: []string{"X"}}), "bad The archive has gaps"},
 		{"archiving fails", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Problem: "exit 1"}), "bad Archive complete up to 1:0/9"},
@@ -81,7 +82,7 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			o := healthy(tt.nodes)
 			tt.change(o)
-			v := judge(o, unreported(o.Bulletin), &recorder{}, time.Now())
+			v := judge(o, unreported(o.Bulletin), doctor.Review(o, nil, time.Now()), &recorder{}, time.Now())
 			var got string
 			for _, j := range []judgment{v.Writes, v.Survives, v.Loss, v.Archive} {
 				got += fmt.Sprintf("%s %s; ", j.Level, j.Text)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/doctor"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -44,7 +45,7 @@ type dater interface {
 }
 
 // judge returns the verdict on a cluster. silent has the members whose companions do not answer.
-func judge(o *api.Overview, silent map[string]error, dates dater, now time.Time) verdict {
+func judge(o *api.Overview, silent map[string]error, findings []doctor.Finding, dates dater, now time.Time) verdict {
 	if o.Leader.Name == "" || o.Bulletin == nil {
 		return verdict{
 			Writes: judgment{
@@ -56,7 +57,7 @@ func judge(o *api.Overview, silent map[string]error, dates dater, now time.Time)
 			Archive:  judgment{Level: levelNeutral, Text: "State of the archive unknown"},
 		}
 	}
-	v := verdict{Writes: writes(o), Survives: survives(o, silent), Loss: loss(o), Archive: archive(o.Bulletin, dates, now)}
+	v := verdict{Writes: writes(o, findings), Survives: survives(o, silent), Loss: loss(o), Archive: archive(o.Bulletin, dates, now)}
 	if v.Writes.Level != levelGood {
 		v.Survives = judgment{Level: levelNeutral, Text: "Further failures may prolong the outage"}
 	}
@@ -72,45 +73,11 @@ func node(b *topology.Bulletin, name string) topology.Reported {
 }
 
 // writes says which node takes writes.
-func writes(o *api.Overview) judgment {
-	b := o.Bulletin
-	n := node(b, b.Primary)
-	change, outlook := "Failover", "This takes seconds, and needs no action."
-	if o.Switchover != nil {
-		change = "Switchover"
+func writes(o *api.Overview, findings []doctor.Finding) judgment {
+	if f, found := doctor.Outage(findings); found {
+		return judgment{Level: levelBad, Text: "No write is acknowledged", Detail: f.Headline()}
 	}
-	if len(b.Warnings) > 0 {
-		outlook = "It cannot finish by itself: see the warnings."
-	}
-	switch {
-	case o.Phase == failover.PhaseForming:
-		return judgment{Level: levelWarning, Text: "The cluster is being created", Detail: "There is no primary yet."}
-	case b.Primary == "" && o.Upgrade.Offline():
-		return judgment{Level: levelBad, Text: "Major upgrade under way: writes wait", Detail: "helios upgrade status shows its progress."}
-	case b.Primary == "" && o.Switchover != nil && o.Switchover.To == o.Primary && o.Restart.Running():
-		return judgment{Level: levelBad, Text: o.Primary + " restarts: writes wait", Detail: outlook}
-	case o.Phase == failover.PhaseFenced:
-		return judgment{Level: levelBad, Text: change + " under way: writes wait", Detail: fmt.Sprintf("A successor of %s is being chosen. %s", o.Primary, outlook)}
-	case b.Primary == "":
-		return judgment{Level: levelBad, Text: change + " under way: writes wait", Detail: fmt.Sprintf("%s is becoming the primary. %s", o.Primary, outlook)}
-	case n.State != "up" && n.State != "maintenance":
-		if o.Paused || !o.Settings.AutoFailover {
-			outlook = "Failover is not automatic: run helios failover."
-		} else {
-			outlook = "A failover follows if this lasts."
-		}
-		return judgment{Level: levelBad, Text: "No node takes writes", Detail: fmt.Sprintf("The primary %s %s. %s", n.Name, condition(n), outlook)}
-	case n.Reason != "" && !strings.HasPrefix(n.Reason, failover.ReasonConfig): // an error in the files matters only at the next start
-		return judgment{Level: levelBad, Text: n.Name + " acknowledges no writes", Detail: n.Reason}
-	}
-	return judgment{Level: levelGood, Text: n.Name + " takes writes"}
-}
-
-func condition(n topology.Reported) string {
-	if n.State == "unknown" {
-		return "does not answer"
-	}
-	return "is " + n.State
+	return judgment{Level: levelGood, Text: o.Bulletin.Primary + " takes writes"}
 }
 
 // survives says how many nodes may fail, one after the other and in the worst order, until writes stop.
