@@ -18,13 +18,6 @@ import (
 	"github.com/heliosdb/helios/server/internal/pgconfig"
 )
 
-// Paths of the calls about the configuration of PostgreSQL.
-const (
-	pathTryConfig     = "/peer/config/try"
-	pathInspectConfig = "/peer/config/inspect"
-	pathWrittenConfig = "/peer/config/written"
-)
-
 // A configurer carries out the orders and queries about the parameters and the rules of pg_hba.conf
 // that the cluster stores.
 type configurer struct {
@@ -56,9 +49,9 @@ func (s *Server) HBA(ctx context.Context) (*api.HBA, error) {
 
 // register adds the calls that other companions make.
 func (c *configurer) register(peers *http.ServeMux) {
-	peers.HandleFunc("POST "+pathTryConfig, handle(c.tryHere))
-	peers.HandleFunc("POST "+pathInspectConfig, handle(c.inspectHere))
-	peers.HandleFunc("POST "+pathWrittenConfig, handle(c.writtenHere))
+	peers.HandleFunc("POST "+peer.PathTryConfig, handle(c.tryHere))
+	peers.HandleFunc("POST "+peer.PathInspectConfig, handleKeyed(c.s, c.handleInspect))
+	peers.HandleFunc("POST "+peer.PathWrittenConfig, handleKeyed(c.s, c.handleWritten))
 }
 
 // keeper returns the keeper of this companion's node.
@@ -133,7 +126,7 @@ func (c *configurer) survey(ctx context.Context) (failover.PostgresConfig, []nod
 	if err != nil {
 		stored = state.PostgresConfig // the answer names the primary as unknown
 	}
-	return stored, askKeepers(ctx, c.s, state.Members, surveyBudget, pathInspectConfig, 0, c.inspectHere), nil
+	return stored, askKeepers(ctx, c.s, state.Members, surveyBudget, peer.PathInspectConfig, 0, c.inspectHere), nil
 }
 
 // base returns the configuration that an order changes. Until the cluster has stored one, this is
@@ -143,8 +136,11 @@ func (c *configurer) base(ctx context.Context, state *failover.State) (failover.
 		return state.PostgresConfig, nil
 	}
 	primary, _ := state.Member(state.Primary)
-	a := askKeepers(ctx, c.s, []failover.Member{primary}, peer.CallBudget, pathWrittenConfig, empty{}, c.writtenHere)[0]
-	if a.err != nil {
+	a := askKeepers(ctx, c.s, []failover.Member{primary}, peer.CallBudget, peer.PathWrittenConfig, empty{}, c.writtenHere)[0]
+	switch {
+	case errors.Is(a.err, &api.Error{Code: api.CodeForbidden}):
+		return a.out, refused("", "%v", a.err)
+	case a.err != nil:
 		return a.out, refused("try again when the cluster has a primary", "the configuration of the primary %s cannot be read: %v", a.node, a.err)
 	}
 	return a.out, nil
@@ -178,7 +174,7 @@ func (c *configurer) check(ctx context.Context, o api.Order) (change configChang
 		return change, nil
 	}
 	call := nodeconfig.Change{From: state.PostgresConfig, To: change.to}
-	for _, a := range askKeepers(ctx, c.s, state.Members, nodeconfig.TrialLimit+peer.CallBudget, pathTryConfig, call, c.tryHere) {
+	for _, a := range askKeepers(ctx, c.s, state.Members, nodeconfig.TrialLimit+peer.CallBudget, peer.PathTryConfig, call, c.tryHere) {
 		switch {
 		case errors.Is(a.err, errAway) || a.out.Unchecked:
 			change.absent = append(change.absent, a.node)
@@ -215,7 +211,7 @@ func (c *configurer) order(ctx context.Context, o api.Order) error {
 	}
 	state := c.s.log.State()
 	// The change is stored in any case. A query shows the nodes that lack it.
-	askKeepers(ctx, c.s, state.Members, nodeconfig.AwaitLimit+peer.CallBudget, pathInspectConfig, state.PostgresConfig.Revision, c.inspectHere)
+	askKeepers(ctx, c.s, state.Members, nodeconfig.AwaitLimit+peer.CallBudget, peer.PathInspectConfig, state.PostgresConfig.Revision, c.inspectHere)
 	return nil
 }
 

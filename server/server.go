@@ -84,6 +84,7 @@ type Server struct {
 	mux        *port.Mux
 	access     access
 	peers      *peer.Client
+	key        *peer.Key
 	members    *membership.Keeper
 	conductor  *conductor
 	configurer *configurer
@@ -141,7 +142,7 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	s := &Server{
 		cfg: cfg, log: completeLog(log), node: completeNode(node), mux: listeners.mux, logger: cfg.Log,
 		peers: peer.NewClient(cfg.PeerTLS, cfg.Dial, cfg.DialTLS), board: newBoard(cfg.Self.Name), lag: stats.NewMonitor(cfg.Interval),
-		run: rand.Uint64(), closing: make(chan struct{}),
+		key: peer.NewKey(cfg.stateDir), run: rand.Uint64(), closing: make(chan struct{}),
 	}
 	s.peers.Token, s.mux.AdmitRaft = cfg.peerToken, s.admitRaft
 	if cfg.peerToken == nil && cfg.Token != "" {
@@ -269,12 +270,8 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+peer.PathObserve, handle(func(ctx context.Context, in observeCall) (failover.Observed, error) {
 		return observe(ctx, s.cfg.Dial, s.cfg.Self.Name, in), nil
 	}))
-	peers.HandleFunc("POST "+peer.PathJoin, handle(func(ctx context.Context, m failover.Member) (*failover.State, error) {
-		if err := s.checkCaller(ctx, m); err != nil {
-			return nil, err
-		}
-		return s.members.HandleJoin(ctx, m)
-	}))
+	peers.HandleFunc("POST "+peer.PathJoin, handleKeyed(s, s.handleJoin))
+	peers.HandleFunc("POST "+peer.PathKey, handle(s.keyFile))
 	peers.HandleFunc("POST "+pathPlan, handle(s.plan))
 	peers.HandleFunc("POST "+peer.PathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
 		return empty{}, s.order(ctx, o)

@@ -45,7 +45,7 @@ func (k *Keeper) join(ctx context.Context, answers []Answer) error {
 // joinAt asks one companion for membership, and then the leader that it names.
 func (k *Keeper) joinAt(ctx context.Context, addr string) error {
 	for range 3 {
-		err := k.peers.Call(ctx, addr, peer.PathJoin, k.cfg.Self, &failover.State{})
+		err := k.peers.Call(ctx, addr, peer.PathJoin, k.cfg.Self, &struct{}{})
 		refusal, ok := errors.AsType[*api.Error](err)
 		namesLeader := ok && refusal.Code == api.CodeNotLeader && refusal.Leader != ""
 		if !namesLeader || refusal.Leader == addr {

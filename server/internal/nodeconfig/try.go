@@ -80,6 +80,11 @@ func notAllowed(name, guess string) Verdict {
 
 // tryFile checks rules with PostgreSQL, and in their place in the node's pg_hba.conf.
 func (k *Keeper) tryFile(ctx context.Context, rules []string) error {
+	for _, rule := range rules { // the caller may be no leader, and PostgreSQL would read any file that a rule includes
+		if _, err := pgconfig.ParseRule(rule); err != nil {
+			return err
+		}
+	}
 	if err := k.tryRules(ctx, rules); err != nil {
 		return err
 	}

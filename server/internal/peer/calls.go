@@ -23,6 +23,11 @@ const (
 	PathHello   = "/peer/hello"
 
 	PathPassword = "/peer/password"
+	PathKey      = "/peer/key"
+
+	PathTryConfig     = "/peer/config/try"
+	PathInspectConfig = "/peer/config/inspect"
+	PathWrittenConfig = "/peer/config/written"
 
 	PathCancelReinit = "/peer/reinit/cancel" // a field of PathReinit would make an earlier release begin a clone
 )
@@ -39,6 +44,9 @@ const (
 // HeaderAddressee has the name of the member that a call is meant for. Earlier releases neither send
 // nor check it.
 const HeaderAddressee = "Helios-Addressee"
+
+// HeaderKey has the [Key] of the companion that is called. Earlier releases neither send nor check it.
+const HeaderKey = "Helios-Key"
 
 // HeaderRun has the Run of a companion's reports, in its answer to PathPark. Earlier releases do not send it.
 const HeaderRun = "Helios-Run"

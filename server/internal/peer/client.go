@@ -75,6 +75,9 @@ func (c *Client) CallMember(ctx context.Context, m failover.Member, path string,
 	if m.Name != "" {
 		req.Header.Set(HeaderAddressee, m.Name)
 	}
+	if c.scheme == "http" && needsKey(path) {
+		req.Header.Set(HeaderKey, c.keyOf(ctx, m))
+	}
 	res, err := c.send(req)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {

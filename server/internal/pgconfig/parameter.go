@@ -52,6 +52,16 @@ func Shown(name, value string) string {
 	return Hidden
 }
 
+// HasHidden reports whether a parameter or a rule has a value that clients and logs may not see.
+func HasHidden(parameters map[string]string, rules []string) bool {
+	for name, value := range parameters {
+		if Shown(name, value) != value {
+			return true
+		}
+	}
+	return slices.ContainsFunc(rules, func(rule string) bool { return strings.Contains(ShownRule(rule), Hidden) })
+}
+
 // checkText returns an error unless a text fits on one line of a configuration file.
 func checkText(text string) error {
 	switch {
