@@ -100,6 +100,9 @@ type Config struct {
 	// Conninfo is the part of primary_conninfo besides hosts, ports and application_name: the user
 	// and the parameters for login and TLS.
 	Conninfo string
+	// RequireAuth returns the present value of libpq's require_auth for other members; "" for none. It must
+	// not block, and may be nil.
+	RequireAuth func() string
 	// Guard gives orders to a process that protects the server when the companion ends or freezes.
 	// It must not block. The field is nil if there is no such process.
 	Guard func(guard.Orders)

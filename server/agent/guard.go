@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/guard"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -80,7 +81,7 @@ func (a *Agent) orders() guard.Orders {
 		o.WritesUntil, o.RefuseWrites = max(until, a.stepDown.awayUntil, 1), a.stepDown.refusesWrites
 		a.addOthersLocked(&o)
 	case otherIsPrimary && a.assignment.Epoch >= promised.newest():
-		o.Upstream, o.Silence = a.cfg.directConninfo(to), standbySilence
+		o.Upstream, o.Silence = pgctl.ForLibpq(a.cfg.directConninfo(to), a.assignment.Major), standbySilence
 	}
 	return o
 }

@@ -74,7 +74,7 @@ func (cl *cloner) copyByCommand(ctx context.Context, opt RejoinOptions, p *clone
 }
 
 func (cl *cloner) runCloneCommand(ctx context.Context, opt RejoinOptions, programs Binaries, dir string) error {
-	fill := strings.NewReplacer("%p", dir, "%s", opt.Command.Source, "%%", "%")
+	fill := strings.NewReplacer("%p", dir, "%s", ForLibpq(opt.Command.Source, programs.Major()), "%%", "%")
 	var args []string
 	for _, arg := range opt.Command.Args {
 		args = append(args, fill.Replace(arg))

@@ -85,7 +85,7 @@ func (cl *cloner) copySource(ctx context.Context, opt RejoinOptions, p *clonePla
 		return err
 	}
 	args := append([]string{
-		"--pgdata", p.Swaps[0].New, "--dbname", opt.Source, "--wal-method", "stream", "--checkpoint", "fast",
+		"--pgdata", p.Swaps[0].New, "--dbname", ForLibpq(opt.Source, p.programs.Major()), "--wal-method", "stream", "--checkpoint", "fast",
 		"--no-password", // by default it asks again and again, even without a terminal
 	}, p.args...)
 	if opt.MaxRate > 0 {

@@ -229,7 +229,7 @@ func (i *Instance) Rejoin(ctx context.Context, opt RejoinOptions) (Rejoined, err
 
 // startReplica starts a server whose files are ready as a replica.
 func (i *Instance) startReplica(ctx context.Context, opt RejoinOptions) error {
-	if err := i.conf.SetStandby(opt.Primary); err != nil {
+	if err := i.conf.SetStandby(ForLibpq(opt.Primary, i.Major())); err != nil {
 		return err
 	}
 	if err := i.aimAtTarget(ctx, opt); err != nil {

@@ -136,7 +136,7 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 		return err
 	}
 	said, err := rw.tools.tool(ctx, opt.Password, "pg_rewind", "--target-pgdata", rw.data.Path(),
-		"--source-server", opt.Source, "--no-ensure-shutdown", "--progress")
+		"--source-server", ForLibpq(opt.Source, rw.data.Major()), "--no-ensure-shutdown", "--progress")
 	if err != nil {
 		// Before this message pg_rewind only reads.
 		if !strings.Contains(said, "need to copy") {
