@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -286,7 +287,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		return agent.Config{}, err
 	}
 	w.passwords = credentials.NewPassFile(w.cfg.State, w.cfg.Superuser)
-	password, err := w.passwords.Read()
+	password, err := w.passwords.Load(w.cfg.PGData)
 	if err != nil {
 		return agent.Config{}, err
 	}
@@ -312,7 +313,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,
 		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,
 		Self: w.cfg.Member(), Listener: l, RelayAddr: w.cfg.Advertise, Relay: wal, NoCascade: w.cfg.NoCascade, ApplyDelay: w.cfg.ApplyDelay,
-		PeerConn: w.peer, Conninfo: w.conninfo(),
+		PeerConn: w.peer, Conninfo: w.conninfo(), RequireAuth: w.requireAuth,
 		AllowParameters: w.cfg.AllowParameters, AllowHBA: w.cfg.AllowHBA,
 		HealthInterval: w.cfg.HealthCheckInterval, HealthTimeout: w.cfg.HealthCheckTimeout, HardStopGrace: w.cfg.HardStopGrace,
 		Fencing: string(w.cfg.Fencing), Metrics: w.metrics, Log: w.log,
@@ -375,6 +376,15 @@ func (w *wiring) conninfo() string {
 	})
 }
 
+// requireAuth returns the methods with which this node logs in to others; "" for any. With certificates
+// it has verified the server before.
+func (w *wiring) requireAuth() string {
+	if w.dial != nil {
+		return ""
+	}
+	return w.passwords.RequireAuth()
+}
+
 // passParameter returns the passfile parameter of primary_conninfo. It names the cluster's own
 // password file, even if the node has yet to get that file. A cluster that was made by hand has no
 // such file. The parameter then names the file in $PGPASSFILE, because PostgreSQL itself may run
@@ -415,6 +425,7 @@ func (w *wiring) peer(m failover.Member, toRelay bool) (*pgconn.Config, error) {
 	if w.identity != nil {
 		c.TLSConfig = w.identity.ClientOf(host)
 	}
+	c.RequireAuth = cmp.Or(w.requireAuth(), c.RequireAuth)
 	return c, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/dsn"
 )
 
@@ -23,10 +24,14 @@ func (a *Agent) standbyConninfo(m failover.Member) string {
 	if a.slots.synchronizesSlots() {
 		database = " dbname=postgres" // for the synchronization of logical slots (slots.go); the walreceiver ignores it
 	}
+	conninfo := a.cfg.conninfo(a.cfg.RelayAddr, m.Postgres)
+	if major := a.pg.Major(); major != 0 { // otherwise the clone adapts it to the version that it has copied
+		conninfo = pgctl.ForLibpq(conninfo, major)
+	}
 	// With short keepalives, the standby soon leaves a machine that is switched off. Keepalives do
 	// not detect a frozen relay, because its kernel answers them: see Upstream in guard.Orders.
 	// Their count alternates between 2 and 3 to reconnect the walreceiver: see restoreUpstream.
-	return a.cfg.conninfo(a.cfg.RelayAddr, m.Postgres) + " application_name=" + dsn.QuoteValue(a.cfg.Name) +
+	return conninfo + " application_name=" + dsn.QuoteValue(a.cfg.Name) +
 		fmt.Sprintf(" connect_timeout=3 keepalives_idle=5 keepalives_interval=2 keepalives_count=%d", 2+a.upstream.resets.Load()%2) + database
 }
 
@@ -43,7 +48,7 @@ func (c Config) serverConninfo(m failover.Member) string {
 }
 
 // conninfo returns a connection string for the first of the addresses that answers. Invalid
-// addresses are left out.
+// addresses are left out. libpq needs the string as [pgctl.ForLibpq] returns it.
 func (c Config) conninfo(addresses ...string) string {
 	var hosts, ports []string
 	for _, addr := range addresses {
@@ -51,7 +56,11 @@ func (c Config) conninfo(addresses ...string) string {
 			hosts, ports = append(hosts, host), append(ports, port)
 		}
 	}
-	return fmt.Sprintf("host=%s port=%s %s", dsn.QuoteValue(strings.Join(hosts, ",")), strings.Join(ports, ","), c.Conninfo)
+	conninfo := fmt.Sprintf("host=%s port=%s %s", dsn.QuoteValue(strings.Join(hosts, ",")), strings.Join(ports, ","), c.Conninfo)
+	if c.RequireAuth != nil && c.RequireAuth() != "" {
+		conninfo += " require_auth=" + c.RequireAuth()
+	}
+	return conninfo
 }
 
 // connectMember opens an SQL connection to the server of a member.

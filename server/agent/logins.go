@@ -102,6 +102,9 @@ func (ck *checks) refusedLogin(ctx context.Context, m failover.Member) (user str
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && (strings.HasPrefix(refused.Code, "28") || refused.Code == "42501") {
 			return cfg.User, refused
 		}
+		if err != nil && strings.Contains(err.Error(), "require_auth check failed") { // pgconn has no type for this error
+			return cfg.User, &pgconn.PgError{Message: "the server asks for the password with another method than scram-sha-256"}
+		}
 		if err != nil {
 			break
 		}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/textfile"
@@ -25,16 +26,46 @@ import (
 type PassFile struct {
 	Path string // "" if the node has no such file
 	role string
+	made *atomic.Bool // a companion has made the password; all copies share it
 }
 
 // NewPassFile returns the file in a companion's directory for its own files.
-func NewPassFile(state, role string) PassFile { return PassFile{filepath.Join(state, "pgpass"), role} }
+func NewPassFile(state, role string) PassFile {
+	return PassFile{filepath.Join(state, "pgpass"), role, new(atomic.Bool)}
+}
+
+// randomSize is the number of bytes that a [RandomPassword] encodes.
+const randomSize = 24
 
 // RandomPassword returns a password for a new cluster.
 func RandomPassword() string {
-	secret := make([]byte, 24)
+	secret := make([]byte, randomSize)
 	rand.Read(secret)
 	return hex.EncodeToString(secret)
+}
+
+// isRandom reports whether a password has the form of a [RandomPassword]. An adopted cluster may have a
+// file that its operator has written.
+func isRandom(password string) bool {
+	secret, err := hex.DecodeString(password)
+	return err == nil && len(secret) == randomSize
+}
+
+// Load is like Read, and prepares [PassFile.RequireAuth] for the cluster of a data directory.
+func (f PassFile) Load(dataDir string) (string, error) {
+	password, err := f.Read()
+	f.made.Store(isRandom(password) || (password != "" && MadeWithPassword(dataDir)))
+	return password, err
+}
+
+// RequireAuth returns libpq's require_auth for logins with this file; "" for any method. A cluster that a
+// companion has created needs only SCRAM, so a server that asks for the password itself is a false one.
+// RequireAuth reads no file.
+func (f PassFile) RequireAuth() string {
+	if f.made != nil && f.made.Load() {
+		return "scram-sha-256,none"
+	}
+	return ""
 }
 
 // MadeWithPassword reports whether a companion has created the cluster that a data directory belongs
@@ -58,8 +89,20 @@ func HasHomePassFile() bool {
 
 // Write replaces the file.
 func (f PassFile) Write(password string) error {
+	if isRandom(password) {
+		f.made.Store(true) // before a connection can read the password
+	}
 	role := strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(f.role)
 	return errors.Join(os.MkdirAll(filepath.Dir(f.Path), 0o700), durable.Replace(f.Path, []byte("*:*:*:"+role+":"+password+"\n"), 0o600))
+}
+
+// Remove removes the file, if there is one.
+func (f PassFile) Remove() error {
+	err := os.RemoveAll(f.Path)
+	if err == nil && f.made != nil {
+		f.made.Store(false)
+	}
+	return err
 }
 
 // Read returns the password, or "" if there is no file.

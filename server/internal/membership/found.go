@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -144,5 +143,5 @@ func (k *Keeper) bootstrap(ctx context.Context, created bool) error {
 
 // discard removes the server that Found has just created, and its password.
 func (k *Keeper) discard(ctx context.Context) error {
-	return errors.Join(k.node.Discard(ctx), os.RemoveAll(k.cfg.Passwords.Path))
+	return errors.Join(k.node.Discard(ctx), k.cfg.Passwords.Remove())
 }

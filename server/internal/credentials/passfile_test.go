@@ -1,0 +1,39 @@
+package credentials
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
+)
+
+// An adopted cluster may need md5, or the password itself for LDAP.
+func TestOnlyCreatedClustersRequireSCRAM(t *testing.T) {
+	for name, tt := range map[string]struct {
+		password string
+		created  bool // the node has the data of a cluster that a companion has created
+		want     bool
+	}{
+		"before the clone":           {RandomPassword(), false, true},
+		"after a change of password": {"s3cret", true, true},
+		"adopted":                    {"", false, false},
+		"adopted, with a file":       {"s3cret", false, false},
+	} {
+		dir := t.TempDir()
+		if tt.password != "" {
+			must.OK(t, NewPassFile(dir, "postgres").Write(tt.password))
+		}
+		if tt.created {
+			must.OK(t, os.WriteFile(filepath.Join(dir, "pg_ident.conf"), []byte("\nhelios root postgres\n"), 0o600))
+		}
+		f := NewPassFile(dir, "postgres")
+		_, err := f.Load(dir)
+		if got := f.RequireAuth(); err != nil || (got != "") != tt.want {
+			t.Errorf("%s: RequireAuth = %q, %v; want SCRAM only: %v", name, got, err, tt.want)
+		}
+		if err := f.Remove(); err != nil || f.RequireAuth() != "" {
+			t.Errorf("%s: RequireAuth after Remove = %q, %v; want any method", name, f.RequireAuth(), err)
+		}
+	}
+}
