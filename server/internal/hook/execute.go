@@ -43,9 +43,29 @@ func execute(ctx context.Context, program string, f Facts) error {
 		err = context.Cause(ctx)
 	}
 	if said := strings.Fields(strings.ToValidUTF8(string(output), "")); len(said) > 0 {
-		return fmt.Errorf("%w: %s", err, strings.Join(said, " "))
+		return &outputError{err, strings.Join(said, " ")}
 	}
 	return err
+}
+
+// An outputError is a failure with the end of the program's output, which may contain secrets or data.
+type outputError struct {
+	err    error
+	output string
+}
+
+// Error implements error.
+func (e *outputError) Error() string { return fmt.Sprintf("%v: %s", e.err, e.output) }
+
+// Unwrap returns the failure without the output.
+func (e *outputError) Unwrap() error { return e.err }
+
+// public returns the text of an error as clients without credentials may see it.
+func public(err error) string {
+	if e, ok := errors.AsType[*outputError](err); ok {
+		return e.err.Error() + "; the companion's log has its output"
+	}
+	return err.Error()
 }
 
 // tailSize is the number of bytes of a program's output that are kept.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
 )
@@ -65,5 +67,14 @@ func TestChildrenEndWithTheCall(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// Problems are published without credentials.
+func TestAProblemLacksTheOutput(t *testing.T) {
+	r := New(script(t, "echo key-4711; exit 3"), time.Minute, slog.New(slog.DiscardHandler))
+	r.call(t.Context(), Facts{Role: Replica})
+	if got := r.Problems(); len(got) != 1 || strings.Contains(got[0].What, "4711") || !strings.Contains(got[0].What, "exit status 3") {
+		t.Errorf("Problems = %v, want the exit status and no output", got)
 	}
 }

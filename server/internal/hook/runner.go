@@ -115,7 +115,7 @@ func (r *Runner) call(ctx context.Context, f Facts) error {
 		log.InfoContext(ctx, "ended the hook early", "reason", err)
 	default:
 		r.problem.Store(&topology.Problem{
-			Code: "hook_failed", What: fmt.Sprintf("the hook has failed for the role %s: %v", f.Role, err),
+			Code: "hook_failed", What: fmt.Sprintf("the hook has failed for the role %s: %s", f.Role, public(err)),
 			Fix: "correct the program in on_role_change, which is one path without arguments; the companion calls it again",
 		})
 		log.WarnContext(ctx, "the hook has failed", "program", r.program, "error", err)
