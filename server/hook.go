@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/internal/hook"
 )
 
@@ -14,13 +15,24 @@ func (s *Server) startHook(ctx context.Context) (stop func()) {
 	var running sync.WaitGroup
 	if s.cfg.hook != nil {
 		running.Go(func() {
-			s.cfg.hook.Run(ctx, func() hook.Facts { return hook.FactsOf(s.State(), s.Local(), s.LeaseRemaining()) })
+			s.cfg.hook.Run(ctx, s.hookFacts)
 		})
 	}
 	return func() {
 		cancel()
 		running.Wait()
 	}
+}
+
+// hookFacts returns the present facts. After a start, the log passes through the states of old epochs. So
+// it counts only when it has reached the epoch that a leader has named, in a bulletin or an assignment.
+func (s *Server) hookFacts() hook.Facts {
+	state, local := s.State(), s.Local()
+	b, _ := s.Bulletin()
+	if heard := b.Term != 0 || local.Term != 0; !heard || state.Epoch < max(failover.Epoch(b.Epoch), local.Epoch) {
+		state = &failover.State{}
+	}
+	return hook.FactsOf(state, local, s.LeaseRemaining())
 }
 
 // hook returns the hook of the node, or nil if it has none.
