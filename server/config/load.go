@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -131,6 +132,9 @@ func (l *Loader) Load(environ []string) (*Effective, error) {
 	if err != nil {
 		return nil, err
 	}
+	if file["tls"].value != "" && isClientDirectory(env["TLS"]) {
+		delete(env, "TLS") // it is meant for the operator's commands, and no companion starts with it
+	}
 	keys := e.Config.keys()
 	for _, k := range keys {
 		s := Setting{Name: k.name, Default: k.value.String(), From: FromDefault, Scope: k.scope, Help: k.help}
@@ -151,6 +155,15 @@ func (l *Loader) Load(environ []string) (*Effective, error) {
 	}
 	e.Warnings = slices.Concat(e.Warnings, misspelledVariables(env), e.warnings())
 	return e, e.Config.Check()
+}
+
+// isClientDirectory reports whether a directory has the certificate of a client, and not that of a node.
+func isClientDirectory(dir string) bool {
+	has := func(file string) bool {
+		_, err := os.Stat(filepath.Join(dir, file))
+		return err == nil
+	}
+	return dir != "" && has("client.crt") && !has("node.crt")
 }
 
 // set sets k from the source with the highest precedence.

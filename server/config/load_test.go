@@ -224,3 +224,19 @@ func TestTokenFileHasOneWordAndIsNotPublic(t *testing.T) {
 		})
 	}
 }
+
+// Operators set HELIOS_TLS for their commands, and run helios server --check in the same shell.
+func TestTheCertificateOfAClientDoesNotReplaceThatInTheFile(t *testing.T) {
+	client, node := filepath.Dir(must.TempFile(t, "client.crt", "")), filepath.Dir(must.TempFile(t, "node.crt", ""))
+	for name, tt := range map[string]struct{ variable, line, want string }{
+		"a client":           {client, "tls = /etc/helios/tls", "/etc/helios/tls"},
+		"a node":             {node, "tls = /etc/helios/tls", node},
+		"no tls in the file": {client, "", client},
+	} {
+		e, err := load(t, "", []string{"HELIOS_TLS=" + tt.variable}, "name = n1\npgdata = /tmp/x\n"+tt.line+"\n")
+		must.OK(t, err)
+		if e.Config.TLS != tt.want {
+			t.Errorf("%s: tls = %s, want %s", name, e.Config.TLS, tt.want)
+		}
+	}
+}
