@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/config"
 )
 
 // replicasCommand groups the commands for the members of a cluster.
@@ -102,12 +104,44 @@ func (a *addRun) run(ctx context.Context, s cli.Streams, args []string) error {
 			return a.companion.usage(name + " already is a member; start its companion with the same flags as before")
 		}
 	}
-	_, err = fmt.Fprintln(s.Out, a.command(name, overview))
+	consent, err := a.consent(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(s.Out, a.command(name, overview, consent))
 	return err
 }
 
+// consent returns the flags that a node needs for the parameters and rules that the cluster stores.
+func (a *addRun) consent(ctx context.Context) (flags []string, err error) {
+	if a.witness {
+		return nil, nil
+	}
+	stored, err := a.companion.client.Parameters(ctx)
+	if errors.Is(err, &api.Error{Code: api.CodeNotFound}) {
+		return nil, nil // an earlier release stores none
+	}
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, p := range stored.Parameters {
+		if config.NeedsConsent(p.Name) {
+			names = append(names, p.Name)
+		}
+	}
+	if len(names) > 0 {
+		flags = append(flags, "--allow_parameters", shellWord(strings.Join(names, ",")))
+	}
+	hba, err := a.companion.client.HBA(ctx)
+	if err == nil && len(hba.Rules) > 0 {
+		flags = append(flags, "--allow_hba")
+	}
+	return flags, err
+}
+
 // command returns the command line that makes a machine a member.
-func (a *addRun) command(name string, o *api.Overview) string {
+func (a *addRun) command(name string, o *api.Overview, consent []string) string {
 	parts := []string{"helios", "server", "--name", shellWord(name)}
 	if a.witness {
 		parts = append(parts, "--witness", "--state", "/var/lib/helios/"+name)
@@ -117,9 +151,13 @@ func (a *addRun) command(name string, o *api.Overview) string {
 	if a.host != "" {
 		parts = append(parts, "--listen", "0.0.0.0:7101", "--advertise", shellWord(a.host+":7101"))
 	}
-	if a.companion.tls != "" {
+	if a.companion.options.TLS != nil {
 		parts = append(parts, "--tls", "/etc/helios/tls")
 	}
+	if a.companion.options.Token != "" {
+		parts = append(parts, "--token_file", "/etc/helios/token")
+	}
+	parts = append(parts, consent...)
 	var peers []string
 	for _, m := range o.Members {
 		peers = append(peers, m.Companion)
@@ -142,7 +180,8 @@ func replicasRemoveCommand() cli.Command {
 		Args:    "NODE",
 		Summary: "remove a member from the cluster permanently",
 		About: `The member no longer votes, and commits no longer wait for it. Stop its companion first. The
-primary cannot be removed before helios switchover. The data of the member is not deleted.`,
+primary cannot be removed before helios switchover, nor a member of the sync set before
+helios maintenance on. The data of the member is not deleted.`,
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {
 			node, err := c.oneNode(args)

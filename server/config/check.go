@@ -264,3 +264,6 @@ func (c *Config) checkHealth(lease time.Duration) error {
 // createsCluster reports whether the companion may create a new cluster, which then has these
 // settings.
 func (c *Config) createsCluster() bool { return len(c.Join) == 0 }
+
+// NeedsConsent reports whether a node accepts a parameter of the cluster only if allow_parameters names it.
+func NeedsConsent(parameter string) bool { return !pgconfig.IsOpen(parameter) }
