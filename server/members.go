@@ -12,7 +12,7 @@ func newMembers(s *Server) *membership.Keeper {
 	cfg := s.cfg
 	return membership.New(membership.Config{
 		Self: cfg.Self, Run: s.run, Join: cfg.Join, Peers: cfg.Peers, Settings: cfg.Settings, Election: cfg.election,
-		StateDir: cfg.stateDir, DataDir: cfg.dataDir,
+		StateDir: cfg.stateDir, DataDir: cfg.dataDir, AllowHBA: cfg.allowHBA,
 		TLS: cfg.TLS != nil, Insecure: cfg.Insecure, Passwords: cfg.passwords, Password: cfg.password,
 	}, membership.Parts{Host: memberHost{s}, Log: s.log, Raft: s.log.raft, Node: s.node, Peers: s.peers, Logger: s.logger})
 }

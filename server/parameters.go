@@ -275,7 +275,8 @@ func (c configChange) steps() []string {
 	return steps
 }
 
-// checkNewcomer refuses a new member whose release would lose the stored configuration.
+// checkNewcomer refuses a new member whose release would lose the stored configuration. It also refuses
+// one that would lack the rules: that server could admit other clients than the cluster does.
 func (c *configurer) checkNewcomer(ctx context.Context, m failover.Member) error {
 	state := c.s.log.State()
 	if _, known := state.Member(m.Name); known || state.PostgresConfig.Revision == 0 {
@@ -286,6 +287,8 @@ func (c *configurer) checkNewcomer(ctx context.Context, m failover.Member) error
 		return a.Err
 	case a.Format < failover.FormatOperations:
 		return &api.Error{Code: peer.CodeTaken, Message: "the cluster stores parameters for PostgreSQL, which the release of " + m.Name + " does not know", Hint: "upgrade helios on " + m.Name}
+	case len(state.PostgresConfig.HBA) > 0 && !m.Witness && !a.AllowHBA:
+		return &api.Error{Code: peer.CodeTaken, Message: "the cluster stores rules for pg_hba.conf: to join, " + m.Name + " needs allow_hba = on and a current release of helios"}
 	}
 	return nil
 }

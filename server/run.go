@@ -145,6 +145,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 	c.server = New(Config{
 		hook:      w.hook(),
 		ui:        cfg.UI,
+		allowHBA:  cfg.AllowHBA,
 		identity:  w.identity,
 		passwords: w.passwords, password: w.newPassword, peerToken: w.peerToken, stateDir: cfg.State, dataDir: cfg.PGData, election: timings.Election,
 		Self: cfg.Member(), Join: cfg.Join, Peers: cfg.Peers, Settings: cfg.Settings, Interval: cfg.LagMonitorInterval, CheckLease: cfg.CheckLease,

@@ -56,6 +56,7 @@ type Config struct {
 	hook     *hook.Runner    // nil for none
 	identity *certs.Identity // nil without TLS
 	ui       bool            // whether the page is served
+	allowHBA bool            // whether the node accepts the cluster's rules for pg_hba.conf
 
 	stateDir, dataDir string        // "" if the node has no such directory
 	election          time.Duration // time without a leader after which companions call each other

@@ -113,17 +113,35 @@ func TestParametersReachEveryNode(t *testing.T) {
 		return valueOn(t, away, "SELECT auth_method FROM pg_hba_file_rules WHERE user_name = '{guest}'") == "reject"
 	})
 
-	// A later node copies the primary's files, but keeps only what its own configuration allows.
+	// A later node must accept rules. It copies the primary's files, but keeps only what its own configuration allows.
+	const admits = "host shop app all trust"
+	pgtest.OK(t, answered(t, func(ctx context.Context) (*api.Done, error) {
+		return asked.ChangeHBA(ctx, api.HBAPatch{Add: []string{admits}})
+	}))
 	late, err := c.Add(ctx, "late", false)
 	pgtest.OK(t, err)
+	harness.Await(t, "the end of a new companion without allow_hba", func() bool {
+		if valueOn(t, late, "SELECT 'up'") == "up" {
+			t.Fatal("a node without allow_hba has joined")
+		}
+		return !late.Running()
+	})
+	late.Flags = []string{"--allow_hba"}
+	pgtest.OK(t, late.Start())
 	awaitParameter(t, "maintenance_work_mem", "70MB", late)
-	for file, text := range map[string]string{pgconf.SharedFile: secret, "pg_hba.conf": rule} {
+	pgtest.OK(t, late.StopCompanion())
+	late.Flags = nil
+	pgtest.OK(t, late.Start())
+	awaitDoctor(t, away, "hba_not_applied", "allow_hba is off")
+	if got := valueOn(t, late, "SELECT auth_method FROM pg_hba_file_rules WHERE user_name = '{guest}'"); got != "reject" {
+		t.Errorf("the method for guest on a node without consent = %q, want reject", got)
+	}
+	for file, text := range map[string]string{pgconf.SharedFile: secret, "pg_hba.conf": admits} {
 		if content, err := os.ReadFile(filepath.Join(late.Dir, file)); err != nil || strings.Contains(string(content), text) {
 			t.Errorf("%s of a node without consent: %s, %v; want it without %q", file, content, err, text)
 		}
 	}
 	awaitDoctor(t, away, "parameters_not_applied", "late: it lacks parameters of the cluster: archive_cleanup_command: not in allow_parameters")
-	awaitDoctor(t, away, "hba_not_applied", "allow_hba is off")
 	pgtest.OK(t, setParameters(t, asked, "jit=off"))
 
 	execOn(t, away, "ALTER SYSTEM SET jit = on", "ALTER SYSTEM SET random_page_cost = 1.5", "SELECT pg_reload_conf()")

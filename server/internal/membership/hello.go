@@ -30,6 +30,8 @@ type Hello struct {
 	Backs  uint64 `json:"backs"`  // the Ballot that it supports; 0 for none
 
 	Format failover.Format `json:"format,omitempty"` // of the log that it knows
+
+	AllowHBA bool `json:"allow_hba,omitempty"` // as configured; earlier releases do not tell it
 }
 
 // An Answer is the result of a greeting.
@@ -77,7 +79,7 @@ func (k *Keeper) Describe() Hello {
 		Self: k.cfg.Self, Run: k.cfg.Run, Cluster: k.clusterID(), HasData: !k.cfg.Self.Witness && k.node.HasData(), Replica: IsReplica(k.cfg.DataDir),
 		Alone: len(k.cfg.Join)+len(k.cfg.Peers) == 0, Peers: len(k.cfg.Peers) > 0, Backup: MayBecomeCluster(k.cfg.DataDir),
 	}
-	h.Format = failover.CurrentFormat
+	h.Format, h.AllowHBA = failover.CurrentFormat, k.cfg.AllowHBA
 	h.Ballot, h.Backs = k.founding.ballots()
 	return h
 }

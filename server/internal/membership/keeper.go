@@ -19,6 +19,7 @@ type Config struct {
 	Join, Peers []string          // as in the companion's configuration
 	Settings    failover.Settings // of a new cluster
 	Election    time.Duration     // time without a leader after which companions call each other
+	AllowHBA    bool              // as in the companion's configuration
 
 	StateDir, DataDir string // "" if the node has no such directory
 
@@ -46,7 +47,7 @@ type Host interface {
 	NotLeader() error
 	// CheckCaller returns an error unless the call comes from the companion of m.
 	CheckCaller(ctx context.Context, m failover.Member) error
-	// CheckNewcomer returns an error if the release of m cannot be a member of this cluster.
+	// CheckNewcomer returns an error if the release or the configuration of m does not let it be a member of this cluster.
 	CheckNewcomer(ctx context.Context, m failover.Member) error
 }
 

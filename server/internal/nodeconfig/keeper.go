@@ -138,7 +138,7 @@ func (k *Keeper) dropUnallowed() error {
 		_, err = k.cfg.Server.Conf().WriteShared(parameters)
 	}
 	if err == nil && !k.cfg.Policy.HBA {
-		_, _ = k.writeRules(&plan{}, false) // the server reports a file that cannot be read
+		_, _ = k.writeRules(&plan{hbaErr: errNoPlan}, false) // the server reports a file that cannot be read
 	}
 	return err
 }
@@ -200,10 +200,14 @@ func textOf(err error) string {
 	return err.Error()
 }
 
-var errHBAOff = errors.New("allow_hba is off")
+var (
+	errHBAOff = errors.New("allow_hba is off, so it has only the rules with reject")
+	errNoPlan = errors.New("the rules are not known yet")
+)
 
 // writeRules writes the cluster's rules to pg_hba.conf: all or none, because a rule may admit more
-// without those above it. If they are not safe here, the previous rules stay.
+// without those above it. If they are not safe here, the previous rules stay. Without the node's consent
+// only the rules with reject count, because they admit nobody.
 func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
 	text, editedAt, err := k.cfg.Server.Conf().ReadHBA()
 	if err != nil {
@@ -214,11 +218,11 @@ func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
 		return false, err
 	}
 	old := file.Rules
-	file.Rules = p.wanted.HBA
-	if !k.cfg.Policy.HBA && len(file.Rules) > 0 {
-		file.Rules, err = nil, errHBAOff
-	} else if err := cmp.Or(p.hbaErr, file.CheckLogins(k.logins())); err != nil {
-		return false, err
+	file.Rules = k.allowedRules(p.wanted.HBA)
+	if err = cmp.Or(p.hbaErr, file.CheckLogins(k.logins())); err != nil {
+		file.Rules = k.allowedRules(old)
+	} else if len(file.Rules) < len(p.wanted.HBA) {
+		err = errHBAOff
 	}
 	if slices.Equal(old, file.Rules) || (routine && time.Since(editedAt).Abs() < lookInterval) { // an editor may still be writing
 		return false, err
@@ -227,6 +231,14 @@ func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
 		return false, err
 	}
 	return true, err
+}
+
+// allowedRules returns the rules that the node accepts from the cluster.
+func (k *Keeper) allowedRules(rules []string) []string {
+	if k.cfg.Policy.HBA {
+		return rules
+	}
+	return pgconfig.Rejections(rules)
 }
 
 // logins returns the ways in which companions log in to the server by TCP.

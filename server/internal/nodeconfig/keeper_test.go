@@ -60,10 +60,20 @@ func TestANodeWritesOnlyWhatItAccepts(t *testing.T) {
 	if _, err := server.Conf().WriteShared(map[string]string{"jit": "off", "archive_command": "s3cret"}); err != nil {
 		t.Fatal(err)
 	}
+	const admits = "host shop all all trust"
+	text, _, err := server.Conf().ReadHBA()
+	must.OK(t, err)
+	must.OK(t, server.Conf().WriteHBA(strings.Replace(text, rule, rule+"\n"+admits, 1)))
 	wanted = failover.PostgresConfig{}
 	strict := New(Config{Server: server, Superuser: "postgres", Wanted: k.cfg.Wanted, Log: k.cfg.Log})
 	strict.BeforeStart(t.Context())
-	if written, err := strict.Written(); err != nil || !maps.Equal(written.Parameters, map[string]string{"jit": "off"}) || len(written.HBA) > 0 {
-		t.Errorf("written without consent: %+v, %v; want only jit", written, err)
+	if written, err := strict.Written(); err != nil || !maps.Equal(written.Parameters, map[string]string{"jit": "off"}) || strings.Join(written.HBA, ";") != rule {
+		t.Errorf("written without consent: %+v, %v; want only jit and the rule with reject", written, err)
+	}
+	const rejects = "host shop guest all reject"
+	wanted = failover.PostgresConfig{Revision: 3, HBA: []string{rejects, admits}}
+	strict.BeforeStart(t.Context())
+	if written, err := strict.Written(); err != nil || strings.Join(written.HBA, ";") != rejects || len(strict.Problems()) != 1 {
+		t.Errorf("written without consent: %+v, %v, %v; want only the new rule with reject, and a problem", written, err, strict.Problems())
 	}
 }

@@ -53,9 +53,7 @@ func (k *Keeper) makePlan(ctx context.Context, wanted failover.PostgresConfig) *
 		maps.DeleteFunc(previous, func(name, value string) bool { return k.allows(name, value) != nil })
 		p.parameters, p.failure = previous, err.Error()
 	}
-	if k.cfg.Policy.HBA {
-		p.hbaErr = k.tryRules(ctx, wanted.HBA)
-	}
+	p.hbaErr = k.tryRules(ctx, k.allowedRules(wanted.HBA))
 	p.at, p.incomplete = time.Now(), p.failure != "" || p.hbaErr != nil || !maps.Equal(p.parameters, allowed)
 	return p
 }

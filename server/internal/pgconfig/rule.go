@@ -87,6 +87,14 @@ func (r Rule) methodAt() int {
 // method returns the method of a rule for TCP, with its options.
 func (r Rule) method() string { return r[r.methodAt():].String() }
 
+// Rejections returns the rules that refuse a login. In any selection they admit no further client.
+func Rejections(rules []string) []string {
+	return slices.DeleteFunc(slices.Clone(rules), func(line string) bool {
+		r, err := ParseRule(line)
+		return err != nil || unquote(r[r.methodAt()][0]) != "reject"
+	})
+}
+
 // String returns the rule with single spaces between its fields.
 func (r Rule) String() string {
 	fields := make([]string, len(r))
