@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -145,6 +146,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		stops:     &w.stops,
 		hook:      w.hook(),
 		ui:        cfg.UI,
+		allowHBA:  cfg.AllowHBA,
 		identity:  w.identity,
 		passwords: w.passwords, password: w.newPassword, peerToken: w.peerToken, stateDir: cfg.State, dataDir: cfg.PGData, election: timings.Election,
 		Self: cfg.Member(), Join: cfg.Join, Peers: cfg.Peers, Settings: cfg.Settings, Interval: cfg.LagMonitorInterval, CheckLease: cfg.CheckLease,
@@ -288,7 +290,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		return agent.Config{}, err
 	}
 	w.passwords = credentials.NewPassFile(w.cfg.State, w.cfg.Superuser)
-	password, err := w.passwords.Read()
+	password, err := w.passwords.Load(w.cfg.PGData)
 	if err != nil {
 		return agent.Config{}, err
 	}
@@ -316,7 +318,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		InitdbOptions: strings.Fields(w.cfg.InitdbOptions), ExactHost: len(w.cfg.PostgresListen) > 0,
 		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,
 		Self: w.cfg.Member(), Listener: l, RelayAddr: w.cfg.Advertise, Relay: wal, NoCascade: w.cfg.NoCascade, ApplyDelay: w.cfg.ApplyDelay,
-		PeerConn: w.peer, Conninfo: w.conninfo(),
+		PeerConn: w.peer, Conninfo: w.conninfo(), RequireAuth: w.requireAuth,
 		AllowParameters: w.cfg.AllowParameters, AllowHBA: w.cfg.AllowHBA,
 		HealthInterval: w.cfg.HealthCheckInterval, HealthTimeout: w.cfg.HealthCheckTimeout, HardStopGrace: w.cfg.HardStopGrace,
 		Fencing: string(w.cfg.Fencing), Metrics: w.metrics, Log: w.log,
@@ -379,6 +381,15 @@ func (w *wiring) conninfo() string {
 	})
 }
 
+// requireAuth returns the methods with which this node logs in to others; "" for any. With certificates
+// it has verified the server before.
+func (w *wiring) requireAuth() string {
+	if w.dial != nil {
+		return ""
+	}
+	return w.passwords.RequireAuth()
+}
+
 // passParameter returns the passfile parameter of primary_conninfo. It names the cluster's own
 // password file, even if the node has yet to get that file. A cluster that was made by hand has no
 // such file. The parameter then names the file in $PGPASSFILE, because PostgreSQL itself may run
@@ -419,6 +430,7 @@ func (w *wiring) peer(m failover.Member, toRelay bool) (*pgconn.Config, error) {
 	if w.identity != nil {
 		c.TLSConfig = w.identity.ClientOf(host)
 	}
+	c.RequireAuth = cmp.Or(w.requireAuth(), c.RequireAuth)
 	return c, nil
 }
 
