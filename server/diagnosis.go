@@ -23,7 +23,7 @@ func (judged) Causes(o *api.Overview) []api.Cause {
 	var causes []api.Cause
 	for _, f := range doctor.Review(o, nil, time.Now()) {
 		if f.Cause == "" {
-			causes = append(causes, api.Cause{Code: f.Code, Level: string(f.Level), Nodes: f.Nodes})
+			causes = append(causes, api.Cause{Code: f.Code, Level: string(f.Level), Nodes: f.Nodes.All()})
 		}
 	}
 	return causes

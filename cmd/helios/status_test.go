@@ -18,10 +18,10 @@ func TestStatusNamesTheConditionOfNodes(t *testing.T) {
 	}{
 		"a primary that refuses sessions": {func(n, _ *topology.Reported) {
 			n.State, n.Reason = "starting", "PostgreSQL accepts no new sessions"
-		}, cli.ExitFailed, "no node takes writes: n1 is starting: PostgreSQL accepts no new sessions"},
+		}, cli.ExitFailed, "outage: n1: the primary is starting: PostgreSQL accepts no new sessions"},
 		"commits wait for standbys": {func(n, _ *topology.Reported) {
 			n.Reason, n.Problems = "commits wait", []topology.Problem{{Code: "commits_wait", What: "commits wait", Fix: "start a standby"}}
-		}, cli.ExitFailed, "warning: n1: commits wait (start a standby)\n"},
+		}, cli.ExitFailed, "outage  n1: commits wait\n    do:   on n1: start a standby\n"},
 		"a primary with a wrong line takes writes": {func(n, _ *topology.Reported) { n.Reason = failover.ReasonConfig + "line 7" }, cli.ExitOK, "line 7"},
 		"a delayed replica":                        {func(_, n *topology.Reported) { n.ApplyDelay = "1h" }, cli.ExitOK, "delayed by 1h"},
 		"an archive with a gap": {func(n, _ *topology.Reported) {

@@ -40,6 +40,7 @@ func (r *campaign) refuseSessions() {
 			continue
 		}
 		r.inject(err)
+		r.checkDiagnosis(old, "primary_down")
 		r.must(r.awaitSuccessor(r.limit(), old))
 		r.repaired = time.Now()
 		r.must(resume())

@@ -62,13 +62,18 @@ func onCompanions(round campaignRound) func(*testing.T, *campaignResult) {
 // newCampaign returns a campaign without a cluster. Its archive outlives a cluster that starts later.
 func newCampaign(t *testing.T) *campaign {
 	t.Helper()
-	r := &campaign{t: t, archive: openArchive(t), program: companions.Program()}
-	if r.program == "" {
-		var err error
-		r.program, err = builtHelios()
-		pgtest.OK(t, err)
+	return &campaign{t: t, archive: openArchive(t), program: heliosProgram(t)}
+}
+
+// heliosProgram returns the path of the helios command.
+func heliosProgram(t *testing.T) string {
+	t.Helper()
+	if program := companions.Program(); program != "" {
+		return program
 	}
-	return r
+	program, err := builtHelios()
+	pgtest.OK(t, err)
+	return program
 }
 
 // builtHelios builds bin/helios from this checkout, and returns its path.
@@ -97,6 +102,7 @@ func (r *campaign) run(k *ledgerWriters, result *campaignResult, round campaignR
 		r.record(r.fault, back)
 		r.checkGlobalReads()
 		r.checkArchive()
+		r.checkNoProblem()
 	}
 	r.global.Close()
 	k.audit(0)
@@ -127,6 +133,7 @@ func (r *campaign) inject(err error) {
 // repair ends the fault of a node. The time until all nodes are healthy begins here.
 func (r *campaign) repair(n *companions.Node, how func(*companions.Node) error) {
 	r.t.Helper()
+	r.checkDiagnosis(n, "never_heard", "warning")
 	r.repaired = time.Now()
 	r.must(how(n))
 }

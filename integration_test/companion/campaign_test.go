@@ -132,8 +132,9 @@ func runFaults(t *testing.T, results []*campaignResult, system string, jobs int)
 
 // A campaignResult is what the rounds of one fault have measured.
 type campaignResult struct {
-	fault  campaignFault
-	rounds int // as planned
+	fault     campaignFault
+	rounds    int  // as planned
+	diagnoses bool // the rounds also check the findings, which delays the repairs
 
 	gaps     durations // for each completed round, the longest time without an acknowledged write
 	backs    durations // for each round that ended healthy, the time from the repair until all nodes were healthy

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -35,6 +36,12 @@ func TestTheDoctorFindsFullDisksOfAllNodes(t *testing.T) {
 	pgtest.OK(t, fillDisk(filepath.Join(data, "ballast")))
 	awaitFinding(t, c, "disk_space", c.Node("n1"), "data directory")
 	awaitHealthRoute(t, c.Node("n1"), "/primary", http.StatusServiceUnavailable, "")
+	o := newOnlooker(t, c.Node("n2"))
+	if f := o.await("n1: the disk of the data directory", "disk_space"); !strings.Contains(f.Fix, "enlarge") {
+		t.Errorf("the remedy is %q, want to make space", f.Fix)
+	}
+	pgtest.OK(t, os.Remove(filepath.Join(data, "ballast")))
+	o.await("", "")
 }
 
 // The primary's disk is full, so it crashes and cannot start. Another node is promoted. After space

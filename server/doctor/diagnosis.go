@@ -36,7 +36,7 @@ func (p *picture) diagnose() []Finding {
 		if !p.primaryIsUp() {
 			found[i].Fix = withoutDiscarding(found[i].Fix)
 		}
-		found[i].Commands = commands.FindAllString(found[i].Fix, -1)
+		found[i].Commands = listOf(commands.FindAllString(found[i].Fix, -1))
 	}
 	return found
 }
@@ -128,13 +128,13 @@ func mergeTrees(trees []tree) []tree {
 		}
 		m := &merged[at]
 		m.follows = append(m.follows, t.follows...)
-		if t.Node != "" && !slices.Contains(m.Nodes, t.Node) {
-			m.Nodes = append(m.Nodes, strings.Split(t.Node, ", ")...)
+		if t.Node != "" && !slices.Contains(m.Nodes.All(), t.Node) {
+			m.Nodes = listOf(append(m.Nodes.All(), strings.Split(t.Node, ", ")...))
 		}
 	}
 	for i := range merged {
 		f := &merged[i].Finding
-		if names := strings.Join(f.Nodes, ", "); names != f.Node {
+		if names := strings.Join(f.Nodes.All(), ", "); names != f.Node {
 			f.What = "on each, " + withoutName(f.What, f.Node)
 			f.Fix = strings.ReplaceAll(withoutName(f.Fix, f.Node), "on NODE", "on "+names)
 			f.Node = names

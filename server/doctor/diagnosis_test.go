@@ -147,7 +147,7 @@ func TestTheCauseComesFirst(t *testing.T) {
 			if got := outline(found); got != tt.want {
 				t.Errorf("diagnose = %s\nwant       %s", got, tt.want)
 			}
-			if tt.command != "" && slices.Index(found[0].Commands, tt.command) != 0 {
+			if tt.command != "" && slices.Index(found[0].Commands.All(), tt.command) != 0 {
 				t.Errorf("the commands of %q are %q, want %s first", found[0].Fix, found[0].Commands, tt.command)
 			}
 		})

@@ -102,7 +102,7 @@ func (p *picture) warningRemedy() string {
 			absent = append(absent, m.Name)
 		}
 	}
-	if len(absent) == 0 {
+	if len(absent) == 0 || p.primaryIsUp() {
 		return "correct the problem that the warning names; helios watch shows when it is over"
 	}
 	return "on " + strings.Join(absent, ", ") + ": systemctl start helios; if that is impossible, helios help failover explains how to continue"

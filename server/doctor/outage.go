@@ -24,7 +24,7 @@ func (p *picture) markOutage(trees []tree) []tree {
 		return outage(trees, hasCode("no_quorum"), hasCode(withoutLeader...))
 	case p.bulletin().Primary == "":
 		return p.markElection(trees)
-	case !isUp(primary) && p.hasLease(o.Primary): // a new leader has no report from it yet
+	case !isUp(primary) && (primary.Role == "" || p.hasLease(o.Primary)): // a new leader has no report from it yet
 		return trees
 	case !isUp(primary):
 		return outage(append(trees, tree{Finding: p.primaryDown(primary)}), hasCode("primary_down"), func(t tree) bool {
@@ -94,7 +94,7 @@ func (p *picture) markStalled(trees []tree, primary topology.Reported) []tree {
 // primaryDown describes a primary that does not serve, and has not been replaced.
 func (p *picture) primaryDown(n topology.Reported) Finding {
 	f := Finding{
-		Code: "primary_down", Node: n.Name, What: "the primary is " + n.State,
+		Code: "primary_down", Node: n.Name, What: strings.TrimSuffix("the primary is "+n.State+": "+n.Reason, ": "),
 		Why: "no node takes writes", Fix: "wait: a failover follows within seconds, and helios watch shows it",
 	}
 	if n.State == stateUnknown {

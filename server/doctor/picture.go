@@ -41,10 +41,10 @@ type Finding struct {
 	Why      string   `json:"why"`
 	Fix      string   `json:"fix"` // a command, or another step
 
-	Level    Level    `json:"level"`              // of the cause, if there is one
-	Cause    string   `json:"cause,omitempty"`    // code of the finding before this one from which it only follows
-	Nodes    []string `json:"nodes,omitempty"`    // the names in Node
-	Commands []string `json:"commands,omitempty"` // the commands in Fix
+	Level    Level  `json:"level"`              // of the cause, if there is one
+	Cause    string `json:"cause,omitempty"`    // code of the finding before this one from which it only follows
+	Nodes    List   `json:"nodes,omitempty"`    // the names in Node
+	Commands List   `json:"commands,omitempty"` // the commands in Fix
 }
 
 // Headline returns the nodes and what is wrong with them.
