@@ -61,7 +61,7 @@ func awaitNote(t testing.TB, c *companions.Cluster, n *companions.Node, state, t
 // markData puts a file into the data of a node that a clone does not keep, and returns its path.
 func markData(t testing.TB, n *companions.Node) string {
 	t.Helper()
-	path := filepath.Join(n.Dir, "base", "mark")
+	path := filepath.Join(n.Dir, "pg_logical", "mark")
 	pgtest.OK(t, pgctl.WriteFile(path, ""))
 	return path
 }

@@ -59,7 +59,7 @@ func (d *Dir) RestoreOpts(c Conversion) error {
 // DropConversion deletes the files of pg_upgrade that have not replaced the old ones, and conversionFile.
 func (d *Dir) DropConversion(c Conversion) error {
 	if Major(d.path) == c.From {
-		if err := errors.Join(d.RestoreOpts(c), removeAll(VersionDirs(d.path, c.To))); err != nil {
+		if err := errors.Join(d.RestoreOpts(c), dropVersion(d.path, c.To)); err != nil {
 			return err
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
@@ -15,13 +14,9 @@ import (
 // Delete deletes the data directory, but not the WAL and the tablespaces to which its links lead.
 func (d *Dir) Delete() error { return os.RemoveAll(d.path) }
 
-// Discard is like Delete for a directory that may be a mount point or a link. It leaves lost+found, and old
-// data that is kept inside.
-func (d *Dir) Discard() error {
-	err := emptyDir(d.path)
-	syscall.Rmdir(d.path) //nolint:errcheck // a mount point or a link stays
-	return err
-}
+// Discard is like Delete for a directory that may be a mount point or a link. It leaves lost+found, foreign files, and
+// old data that is kept inside.
+func (d *Dir) Discard() error { return dropServerFiles(d.path, "", "") }
 
 // DropPartialCopy removes what an unfinished copy has left, and the files that a finished one has
 // replaced. It does nothing while a replacement is incomplete.
@@ -43,25 +38,31 @@ func (d *Dir) DropPartialCopy() error {
 	return errors.Join(err, os.Remove(path), disk.SyncDir(d.state))
 }
 
-// dropOldData removes a copy, or a data directory that was replaced, with its tablespaces and its WAL.
+// dropOldData removes a copy, or the files that a replacement has moved away, with their tablespaces and their WAL.
 func (d *Dir) dropOldData(dir string) error {
-	err := d.dropPlaces(linkedPlaces(dir))
-	if strings.Contains(filepath.Base(dir), "."+oldLabel+"."+d.name+"-") {
-		return errors.Join(err, d.dropServerFiles(dir))
+	err := d.dropPlaces(LinksOf(dir))
+	// The names are those of DataSwap and PlaceSwap.
+	switch swapped, isOld := strings.CutSuffix(strings.TrimRight(dir, "0123456789"), "."+oldLabel+"."+d.name+"-"); {
+	case !isOld:
+		return errors.Join(err, os.RemoveAll(dir))
+	case swapped == d.RealDir(), swapped+"." == filepath.Join(d.RealDir(), InsidePrefix):
+		return errors.Join(err, dropServerFiles(dir, "", d.path))
+	case strings.HasSuffix(swapped, "."+WALLink):
+		return errors.Join(err, dropServerFiles(dir, WALLink, d.path))
 	}
-	return errors.Join(err, os.RemoveAll(dir))
+	return errors.Join(err, dropServerFiles(dir, anyTablespace, ""))
 }
 
-// dropPlaces removes directories for tablespaces or WAL that a clone of this server has created, unless
+// dropPlaces removes the server's files from directories for tablespaces or WAL that a clone of this server has created, unless
 // the server uses them. It leaves all others, because another server on the same machine may use them:
 // a standby that replays CREATE TABLESPACE accepts a directory that its primary uses
 // (create_tablespace_directories in tablespace.c).
-func (d *Dir) dropPlaces(places []string) error {
+func (d *Dir) dropPlaces(links map[string]string) error {
 	used := linkedPlaces(d.path)
 	var errs error
-	for _, place := range places {
+	for link, place := range links {
 		if d.isMadePlace(place) && !slices.ContainsFunc(used, func(dir string) bool { return disk.IsBelow(dir, disk.Resolved(place)) }) {
-			errs = errors.Join(errs, os.RemoveAll(place))
+			errs = errors.Join(errs, dropServerFiles(place, link, d.path))
 		}
 	}
 	return errs
@@ -89,7 +90,7 @@ func (d *Dir) DropFormer() error {
 	}
 	data := f.Swaps[0].Old
 	if Major(d.path) != f.Major {
-		err = removeAll(VersionDirs(data, f.Major))
+		err = dropVersion(data, f.Major)
 	}
 	var keep []string
 	if HasUnarchived(data) {
@@ -97,7 +98,7 @@ func (d *Dir) DropFormer() error {
 	}
 	for _, s := range f.Swaps {
 		if !slices.Contains(keep, s.Link) {
-			err = errors.Join(err, d.dropServerFiles(s.Old, keep...))
+			err = errors.Join(err, dropServerFiles(s.Old, s.Link, d.path, keep...))
 		}
 	}
 	if err != nil {

@@ -5,135 +5,138 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
-// A foreign file is one in a directory of the server that neither PostgreSQL nor helios has made, such as a dump. No
-// other node need have it, so it is kept. Files inside PostgreSQL's own subdirectories, such as base, count as the server's.
+// A foreign file is a file or link in a directory of the server that neither PostgreSQL nor helios has made, such as
+// a dump. No other node need have it, so it is deleted only if the node has an equal copy.
 
 // MaxConfigFile is the largest size of a configuration file. Each replacement of a data directory copies the files
 // up to this size.
 const MaxConfigFile = 4 << 20
 
-// serverDirName matches the directories that PostgreSQL makes in a data directory or a tablespace
-// (storage-file-layout.html), and those for its log.
-var serverDirName = regexp.MustCompile(`^(base|global|log|PG_\d+_\d+|pgsql_tmp|pg_(commit_ts|dynshmem|log|logical|multixact|notify|replslot|serial|` +
-	`snapshots|stat|stat_tmp|subtrans|tblspc|twophase|upgrade_output\.d|wal|xact))$`)
+// Parts of serverPath.
+const (
+	// walNames are the entries of pg_wal (xlog_internal.h), also under their temporary names. Programs for
+	// restore_command add a suffix to the name that they are to write.
+	walNames = `([0-9A-F]{24}(\.partial|\.[0-9A-F]{8}\.backup)?|[0-9A-F]{8}\.history)(\.tmp|\.new\d+)?|` +
+		`archive_status|summaries|xlogtemp\.[^/]*|RECOVERY(XLOG|HISTORY)[^/]*`
+	// databaseFiles are the files of one database, or of global (relpath.c).
+	databaseFiles = `((t\d+_)?\d+(_fsm|_vm|_init)?(\.\d+)?|PG_VERSION|pg_filenode\.map(\.tmp)?|pg_internal\.init(\.\d+)?)`
+)
 
-// isForeign reports whether an entry of a data directory is foreign, and has no copy in the directory copies.
-func isForeign(dir string, e fs.DirEntry, copies string) bool {
-	switch name := e.Name(); {
-	case name == LostFound, name == "backup_manifest", WALName.MatchString(name):
+// serverPath matches the paths, in a data directory, of the files and links that are not foreign (storage-file-layout.html).
+var serverPath = regexp.MustCompile(`^(` + strings.Join([]string{
+	`(base|pg_tblspc/\d+/PG_\d+_\d+)/(\d+/` + databaseFiles + `|pgsql_tmp/.*)`,
+	`global/(` + databaseFiles + `|pg_control(\.new\d+)?)`,
+	`pg_wal/(` + walNames + `|pgsql_tmp\.[^/]*|(archive_status|summaries)/([0-9A-F]{8}|temp\.summary)[^/]*|(\.wal-g|walg_data)/.*)`, // caches of WAL-G (GetDataFolderPath, getPrefetchLocations)
+	`pg_(commit_ts|multixact/members|multixact/offsets|notify|serial|subtrans|twophase|xact)/[0-9A-F]+`,
+	`pg_(dynshmem|logical|replslot|snapshots|stat|stat_tmp|upgrade_output\.d)/.*`,
+	`(pg_)?log/(postgres[^/]*|[^/]*\.(log|csv|json))`,
+	`pg_wal|pg_tblspc/\d+|pg_stat_tmp|(pg_)?log`, // as links
+	`PG_VERSION|postmaster\.(pid|opts)|(backup_label|tablespace_map)(\.old)?|backup_manifest|(standby|recovery)\.signal|recovery\.done`,
+	`(fallback_)?promote|logrotate|(current_logfiles|autoprewarm\.blocks)(\.tmp)?|\.s\.PGSQL\.\d+\.lock`,
+	// The new data has these configuration files too, and the companion changes them there.
+	`(postgresql|postgresql\.auto|pg_hba|pg_ident|pgctl|helios\.parameters)\.conf(\.new\d+)?|pgsql_tmp\.pgctl\.[^/]*`,
+}, "|") + `)$`)
+
+// anyTablespace stands for the link of a tablespace, where its OID does not matter.
+const anyTablespace = "pg_tblspc/0"
+
+// isForeign reports whether the entry of dir, which is no directory, is foreign and has no copy. The server knows dir by the
+// path as, which is "" for its data directory. The copy would have that path in the directory copies; "" means none.
+func isForeign(dir, as string, e fs.DirEntry, copies string) bool {
+	name := path.Join(as, e.Name())
+	hasContent := e.Type().IsRegular() || e.Type() == fs.ModeSymlink
+	if !hasContent || serverPath.MatchString(name) {
 		return false
-	case e.IsDir():
-		return !serverDirName.MatchString(name) && !isCopied(filepath.Join(dir, name), filepath.Join(copies, name))
-	default:
-		return isLarge(e)
 	}
+	return copies == "" || !isCopy(filepath.Join(dir, e.Name()), filepath.Join(copies, name))
 }
 
-// isLarge reports whether e may be a file that is too large for a configuration file.
-func isLarge(e fs.DirEntry) bool {
-	info, err := e.Info()
-	return err != nil || (info.Mode().IsRegular() && info.Size() > MaxConfigFile)
-}
-
-// isCopied reports whether all files below dir are small, and have the same content below other.
-func isCopied(dir, other string) bool {
-	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() {
-			return err
-		}
-		if isLarge(e) {
-			return fs.ErrNotExist
-		}
-		original, err := os.ReadFile(path)
-		copied, missing := os.ReadFile(other + strings.TrimPrefix(path, dir))
-		if !bytes.Equal(original, copied) {
-			return fs.ErrNotExist
-		}
-		return errors.Join(err, missing)
-	}) == nil
-}
-
-// Foreign returns the foreign files and directories in the data directory, and in the directories of tablespaces and WAL.
-// It leaves out the directories that have a copy in saved.
-func (d *Dir) Foreign(saved string) (paths []string) {
-	all, _ := os.ReadDir(d.path) // the tools report a directory that cannot be read
-	for _, e := range all {
-		if isForeign(d.path, e, saved) {
-			paths = append(paths, filepath.Join(d.path, e.Name()))
+// isCopy reports whether two paths are equal links, or lead to small files with equal content.
+func isCopy(original, other string) bool {
+	if target, err := os.Readlink(original); err == nil {
+		if same, _ := os.Readlink(other); same == target { // "" if it is no link
+			return true
 		}
 	}
-	places, major := LinksOf(d.path), d.Major()
-	if dir := d.WALPlace(); dir != "" {
-		places[WALLink] = dir
+	a, errA := os.Stat(original)
+	b, errB := os.Stat(other)
+	if errA != nil || errB != nil || os.SameFile(a, b) { // the other path leads here through a link
+		return false
 	}
-	for link, place := range places {
-		names, _ := Entries(place) // likewise
+	if !a.Mode().IsRegular() || a.Size() > MaxConfigFile || a.Size() != b.Size() {
+		return false
+	}
+	want, errA := os.ReadFile(original)
+	has, errB := os.ReadFile(other)
+	return errA == nil && errB == nil && bytes.Equal(want, has)
+}
+
+// Foreign returns a foreign file in the data directory, or in the directory of a tablespace or of WAL; "" if there is none.
+// It leaves out the files that have a copy in saved.
+func (d *Dir) Foreign(saved string) string {
+	major := d.Major()
+	for link, place := range LinksOf(d.path) {
+		names, _ := Entries(place) // the tools report a directory that cannot be read
 		for _, name := range names {
-			isWAL := link == WALLink && WALName.MatchString(name)
-			if !isWAL && !IsVersionDir(name, major) {
-				paths = append(paths, filepath.Join(place, name))
+			if link != WALLink && !IsVersionDir(name, major) { // it may belong to a server of another version
+				return filepath.Join(place, name)
 			}
 		}
+		if found := firstForeign(place, link, saved); found != "" {
+			return found
+		}
 	}
-	slices.Sort(paths)
-	return paths
+	return firstForeign(d.path, "", saved)
 }
 
-// dropServerFiles deletes the files of a server that were moved to dir. The directory stays if it has foreign files, or
-// one of the entries in keep.
-func (d *Dir) dropServerFiles(dir string, keep ...string) error {
-	all, err := os.ReadDir(dir)
-	if err != nil {
-		return disk.IgnoreGone(err)
-	}
-	stays := false
+// firstForeign returns a file below dir for which isForeign is true, or "".
+func firstForeign(dir, as, copies string) string {
+	all, _ := os.ReadDir(dir) // the tools report a directory that cannot be read
 	for _, e := range all {
-		if isForeign(dir, e, d.path) || slices.Contains(keep, e.Name()) {
-			stays = true
-		} else {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
-		}
-	}
-	if stays {
-		return err
-	}
-	return errors.Join(err, os.Remove(dir))
-}
-
-// SharedPlace returns a directory for WAL or a tablespace to which the data directory dir leads, and another data directory
-// that leads there too. It looks at the directories beside dir, and at the one that dir is a copy of.
-func SharedPlace(dir string) (place, other string) {
-	dir = disk.Resolved(dir)
-	var others []string
-	beside, _ := Entries(filepath.Dir(dir)) // what cannot be read is not known to be shared
-	for _, name := range beside {
-		others = append(others, filepath.Join(filepath.Dir(dir), name))
-	}
-	opts, _ := os.ReadFile(filepath.Join(dir, OptsFile))
-	if m := dataOption.FindSubmatch(opts); m != nil {
-		others = append(others, string(m[1]))
-	}
-	own := linkedPlaces(dir)
-	for _, other := range others {
-		if disk.Resolved(other) == dir || Major(other) != Major(dir) { // each version has its own part of a tablespace
-			continue
-		}
-		for _, place := range linkedPlaces(other) {
-			if slices.Contains(own, place) {
-				return place, other
+		if e.IsDir() {
+			if found := firstForeign(filepath.Join(dir, e.Name()), path.Join(as, e.Name()), copies); found != "" {
+				return found
 			}
+		} else if isForeign(dir, as, e, copies) {
+			return filepath.Join(dir, e.Name())
 		}
 	}
-	return "", ""
+	return ""
 }
 
-// dataOption finds the data directory in OptsFile (CreateOptsFile in postmaster.c).
-var dataOption = regexp.MustCompile(`"-D" "([^"]+)"`)
+// dropServerFiles deletes dir, except for the files for which isForeign is true, and its entries in keep.
+func dropServerFiles(dir, as, copies string, keep ...string) error {
+	all, err := os.ReadDir(dir)
+	if disk.Gone(err) || errors.Is(err, fs.ErrPermission) { // the server can read all its own directories
+		return nil
+	}
+	for _, e := range all {
+		switch entry := filepath.Join(dir, e.Name()); {
+		case e.Name() == LostFound, slices.Contains(keep, e.Name()):
+		case e.IsDir():
+			err = errors.Join(err, dropServerFiles(entry, path.Join(as, e.Name()), copies))
+		case !isForeign(dir, as, e, copies):
+			err = errors.Join(err, disk.IgnoreGone(os.Remove(entry)))
+		}
+	}
+	syscall.Rmdir(dir) //nolint:errcheck // a directory with files, a mount point and a link stay
+	return err
+}
+
+// dropVersion deletes the files of a major version in the tablespaces of the data directory dir.
+func dropVersion(dir string, major int) (err error) {
+	for _, files := range VersionDirs(dir, major) {
+		err = errors.Join(err, dropServerFiles(files, path.Join(anyTablespace, filepath.Base(files)), ""))
+	}
+	return err
+}

@@ -96,23 +96,73 @@ func TestFormerWALStaysUntilItIsArchived(t *testing.T) {
 	}
 }
 
-func TestForeignFilesAreFoundInAllDirectoriesOfTheServer(t *testing.T) {
-	d, space, wal := newDir(t, "n1"), disk.Resolved(t.TempDir()), disk.Resolved(t.TempDir())
-	makeData(t, d.Path(), space)
-	ok(t, os.Symlink(wal, filepath.Join(d.Path(), WALLink)))
-	saved := t.TempDir()
-	put(t, d.Path(), slices.Concat(ofServer, []string{"tls/server.key"})...)
-	put(t, saved, "tls/server.key", "dumps/sunday.sql")
-	if got := d.Foreign(saved); len(got) > 0 {
-		t.Errorf("Foreign = %q, want none", got)
+// ofOperatorInside are foreign files by their paths in the data directory, through its links.
+var ofOperatorInside = []string{
+	"notes.txt", "dumps/monday.sql", "large.dump", segment, "base/dump.sql", "base/1/1259.saved", "global/pg_control.saved", "log/dump.sql",
+	"pg_xact/0000.saved", "lost+found/#12", "pgsql_tmp.old.n1-1/large.dump", "pg_wal/notes.txt", "pg_wal/saved/" + segment, "pg_wal/" + segment + ".saved",
+	"pg_wal/archive_status/notes.txt", "pg_tblspc/1/notes.txt", "pg_tblspc/1/" + segment, "pg_tblspc/1/PG_17_202406281/5/1",
+	"pg_tblspc/1/PG_15_202209061.saved/5/2", "pg_tblspc/1/PG_15_202209061/dump.sql", "pg_tblspc/1/pgsql_tmp.1.old.n1-1/PG_15_202209061/dump.sql",
+}
+
+// newServer returns a data directory with a tablespace, all below one directory.
+func newServer(t *testing.T, linkWAL bool) *Dir {
+	t.Helper()
+	d := newDir(t, "n1")
+	makeData(t, d.Path(), d.Path()+"-space")
+	if linkWAL {
+		ok(t, errors.Join(os.Mkdir(d.Path()+"-wal", 0o700), os.Symlink(d.Path()+"-wal", filepath.Join(d.Path(), WALLink))))
 	}
-	put(t, d.Path(), ofOperator...)
-	put(t, space, "notes.txt", "PG_17_202406281/1")
-	put(t, wal, "saved/"+segment)
-	want := []string{d.Path() + "/dumps", d.Path() + "/large.dump", d.Path() + "/pg_dumps", space + "/PG_17_202406281", space + "/notes.txt", wal + "/saved"}
-	slices.Sort(want)
-	if got := d.Foreign(saved); !slices.Equal(got, want) {
-		t.Errorf("Foreign = %q, want %q", got, want)
+	put(t, d.Path(), ofServer...)
+	put(t, d.Path(), "base/1/16384_fsm", "base/1/16384.1", "base/1/t3_16390", "base/pgsql_tmp/pgsql_tmp1.0", "log/postgresql-Mon.log",
+		"pg_wal/00000002.history", "pg_wal/archive_status/"+segment+".done", "pg_stat/pg_stat_statements.stat", GateFile)
+	return d
+}
+
+func TestForeignFilesAreFoundInAllDirectoriesOfTheServer(t *testing.T) {
+	for _, linkWAL := range []bool{false, true} {
+		d, saved := newServer(t, linkWAL), t.TempDir()
+		put(t, d.Path(), "tls/server.key")
+		put(t, saved, "tls/server.key")
+		if got := d.Foreign(saved); got != "" {
+			t.Errorf("Foreign = %q, want none", got)
+		}
+		if ok(t, os.Symlink("/etc/ssl/server.crt", d.Path()+"/server.crt")); d.Foreign(saved) == "" {
+			t.Error("Foreign does not find a link")
+		}
+		for _, name := range ofOperatorInside {
+			d := newServer(t, linkWAL)
+			if put(t, d.Path(), name); d.Foreign(saved) == "" {
+				t.Errorf("with linkWAL=%t, Foreign does not find %s", linkWAL, name)
+			}
+		}
+	}
+}
+
+func TestOnlyTheServersFilesAreDeleted(t *testing.T) {
+	for how, drop := range map[string]func(*Dir){
+		"a clone": func(d *Dir) {
+			r := d.WholeReplacement(false)
+			space := d.PlaceSwap(d.Path()+"-space", "pg_tblspc/1", false)
+			space.Out = []string{"PG_15_202209061"}
+			r.Swaps = append(r.Swaps, space)
+			ok(t, errors.Join(d.PrepareCopy(r, nil), r.ListOld(), d.Replace(r), d.DropPartialCopy()))
+		},
+		"an upgrade": func(d *Dir) { ok(t, errors.Join(d.MakeFormer(), d.DropPartialCopy(), d.DropFormer())) },
+	} {
+		for _, linkWAL := range []bool{false, true} {
+			d := newServer(t, linkWAL)
+			put(t, d.Path(), ofOperatorInside...)
+			drop(d)
+			ok(t, os.RemoveAll(d.State()))
+			var want []string
+			for _, name := range ofOperatorInside {
+				want = append(want, filepath.Base(name))
+			}
+			slices.Sort(want)
+			if got := filesBelow(t, filepath.Dir(d.Path())); !slices.Equal(got, want) {
+				t.Errorf("files after %s with linkWAL=%t:\n got %q\nwant %q", how, linkWAL, got, want)
+			}
+		}
 	}
 }
 
@@ -147,25 +197,52 @@ func TestACopyWithTheLinksOfItsSourceIsRecognised(t *testing.T) {
 	}
 }
 
-func TestDiscardLeavesOldDataThatIsKeptInside(t *testing.T) {
-	d := newDir(t, "n1")
-	put(t, d.Path(), VersionFile, InsidePrefix+keptName+"1/rows")
-	ok(t, d.Discard())
-	if got := filesBelow(t, filepath.Dir(d.Path())); !slices.Equal(got, []string{"rows"}) {
-		t.Errorf("files after Discard = %q, want only the kept one", got)
+func TestABackupThatLeadsToOtherDirectoriesOfItsSourceIsRecognised(t *testing.T) {
+	source := newServer(t, false).Path()
+	space, slots := disk.Resolved(source+"-space"), disk.Resolved(t.TempDir())
+	ok(t, os.Symlink(slots, source+"/pg_replslot"))
+	for want, lead := range map[string]func(dir string) error{
+		space: func(dir string) error { return os.WriteFile(dir+"/tablespace_map", []byte("1 "+space+"\n"), 0o600) },
+		slots: func(dir string) error { return os.Symlink(slots, dir+"/pg_replslot") },
+	} {
+		backup := filepath.Join(t.TempDir(), "r1")
+		put(t, backup, VersionFile)
+		title := `# Written anew at every start, for "n1" in "` + source + `".` + "\n"
+		ok(t, errors.Join(os.WriteFile(filepath.Join(backup, SettingsFile), []byte(title), 0o600), lead(backup)))
+		if place, other := SharedPlace(backup); place != want || other != source {
+			t.Errorf("SharedPlace = %q, %q; want %q, %q", place, other, want, source)
+		}
 	}
 }
 
-func TestAnInterruptedRewindIsKnownAfterALossOfPower(t *testing.T) {
+func TestDiscardLeavesOldDataThatIsKeptInside(t *testing.T) {
 	d := newDir(t, "n1")
-	put(t, d.Path(), VersionFile)
+	put(t, d.Path(), VersionFile, InsidePrefix+keptName+"1/base/1/1259", "notes.txt")
+	ok(t, d.Discard())
+	if got := filesBelow(t, filepath.Dir(d.Path())); !slices.Equal(got, []string{"1259", "notes.txt"}) {
+		t.Errorf("files after Discard = %q, want only the kept and the foreign one", got)
+	}
+}
+
+func TestAnInterruptedRewindIsKnownUntilTheDataIsAnotherSystem(t *testing.T) {
+	d := newDir(t, "n1")
+	install := func(system string) { // in a new directory, as after a copy of the volume
+		put(t, d.Path()+".next", VersionFile, controlFile)
+		ok(t, errors.Join(os.WriteFile(filepath.Join(d.Path()+".next", controlFile), []byte(system), 0o600), os.RemoveAll(d.Path()), os.Rename(d.Path()+".next", d.Path())))
+	}
+	install("system 1")
 	ok(t, d.SetBroken(true))
-	path := filepath.Join(d.State(), brokenFile)
-	record, err := os.ReadFile(path)
-	ok(t, err)
-	for text, want := range map[string]bool{"": true, "9" + string(record): true, string(record) + "9": false} {
-		if ok(t, os.WriteFile(path, []byte(text), 0o600)); d.IsBroken() != want {
-			t.Errorf("IsBroken with the record %q instead of %q = %t", text, record, !want)
+	for _, tt := range []struct {
+		system string
+		want   bool
+	}{{"system 1", true}, {"", true}, {"system 2", false}} {
+		if install(tt.system); d.IsBroken() != tt.want {
+			t.Errorf("IsBroken with %q in pg_control = %t", tt.system, !tt.want)
+		}
+	}
+	for _, record := range []string{"", "2049:131"} { // of earlier releases
+		if ok(t, os.WriteFile(filepath.Join(d.State(), brokenFile), []byte(record), 0o600)); !d.IsBroken() {
+			t.Errorf("IsBroken with the record %q = false", record)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func (d *Dir) CheckFormer() error {
 	if dir == "" {
 		return nil
 	}
-	for _, part := range []string{"global/pg_control", "base", "pg_xact", WALLink} {
+	for _, part := range []string{controlFile, "base", "pg_xact", WALLink} {
 		if path := filepath.Join(dir, part); !disk.Exists(path) {
 			return fmt.Errorf("%s is missing", path)
 		}
@@ -166,7 +166,7 @@ func (d *Dir) BringBackFormer(keep bool) (kept string, err error) {
 	if major := Major(d.path); keep {
 		kept = r.Swaps[0].Old
 	} else if major != f.Major {
-		err = errors.Join(err, removeAll(VersionDirs(d.path, major)))
+		err = errors.Join(err, dropVersion(d.path, major))
 	}
 	if err := errors.Join(err, r.ListOld()); err != nil {
 		return "", err

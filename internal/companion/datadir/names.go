@@ -41,7 +41,8 @@ func Major(dir string) int {
 
 // IsVersionDir reports whether name is the subdirectory of a major version in a tablespace.
 func IsVersionDir(name string, major int) bool {
-	return strings.HasPrefix(name, fmt.Sprintf("PG_%d_", major))
+	catalog, ok := strings.CutPrefix(name, fmt.Sprintf("PG_%d_", major))
+	return ok && strings.Trim(catalog, "0123456789") == ""
 }
 
 // SocketPrefix is the prefix of the names of a server's Unix socket and of its lock file.

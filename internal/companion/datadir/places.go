@@ -31,7 +31,7 @@ const (
 )
 
 // WALName matches the names that PostgreSQL creates in pg_wal (xlog_internal.h).
-var WALName = regexp.MustCompile(`^([0-9A-F]{24}|[0-9A-F]{8}\.history|archive_status$|summaries$|xlogtemp\.|RECOVERY(XLOG|HISTORY)$)`)
+var WALName = regexp.MustCompile(`^(` + walNames + `)$`)
 
 // madePlace returns the name of a new directory on the volume of place. The labels become part of it.
 func (d *Dir) madePlace(place string, labels ...string) string {

@@ -21,8 +21,8 @@ func makeData(t *testing.T, dir string, places ...string) {
 
 func fillPlace(t *testing.T, place string) {
 	t.Helper()
-	ok(t, os.MkdirAll(filepath.Join(place, "PG_15_202209061"), 0o700))
-	ok(t, os.WriteFile(filepath.Join(place, "PG_15_202209061", "1"), nil, 0o600))
+	ok(t, os.MkdirAll(filepath.Join(place, "PG_15_202209061", "5"), 0o700))
+	ok(t, os.WriteFile(filepath.Join(place, "PG_15_202209061", "5", "1"), nil, 0o600))
 }
 
 // holding returns which of the directories contain something.

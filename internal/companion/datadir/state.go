@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
 )
@@ -22,50 +21,45 @@ func (d *Dir) writeState(name, text string) error {
 	return errors.Join(d.user.Replace(filepath.Join(d.state, name), strings.NewReader(text), 0o600, true), disk.SyncDir(d.state))
 }
 
-// brokenFile is a file in the state directory. It identifies the data directory that a rewind has begun to
-// change.
+// brokenFile is a file in the state directory while a rewind may have changed a part of the data. It has the result
+// of systemOf.
 const brokenFile = "rewinding"
 
-// SetBroken records durably whether the data directory is in an inconsistent state. The
-// record applies to this directory, not to one that replaces it.
+// SetBroken records durably whether the data directory is in an inconsistent state.
 func (d *Dir) SetBroken(broken bool) error {
-	path := filepath.Join(d.state, brokenFile)
-	if !broken {
-		if err := os.Remove(path); err != nil && !disk.Gone(err) {
-			return err
-		}
-		return disk.SyncDir(d.state)
+	if broken {
+		return d.writeState(brokenFile, systemOf(d.path))
 	}
-	identity, err := identityOf(d.path)
-	if err != nil {
+	if err := disk.IgnoreGone(os.Remove(filepath.Join(d.state, brokenFile))); err != nil {
 		return err
 	}
-	return d.writeState(brokenFile, identity)
+	return disk.SyncDir(d.state)
 }
 
-// IsBroken reports whether SetBroken has recorded the present data directory.
+// IsBroken reports whether there is a record of SetBroken. Any record counts, unless the data is known to be that of
+// another system, such as a restored backup with its new identifier. Devices and inodes prove nothing: they change
+// when a volume is attached again or copied.
 func (d *Dir) IsBroken() bool {
-	of, err := os.ReadFile(filepath.Join(d.state, brokenFile))
-	if err != nil {
+	record, err := os.ReadFile(filepath.Join(d.state, brokenFile))
+	if disk.Gone(err) {
 		return false
 	}
-	identity, err := identityOf(d.path)
-	if err != nil {
-		return false
-	}
-	// The number of the device may change with a boot. A record that an earlier release has not flushed may be empty.
-	_, inode, _ := strings.Cut(identity, ":")
-	_, recorded, complete := strings.Cut(string(of), ":")
-	return !complete || recorded == inode
+	now := systemOf(d.path)
+	known := now != "" && len(record) == len(now) && strings.HasPrefix(string(record), systemPrefix)
+	return !known || string(record) == now
 }
 
-// identityOf returns an identifier of a directory. If another directory gets the same name, it has
-// another identifier.
-func identityOf(dir string) (string, error) {
-	info, err := os.Stat(dir)
-	if err != nil {
-		return "", err
+const (
+	controlFile  = "global/pg_control"
+	systemPrefix = "system "
+)
+
+// systemOf returns a text for the system identifier of a data directory; "" if it cannot be read. The identifier is
+// the first field of ControlFileData (pg_control.h).
+func systemOf(dir string) string {
+	control, err := os.ReadFile(filepath.Join(dir, controlFile))
+	if err != nil || len(control) < 8 {
+		return ""
 	}
-	st := info.Sys().(*syscall.Stat_t)
-	return fmt.Sprintf("%d:%d", st.Dev, st.Ino), nil
+	return fmt.Sprintf("%s%x", systemPrefix, control[:8])
 }

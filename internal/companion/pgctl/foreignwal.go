@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -72,7 +73,7 @@ func (w walReader) foreignFiles(opt RejoinOptions, was LocalData) ([]string, err
 	for _, e := range entries {
 		n, err := strconv.ParseUint(e.Name()[:min(8, len(e.Name()))], 16, 32)
 		t := wal.Timeline(n)
-		isSegment := len(e.Name()) >= 24 && err == nil
+		isSegment := len(e.Name()) >= 24 && err == nil && datadir.WALName.MatchString(e.Name())
 		known := t > first || told[t]
 		ofInterruptedPromotion := t > was.Position.Timeline && !told[t]
 		isForeign := !ours[t] || ofInterruptedPromotion

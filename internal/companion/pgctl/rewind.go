@@ -128,8 +128,8 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	if err := rw.conf.SaveConfigFiles(); err != nil {
 		return err
 	}
-	if foreign := rw.data.Foreign(rw.conf.SavedDir()); len(foreign) > 0 {
-		err := fmt.Errorf("%w: pg_rewind would remove %s, which is not the server's; move it elsewhere to allow rewinds", errCannotRewind, foreign[0])
+	if foreign := rw.data.Foreign(rw.conf.SavedDir()); foreign != "" {
+		err := fmt.Errorf("%w: pg_rewind would remove %s, which is not the server's; move it elsewhere to allow rewinds", errCannotRewind, foreign)
 		return errors.Join(err, rw.conf.RestoreConfigFiles())
 	}
 	if err := rw.data.SetBroken(true); err != nil {
