@@ -20,12 +20,12 @@ func SharedPlace(dir string) (place, other string) {
 	for _, name := range beside {
 		others = append(others, filepath.Join(filepath.Dir(dir), name))
 	}
-	own := slices.Concat(writtenPlaces(dir), mappedPlaces(dir))
+	own := slices.Concat(WrittenPlaces(dir), mappedPlaces(dir))
 	for _, other := range others {
 		if disk.Resolved(other) == dir || Major(other) != Major(dir) { // each version has its own part of a tablespace
 			continue
 		}
-		for _, place := range writtenPlaces(other) {
+		for _, place := range WrittenPlaces(other) {
 			if slices.Contains(own, place) {
 				return place, other
 			}
@@ -56,8 +56,8 @@ func sourcesOf(dir string) (found []string) {
 	return found
 }
 
-// writtenPlaces returns the directories with data to which the links of a data directory lead.
-func writtenPlaces(dir string) []string {
+// WrittenPlaces returns the directories with data to which the links of a data directory lead.
+func WrittenPlaces(dir string) []string {
 	places := linkedPlaces(dir)
 	for _, name := range []string{"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", "pg_replslot", "pg_subtrans", "pg_twophase", "pg_xact"} {
 		if _, err := os.Readlink(filepath.Join(dir, name)); err == nil {

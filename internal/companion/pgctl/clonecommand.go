@@ -123,8 +123,8 @@ func (cl *cloner) checkCopy(ctx context.Context, opt RejoinOptions, programs Bin
 		return start, 0, fmt.Errorf("the copy is of PostgreSQL %d, and the cluster runs %d; make a new backup", major, programs.Major())
 	case err != nil: // a copy of the files of a running server is corrupt, and would start nevertheless
 		return start, 0, fmt.Errorf("the copy is not a base backup: %w", err)
-	case len(datadir.LinksOf(dir)) > 0 || hasContent(filepath.Join(dir, "tablespace_map")):
-		return start, 0, errors.New("the copy has tablespaces, or a link for pg_wal")
+	case len(datadir.WrittenPlaces(dir)) > 0 || hasContent(filepath.Join(dir, "tablespace_map")):
+		return start, 0, errors.New("the copy has tablespaces, or a link for its data or its WAL")
 	}
 	copied := walReader{dir}
 	out, err := cl.user.Output(ctx, programs.Program("pg_controldata"), "--pgdata", dir)
@@ -182,6 +182,12 @@ func (cl *cloner) cleanCopy(ctx context.Context, conn *pgx.Conn, copied string) 
 	}
 	for _, name := range []string{recoverySignal, standbySignal, "postmaster.pid", "postmaster.opts"} {
 		old = append(old, filepath.Join(copied, name))
+	}
+	all, _ := os.ReadDir(copied) // ConfigDirs has reported the error
+	for _, e := range all {
+		if info, err := os.Stat(filepath.Join(copied, e.Name())); err == nil && info.IsDir() && !e.IsDir() {
+			old = append(old, filepath.Join(copied, e.Name())) // no file may be replaced through this link
+		}
 	}
 	for _, path := range old {
 		err = errors.Join(err, disk.IgnoreGone(os.Remove(path)))

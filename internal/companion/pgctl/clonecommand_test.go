@@ -38,6 +38,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 		"executable file not found":     {"no-such-program", "%p"},
 		"exit status 3: password=…":     {"sh", "-c", "touch %p/half; echo password=secret >&2; exit 3"},
 		"has left no data directory":    {"true", "%p"},
+		"a link for its data":           {"sh", "-c", `cp -a "$0"/. %p && rmdir %p/pg_replslot && ln -s "$0/pg_replslot" %p`, early.Dir()},
 		"not a base backup":             copyOf(p.old),
 		"belongs to another cluster":    copyOf(other),
 		"not in the history":            copyOf(diverged),
@@ -72,15 +73,21 @@ func TestACloneCommandCopiesAReplica(t *testing.T) {
 	ok(t, i.user.Mkdir(i.Dir()))
 	ok(t, i.user.Mkdir(log))
 	ok(t, os.Symlink(log, i.pgWAL.Path()))
+	outside := i.Dir() + ".conf" // the backup has a link to it
+	ok(t, errors.Join(i.user.Mkdir(outside), i.user.WriteFile(outside+"/memory.conf", "# mine\n")))
+	const backUp = `"$0" -D "$1" -d "$2" -c fast && ln -s "$3" "$1/conf.d"`
 	var primary wal.Position
 	done, err := i.Rejoin(ctx, RejoinOptions{
 		Source: p.old.ConnString(), Primary: p.old.ConnString(), SystemID: c.SystemID, Target: 1,
 		Command: &CloneCommand{
-			Args: []string{"pg_basebackup", "-D", "%p", "-d", "%s", "-c", "fast"}, Source: p.now.ConnString(),
+			Args: []string{"sh", "-c", backUp, i.Binaries().Program("pg_basebackup"), "%p", "%s", outside}, Source: p.now.ConnString(),
 			Accept: func(at wal.Position) error { primary = at; return nil }, Fallback: func(error) bool { return false },
 		},
 	})
 	ok(t, err)
+	if text, err := os.ReadFile(outside + "/memory.conf"); string(text) != "# mine\n" {
+		t.Errorf("the file outside the copy has %q, %v; want it unchanged", text, err)
+	}
 	run(ctx, t, p.old, "INSERT INTO t VALUES (2)")
 	await(ctx, t, i, "SELECT count(*)::text FROM t", "2")
 	label, err := os.ReadFile(filepath.Join(i.Dir(), usedLabel))
