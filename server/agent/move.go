@@ -21,13 +21,16 @@ const listenSetting = "listen_addresses"
 // RenewListenAddresses changes listen_addresses to Config.Host if a companion has written this
 // setting, and it does not fit the configuration. The setting of an adopted server belongs to its
 // operator, so Config.ExactHost is an error then. A restored backup also gets this node's socket directory
-// and certificates. Call it before Run.
+// and certificates, and so does a server whose settings file is lost. Call it before Run.
 func (a *Agent) RenewListenAddresses() error {
 	if !a.HasData() {
 		return nil
 	}
 	if pgctl.IsBackup(a.cfg.DataDir) { // its files must stay as they are until it is known to be a member
 		return a.pg.Conf().ReplaceOwnSettings(a.cfg.ownSettings)
+	}
+	if a.pg.Conf().AreSettingsLost() { // the server would start without TLS
+		return a.pg.Configure(a.cfg.ownSettings())
 	}
 	settings, err := a.pg.Conf().Settings()
 	if err == nil && settings[listenSetting] == "" && a.cfg.ExactHost {

@@ -33,6 +33,15 @@ func (f *Files) KeepOriginal() (noted bool, err error) {
 	return true, f.failed(f.user.WriteFile(f.cfg.Original, originalTitle))
 }
 
+// AreSettingsLost reports whether the settings file of a server that was not adopted is missing or damaged. It
+// may have been the only place of OwnSettings.
+func (f *Files) AreSettingsLost() bool {
+	content, err := os.ReadFile(filepath.Join(f.data.Path(), datadir.SettingsFile))
+	damaged := err == nil && !strings.HasPrefix(string(content), anyTitle)
+	removed := disk.Gone(err) && disk.HasEntry(f.data.Path(), datadir.GateFile)
+	return (damaged || removed) && !disk.Exists(f.cfg.Original)
+}
+
 // KeepOverrides adds removed settings of ALTER SYSTEM to the file Config.Original, if there is one.
 // If the file already has a value for a setting, that value stays.
 func (f *Files) KeepOverrides(removed []Override) error {

@@ -139,9 +139,10 @@ func (a User) MkdirAll(dir string) error {
 	return a.Mkdir(dir)
 }
 
-// WriteFile replaces a file atomically, so that the server never reads a part of it.
+// WriteFile replaces a file atomically, so that the server never reads a part of it, and a loss of power leaves the
+// old content or the new one.
 func (a User) WriteFile(path, content string) error {
-	return a.Replace(path, strings.NewReader(content), 0o600, false)
+	return a.Replace(path, strings.NewReader(content), 0o600, true)
 }
 
 // Replace replaces a file atomically by a new one that the server's user owns. It never writes
