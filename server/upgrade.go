@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/debian"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/peer"
@@ -34,6 +36,9 @@ type (
 	}
 )
 
+// pgBackRestCommand matches a command that runs pgBackRest and nothing else. That program keeps the WAL of each system apart.
+var pgBackRestCommand = regexp.MustCompile("^ *([\\w./+-]*/)?pgbackrest [^;&|<>`(\n]*$")
+
 // handleCheckUpgrade checks this companion's node.
 func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgradeAnswer, err error) {
 	var archive []string // the commands stay here, because they may contain passwords
@@ -45,7 +50,7 @@ func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgr
 		return a, refused("", "%s", strings.TrimPrefix(strings.Join(strings.Fields(err.Error()), " "), "pgctl: "+s.cfg.Self.Name+": "))
 	}
 	for _, command := range archive {
-		known := strings.Contains(command, "pgbackrest")
+		known := pgBackRestCommand.MatchString(command)
 		a.PgBackRest, a.OtherArchive = a.PgBackRest || known, a.OtherArchive || !known
 	}
 	return a, nil
@@ -219,7 +224,16 @@ func (s *Server) planFinish(ctx context.Context, state *failover.State) (failove
 	if len(s.awaitReplicas(ctx, state, 1)) > 0 {
 		return step, nil, refused("wait until a replica is cloned", "%s would have the only copy of the data", state.Primary)
 	}
-	return step, []string{fmt.Sprintf("delete the data of PostgreSQL %d on all nodes: no rollback is possible afterwards", u.From)}, nil
+	steps := []string{fmt.Sprintf("delete the data of PostgreSQL %d on all nodes: no rollback is possible afterwards", u.From)}
+	b, _ := s.board.peek()
+	for _, n := range b.Nodes {
+		for _, p := range n.Problems {
+			if p.Code == debian.ProblemCode {
+				steps = append(steps, fmt.Sprintf("leave to you: %s: %s (%s)", n.Name, p.What, p.Fix))
+			}
+		}
+	}
+	return step, steps, nil
 }
 
 func (s *Server) planRollback(ctx context.Context, state *failover.State, o api.Order) (failover.UpgradeStep, []string, error) {

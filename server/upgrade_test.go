@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -53,4 +54,29 @@ func TestARollbackNeedsANodeWithTheOldData(t *testing.T) {
 			t.Errorf("a rollback with old data on n3: %v, and the log has %+v", err, c.members["n2"].State().Upgrade)
 		}
 	})
+}
+
+func TestOnlyPgBackRestItselfNeedsNoSeparateArchive(t *testing.T) {
+	for command, want := range map[string]bool{
+		"pgbackrest --stanza=main archive-push %p":                        true,
+		`/usr/bin/pgbackrest --stanza=main archive-get %f "%p"`:           true,
+		"cp %p /mnt/pgbackrest/wal/%f":                                    false,
+		"/opt/pgbackrest/copy %p":                                         false,
+		"pgbackrest-copy %p":                                              false,
+		"pgbackrest --stanza=main archive-push %p && cp %p /archive/%f":   false,
+		"pgbackrest --stanza=main archive-get %f %p || cp /archive/%f %p": false,
+		"pgbackrest --stanza=main archive-push %p $(cp %p /archive/%f)":   false,
+	} {
+		s := &Server{node: fullNode{upgrader: archiveUser(command)}}
+		if a, err := s.handleCheckUpgrade(t.Context(), upgradeCall{To: 17}); err != nil || a.PgBackRest != want || a.OtherArchive == want {
+			t.Errorf("the answer for %q = %+v, %v; want PgBackRest: %t", command, a, err, want)
+		}
+	}
+}
+
+// An archiveUser is a node with that archive_command.
+type archiveUser string
+
+func (u archiveUser) CheckUpgrade(context.Context, int) (from int, programs string, archive []string, err error) {
+	return 15, "", []string{string(u)}, nil
 }

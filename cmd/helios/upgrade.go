@@ -12,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/debian"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 )
@@ -96,7 +97,7 @@ func upgradeRollbackCommand() cli.Command {
 		Name:    "upgrade rollback",
 		Summary: "return to the old version, with the data from before the upgrade",
 		About: `Before the new version has started, a rollback loses nothing. Afterwards it loses all writes to the
-new version, and is refused without --accept_loss. The last primary keeps its data of the new
+new version, and is refused without --accept_loss. Each node keeps its data of the new
 version in a directory beside its data directory.`,
 	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		var order api.Rollback
@@ -120,6 +121,8 @@ type upgradeProgress struct {
 	Upgrade failover.Upgrade `json:"upgrade,omitzero"`
 	Primary string           `json:"primary"` // the node that takes writes; "" if there is none
 	Waiting []string         `json:"waiting"` // what the nodes are doing, and the cluster's warnings; empty when all serve
+	// Warnings are what the operator must do on a node before the old version is uninstalled.
+	Warnings []string `json:"warnings,omitempty"`
 
 	away int // number of the lines in Waiting that are about companions that do not report
 }
@@ -133,6 +136,11 @@ func progressOf(o *api.Overview) upgradeProgress {
 		return p
 	}
 	for _, n := range b.Nodes {
+		for _, problem := range n.Problems {
+			if problem.Code == debian.ProblemCode {
+				p.Warnings = append(p.Warnings, fmt.Sprintf("%s: %s (%s)", n.Name, problem.What, problem.Fix))
+			}
+		}
 		switch {
 		case n.Name == b.Primary && n.Role == "primary" && n.State == string(failover.ServerUp):
 			p.Primary = n.Name
@@ -176,6 +184,9 @@ func writeUpgrade(w io.Writer, p upgradeProgress) error {
 	if p.Upgrade.Stage == failover.UpgradeTrial {
 		text += "next: run vacuumdb --all --analyze-in-stages; with pgBackRest, run its stanza-upgrade and a full backup, because it archives nothing before\n" +
 			"then: test your applications, and run helios upgrade finish or helios upgrade rollback\n"
+	}
+	for _, warning := range p.Warnings {
+		text += "warning: " + warning + "\n"
 	}
 	_, err := io.WriteString(cli.PlainText(w), text)
 	return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -120,6 +121,8 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	older, newer := newerPostgres(t)
 	program := filepath.Join(t.TempDir(), "helios")
 	harness.BuildGo(t, program, harness.ModulePath+"/cmd/helios")
+	registry := harness.TempDirOfServers(t)
+	t.Setenv("PG_CLUSTER_CONF_ROOT", registry)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--pg_bin=" + older.Dir + ":" + newer.Dir, "--replication_mode=semisync", "--lease=4s", "--allow_hba"}})
 	o := upgradeOperator{&countedCluster{t: t, Cluster: c}, program}
 	start := fmt.Sprint("upgrade start ", newer.Major())
@@ -188,7 +191,12 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	if kept := o.besideData(former); len(kept) != len(c.Nodes) {
 		t.Errorf("the old data is in %q, want a directory for each node", kept)
 	}
-	o.expect("upgrade finish", true, "finished:")
+	registered := fmt.Sprintf("%s/%d/main", registry, older.Major()) // as by pg_createcluster
+	pgtest.OK(t, errors.Join(os.MkdirAll(registered, 0o755), os.WriteFile(registered+"/postgresql.conf", []byte("data_directory = '"+first.Dir+"'\n"), 0o644)))
+	dangerous := fmt.Sprintf("pg_dropcluster %d main", older.Major())
+	awaitFinding(t, c, "old_registration", first, dangerous)
+	o.expect("upgrade finish --dry-run", true, dangerous)
+	o.expect("upgrade finish", true, "finished:", dangerous)
 	harness.Await(t, "the old data to be deleted", func() bool { return len(o.besideData(former))+len(o.besideData("*.upgrading-*")) == 0 })
 	o.expect("upgrade rollback --accept_loss", false, "is finished")
 	o.expect("settings show", true, "semisync")

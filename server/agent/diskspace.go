@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/heliosdb/helios/internal/companion/debian"
 	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/topology"
@@ -56,6 +57,7 @@ func readDisks(dataDir, stateDir string) diskCondition {
 		for _, link := range links {
 			d.checkLink("tablespace "+link.Name(), dataDir, filepath.Join("pg_tblspc", link.Name()))
 		}
+		d.problems = append(d.problems, debian.Check(dataDir)...)
 	}
 	d.check("the companion's state directory", stateDir)
 	return d

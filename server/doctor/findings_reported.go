@@ -21,6 +21,7 @@ var consequences = map[string]string{
 	"limits_differ":          "a failover changes the limits for applications, and replicas with lower limits than their primary must restart",
 	"login_refused":          whyLogin,
 	"no_session":             "applications may be refused too, and the companion may be unable to promote or configure the server",
+	"old_registration":       "removing the old version would delete the data and the configuration of the new one",
 	"parameters_not_applied": "a failover to it changes the parameters",
 	"postgres_ended":         "it serves no clients and cannot be promoted while the cause lasts",
 	"read_only":              "it refuses writes, also as the primary",
