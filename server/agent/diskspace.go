@@ -63,10 +63,15 @@ func readDisks(dataDir, stateDir string) diskCondition {
 	return d
 }
 
-// watchDisks checks the directories of the node periodically. It has its own goroutine, because a
-// file system may hang.
+// watchDisks checks the directories of the node periodically, and rotates the server's log. It has its own goroutine,
+// because a file system may hang.
 func (ck *checks) watchDisks(ctx context.Context) {
-	for {
+	for warned := false; ; {
+		err := ck.pg.RotateLog()
+		if err != nil && !warned {
+			ck.log.WarnContext(ctx, "could not rotate the log of PostgreSQL", "error", err)
+		}
+		warned = err != nil
 		d := readDisks(ck.cfg.DataDir, ck.cfg.StateDir)
 		ck.change(func(c *condition) bool {
 			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems)

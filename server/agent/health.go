@@ -71,7 +71,7 @@ func (a *Agent) noteEnded(ctx context.Context) {
 	a.mu.Lock()
 	a.downSince, a.downSeq, a.process.salvaged = now, a.requests.seq, wal.Position{}
 	a.mu.Unlock()
-	end := pglog.EndOf(a.cfg.DataDir, a.pg.Log())
+	end := pglog.EndOf(a.cfg.DataDir, a.pg.Output())
 	a.salvage(ctx)
 	if a.pg.Running() {
 		return // another server was started

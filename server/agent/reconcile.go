@@ -314,7 +314,7 @@ func (a *Agent) hardStop(ctx context.Context, as failover.Assignment) error {
 // noteStartFailureLocked records why the server did not start.
 func (a *Agent) noteStartFailureLocked() {
 	// The error of the start quotes only the server's output, and not the file of the logging collector.
-	if end := pglog.EndOf(a.cfg.DataDir, ""); strings.Contains(a.reason, "logging collector") && end.Cause != "" {
+	if end := pglog.EndOf(a.cfg.DataDir, pglog.Output{}); strings.Contains(a.reason, "logging collector") && end.Cause != "" {
 		a.reason = "PostgreSQL could not be started: " + end.Cause
 	}
 	a.checks.noteFailure(pglog.OneLine(a.reason))

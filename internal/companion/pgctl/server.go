@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
@@ -143,6 +145,24 @@ func (i *Instance) protectLog() {
 	if info, err := os.Stat(i.cfg.Log); err == nil && info.Mode().Perm() == 0o644 {
 		os.Chmod(i.cfg.Log, 0o600) //nolint:errcheck // a file of another user is that user's responsibility
 	}
+}
+
+// logLimit is the size at which the server's log is rotated.
+const logLimit = 64 << 20
+
+// Output returns the files with the server's log.
+func (i *Instance) Output() pglog.Output {
+	return pglog.Output{Path: i.cfg.Log, Previous: filepath.Join(i.cfg.State, "previous.log")}
+}
+
+// RotateLog rotates the server's log if that is due. It waits for a later call during a start or a recovery, which
+// read the log from an offset. Only one call may run at a time.
+func (i *Instance) RotateLog() error {
+	if !i.Output().Exceeds(logLimit) || !i.control.TryRLock() {
+		return nil
+	}
+	i.control.RUnlock() // a slow disk must not delay a stop
+	return i.failed(errors.Join(i.data.MakeState(), i.Output().Rotate(logLimit)))
 }
 
 // startServer starts cmd, either detached or as a child that ends with this process.

@@ -76,11 +76,17 @@ func (r *reader) add(level, text string) {
 	}
 }
 
-// EndOf returns why the server of a data directory has ended. The parameter output is the file with
-// its standard error. With logging_collector, the file that current_logfiles names counts if it is newer.
-func EndOf(dataDir, output string) End {
-	path := newer(output, collected(dataDir))
-	end := read(tail(path)).end
+// EndOf returns why the server of a data directory has ended. The parameter output is its standard error.
+// With logging_collector, the file that current_logfiles names counts if it is newer.
+func EndOf(dataDir string, output Output) End {
+	path := newer(output.Path, collected(dataDir))
+	text := tail(path)
+	end := read(text).end
+	if info, err := os.Stat(path); err == nil && path == output.Path && info.Size() < tailSize {
+		if both := read(tail(output.Previous) + text).end; both != end {
+			end, path = both, output.Previous
+		}
+	}
 	if end.Cause == unlisted {
 		end.Cause = "the cause is in " + path
 	}

@@ -36,7 +36,7 @@ func TestTheCauseOfAnEndIsFound(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			write(t, filepath.Join(dir, "out"), tt.log)
-			if got := EndOf(dir, filepath.Join(dir, "out")); got != tt.want {
+			if got := EndOf(dir, Output{Path: filepath.Join(dir, "out")}); got != tt.want {
 				t.Errorf("EndOf = %+v, want %+v", got, tt.want)
 			}
 		})
@@ -48,7 +48,7 @@ func TestTheFileOfTheLoggingCollectorIsRead(t *testing.T) {
 	write(t, filepath.Join(dir, "out"), logOf("LOG:  redirecting log output to logging collector process"))
 	write(t, filepath.Join(dir, "current_logfiles"), "csvlog other.csv\nstderr today.log\n")
 	write(t, filepath.Join(dir, "today.log"), logOf("PANIC:  out of memory"))
-	if got := EndOf(dir, filepath.Join(dir, "out")); got.Cause != "out of memory" {
+	if got := EndOf(dir, Output{Path: filepath.Join(dir, "out")}); got.Cause != "out of memory" {
 		t.Errorf("EndOf = %+v, want the message of today.log", got)
 	}
 }
@@ -68,7 +68,7 @@ func TestNoTextOfASessionIsPublished(t *testing.T) {
 		for _, log := range []string{line + "\n", line + "\n" + shutDown + "\n"} {
 			output := filepath.Join(t.TempDir(), "out")
 			write(t, output, log)
-			said := strings.ReplaceAll(EndOf("", output).Cause, output, "") + OneLine("the server's log ends with:\n"+log)
+			said := strings.ReplaceAll(EndOf("", Output{Path: output}).Cause, output, "") + OneLine("the server's log ends with:\n"+log)
 			if strings.Contains(said, "4111") {
 				t.Errorf("%q is published as %q", log, said)
 			}
