@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/debian"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/peer"
@@ -50,7 +51,7 @@ func (s *Server) handleCheckUpgrade(ctx context.Context, in upgradeCall) (a upgr
 		return a, refused("", "%s", strings.TrimPrefix(strings.Join(strings.Fields(err.Error()), " "), "pgctl: "+s.cfg.Self.Name+": "))
 	}
 	for _, command := range archive {
-		known := pgBackRestCommand.MatchString(command)
+		known := pgBackRestCommand.MatchString(restorecmd.Unwrap(command))
 		a.PgBackRest, a.OtherArchive = a.PgBackRest || known, a.OtherArchive || !known
 	}
 	return a, nil
@@ -245,6 +246,8 @@ func (s *Server) planRollback(ctx context.Context, state *failover.State, o api.
 		if loss = "lose " + writes; !step.AcceptLoss {
 			return step, nil, refused("save what you need first; helios upgrade rollback --accept_loss goes back all the same", "a rollback loses %s", writes)
 		}
+	}
+	if u.Stage != failover.UpgradeConverting {
 		if err := s.checkFormerData(ctx, state); err != nil {
 			return step, nil, err
 		}
@@ -255,7 +258,7 @@ func (s *Server) planRollback(ctx context.Context, state *failover.State, o api.
 // checkFormerData returns an error unless a node that can be elected has the data from before the upgrade, and no node has
 // such data that it cannot use. A companion that does not know the question is assumed to have it.
 func (s *Server) checkFormerData(ctx context.Context, state *failover.State) error {
-	found := false
+	found := state.Upgrade.Stage != failover.UpgradeTrial // before, a replica may still have it in its data directory
 	for _, a := range askNodes(state.Members, func(m failover.Member) (bool, error) {
 		return callNode(ctx, s, peer.CallBudget, m.Name, pathFormerData, empty{}, s.handleFormerData)
 	}) {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -56,10 +57,34 @@ func TestARollbackNeedsANodeWithTheOldData(t *testing.T) {
 	})
 }
 
+// The primary would delete its new data for old data that is damaged.
+func TestARollbackBeforeTheTrialNeedsNoOldDataButRefusesDamagedData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "n1", "n2", "n3")
+		c.await("n1 is primary of three", c.ready("n1", "n1"))
+		name, _ := c.members["n1"].log.Leader()
+		for _, step := range []failover.UpgradeStep{{Stage: failover.UpgradeConverting, From: 15, To: 17}, {Stage: failover.UpgradeSwitching}} {
+			if err := c.members[name].propose(t.Context(), failover.Command{Upgrade: &step}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, fault := range []error{errors.New("a tablespace is missing"), nil} {
+			n1 := c.members["n1"].node
+			n1.mu.Lock()
+			n1.formerFault = fault
+			n1.mu.Unlock()
+			if err := c.order("n2", api.Order{RollBackUpgrade: &api.Rollback{}}); (err == nil) != (fault == nil) {
+				t.Fatalf("a rollback with the fault %v: %v", fault, err)
+			}
+		}
+	})
+}
+
 func TestOnlyPgBackRestItselfNeedsNoSeparateArchive(t *testing.T) {
 	for command, want := range map[string]bool{
 		"pgbackrest --stanza=main archive-push %p":                        true,
 		`/usr/bin/pgbackrest --stanza=main archive-get %f "%p"`:           true,
+		restorecmd.Wrap("pgbackrest --stanza=main archive-get %f %p"):     true,
 		"cp %p /mnt/pgbackrest/wal/%f":                                    false,
 		"/opt/pgbackrest/copy %p":                                         false,
 		"pgbackrest-copy %p":                                              false,

@@ -185,8 +185,8 @@ func writeUpgrade(w io.Writer, p upgradeProgress) error {
 		text += "next: run vacuumdb --all --analyze-in-stages; with pgBackRest, run its stanza-upgrade and a full backup, because it archives nothing before\n" +
 			"then: test your applications, and run helios upgrade finish or helios upgrade rollback\n"
 	}
-	for _, warning := range p.Warnings {
-		text += "warning: " + warning + "\n"
+	if len(p.Warnings) > 0 {
+		text += "warning: " + strings.Join(p.Warnings, "\nwarning: ") + "\n"
 	}
 	_, err := io.WriteString(cli.PlainText(w), text)
 	return err

@@ -20,6 +20,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
@@ -368,12 +369,16 @@ func (c *untidyCluster) rewind() {
 
 func (c *untidyCluster) reinit() {
 	n := standbyOf(c.t, c.Cluster)
-	old := markData(c.t, n)
-	defer c.disturb(n)()
+	old, stop := markData(c.t, n), c.disturb(n)
 	ops := operator(c.t, c.Nodes...)
 	c.order(func(ctx context.Context) (*api.Done, error) { return ops.Reinit(ctx, n.Name) })
 	harness.Await(c.t, "the old data to leave", func() bool { return !harness.FileExists(old) })
 	c.awaitHealed()
+	stop()
+	harness.Await(c.t, "the order to end", func() bool { // a companion that was killed may clone once more
+		promises, err := os.ReadFile(n.State + "/agent.json")
+		return err == nil && !strings.Contains(string(promises), `"clone"`)
+	})
 }
 
 // clone moves the replica's data directory away. Its WAL and its tablespace stay.
@@ -423,7 +428,9 @@ func (c *untidyCluster) anyServer() *companions.Node {
 func (c *untidyCluster) upgrade() {
 	defer c.disturb(c.anyServer())()
 	ops := operator(c.t, c.Nodes...)
-	c.order(func(ctx context.Context) (*api.Done, error) { return ops.Upgrade(ctx, api.Upgrade{To: c.newer.Major()}) })
+	c.order(func(ctx context.Context) (*api.Done, error) {
+		return ops.Upgrade(ctx, api.Upgrade{To: c.newer.Major()})
+	})
 	c.awaitStage(failover.UpgradeTrial, c.newer)
 }
 
@@ -447,11 +454,12 @@ func (c *untidyCluster) rollBack() {
 		return major == c.newer.Major()
 	})
 	c.mu.Unlock()
-	kept, _ := filepath.Glob(primary.Dir + ".diverged-[0-9]*") // sorted by time
-	if len(kept) == 0 {
-		c.t.Fatalf("step %d: %s has not kept the data of the new version", c.step, primary.Name)
+	for _, n := range c.servers() {
+		if c.keptBy(n) == "" {
+			c.t.Errorf("step %d: %s has not kept the data of the new version", c.step, n.Name)
+		}
 	}
-	cmd, err := pgctl.Command(pgtest.Context(c.t), primary.Dir, c.newer.Program("postgres"), "--single", "-F", "-D", kept[len(kept)-1], "postgres")
+	cmd, err := pgctl.Command(pgtest.Context(c.t), primary.Dir, c.newer.Program("postgres"), "--single", "-F", "-D", c.keptBy(primary), "postgres")
 	pgtest.OK(c.t, err)
 	cmd.Stdin = strings.NewReader("SELECT count(*) AS saved FROM written WHERE id IN (" + strings.Join(given, ",") + ")\n")
 	if out := harness.OutputOf(c.t, cmd); !strings.Contains(out, fmt.Sprintf(`saved = "%d"`, len(given))) {
@@ -463,6 +471,15 @@ func (c *untidyCluster) rollBack() {
 			pgtest.OK(c.t, os.Rename(dir, fmt.Sprint(machineOf(n), "/", filepath.Base(dir), ".away", c.step)))
 		}
 	}
+}
+
+// keptBy returns the last directory in which a node has kept data of the new version, or "".
+func (c *untidyCluster) keptBy(n *companions.Node) string {
+	kept, _ := filepath.Glob(n.Dir + ".diverged-[0-9]*") // sorted by time
+	if len(kept) == 0 || datadir.Major(kept[len(kept)-1]) != c.newer.Major() {
+		return ""
+	}
+	return kept[len(kept)-1]
 }
 
 func (c *untidyCluster) finish() {

@@ -44,7 +44,7 @@ var serverPath = regexp.MustCompile(`^(` + strings.Join([]string{
 	`PG_VERSION|postmaster\.(pid|opts)|(backup_label|tablespace_map)(\.old)?|backup_manifest|(standby|recovery)\.signal|recovery\.done`,
 	`(fallback_)?promote|logrotate|(current_logfiles|autoprewarm\.blocks)(\.tmp)?|\.s\.PGSQL\.\d+\.lock`,
 	// The new data has these configuration files too, and the companion changes them there.
-	`(postgresql|postgresql\.auto|pg_hba|pg_ident|pgctl|helios\.parameters)\.conf(\.new\d+)?|pgsql_tmp\.pgctl\.[^/]*`,
+	`(postgresql|postgresql\.auto|pg_hba|pg_ident|pgctl|helios\.parameters)\.conf(\.new\d+)?|pgsql_tmp\.[^/]*`,
 }, "|") + `)$`)
 
 // anyTablespace stands for the link of a tablespace, where its OID does not matter.

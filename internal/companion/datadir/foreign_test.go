@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // put creates files below dir. A name with "large" gets more bytes than a configuration file.
@@ -114,14 +115,15 @@ func newServer(t *testing.T, linkWAL bool) *Dir {
 	}
 	put(t, d.Path(), ofServer...)
 	put(t, d.Path(), "base/1/16384_fsm", "base/1/16384.1", "base/1/t3_16390", "base/pgsql_tmp/pgsql_tmp1.0", "log/postgresql-Mon.log",
-		"pg_wal/00000002.history", "pg_wal/archive_status/"+segment+".done", "pg_stat/pg_stat_statements.stat", GateFile)
+		"pg_wal/00000002.history", "pg_wal/archive_status/"+segment+".done", "pg_stat/pg_stat_statements.stat", GateFile,
+		restorecmd.ScriptFile, restorecmd.LateFile)
 	return d
 }
 
 func TestForeignFilesAreFoundInAllDirectoriesOfTheServer(t *testing.T) {
 	for _, linkWAL := range []bool{false, true} {
 		d, saved := newServer(t, linkWAL), t.TempDir()
-		put(t, d.Path(), "tls/server.key")
+		put(t, d.Path(), "tls/server.key", restorecmd.CopyPattern)
 		put(t, saved, "tls/server.key")
 		if got := d.Foreign(saved); got != "" {
 			t.Errorf("Foreign = %q, want none", got)

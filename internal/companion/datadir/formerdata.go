@@ -48,10 +48,11 @@ func (d *Dir) Former() string {
 	return f.Swaps[0].Old
 }
 
-// CheckFormer returns an error if a part of the former data is missing. It returns nil if there is no former data.
+// CheckFormer returns an error if a part of the former data is missing. It returns nil if there is no former data,
+// and while files are moved.
 func (d *Dir) CheckFormer() error {
 	dir := d.Former()
-	if dir == "" {
+	if dir == "" || disk.Exists(filepath.Join(d.state, replacementFile)) {
 		return nil
 	}
 	for _, part := range []string{controlFile, "base", "pg_xact", WALLink} {

@@ -105,6 +105,15 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { s.wantRenewed(ctx, t, s.restore(ctx, t, tt.signal, tt.conf), tt.rows) })
 	}
+	t.Run("not in the WAL directory of another server", func(t *testing.T) {
+		i := s.restore(ctx, t, recoverySignal, "")
+		log, other := i.Dir()+"-wal", i.Dir()+"-other"
+		ok(t, errors.Join(os.Rename(i.pgWAL.Path(), log), os.Symlink(log, i.pgWAL.Path()), MakeDir(other), os.Symlink(log, other+"/pg_wal")))
+		ok(t, i.user.Install(i.Dir()+"/PG_VERSION", other+"/PG_VERSION"))
+		if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), "belongs to the server in") {
+			t.Errorf("Renew = %v, want a refusal", err)
+		}
+	})
 	t.Run("not of a new replica", func(t *testing.T) {
 		i := s.restore(ctx, t, standbySignal, "")
 		if _, err := i.Renew(ctx, Renewal{}); err == nil || !strings.Contains(err.Error(), "set up as a replica") || CheckJoinable(i.Dir(), "state") != nil {

@@ -68,6 +68,10 @@ func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
 	if f, err := i.upgrader.askRunning(ctx); err != nil || len(f.Archive) != 2 {
 		t.Errorf("uses of an archive: %q, %v; want restore_command, and the archiving that begins at the next start", f.Archive, err)
 	}
+	ok(t, errors.Join(i.Configure(map[string]string{"archive_command": "false"}), i.Stop(ctx, Fast), i.Start(ctx)))
+	run(ctx, t, i, "SELECT pg_logical_emit_message(true, '', ''); SELECT pg_switch_wal()")
+	await(ctx, t, i, "SELECT (failed_count > 0)::text FROM pg_stat_archiver", "true")
+	refused("its WAL cannot be archived")
 	if disk.Exists(filepath.Join(i.cfg.State, "upgrade-check")) {
 		t.Error("a check has left its server")
 	}
@@ -110,6 +114,13 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	run(ctx, t, i, "INSERT INTO t VALUES (2)")
 	if len(i.data.KeptInside()) == 0 {
 		t.Error("pg_rewind may run, and would change the former data in the tablespace")
+	}
+	ok(t, i.CheckFormer())
+	onlyNewer := i.cfg
+	onlyNewer.Binaries, err = BinariesIn(newer.Dir)
+	ok(t, err)
+	if other, err := New(onlyNewer); err != nil || other.CheckFormer() == nil {
+		t.Errorf("CheckFormer succeeds without the old programs, or New has failed: %v", err)
 	}
 
 	ok(t, i.Stop(ctx, Fast))
