@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -120,8 +121,19 @@ func HasUnarchived(dir string) bool {
 // DropSlots deletes the replication slots in a restored backup or a new copy.
 func DropSlots(dir string) error { return emptyDir(filepath.Join(dir, "pg_replslot")) }
 
-// DropScratch deletes a working directory that the caller has made, and that has none of the server's data.
-func DropScratch(dir string) error { return os.RemoveAll(dir) }
+// DropScratch deletes a working directory inside the state directory. It refuses any other path.
+func (d *Dir) DropScratch(dir string) error {
+	if filepath.Dir(dir) != filepath.Clean(d.state) {
+		return fmt.Errorf("%s is not in the state directory %s", dir, d.state)
+	}
+	return os.RemoveAll(dir)
+}
+
+// MakeScratch creates a working directory like [os.MkdirTemp]. The result drop deletes it.
+func MakeScratch(parent, pattern string) (dir string, drop func() error, err error) {
+	dir, err = os.MkdirTemp(parent, pattern)
+	return dir, func() error { return os.RemoveAll(dir) }, err
+}
 
 // SetWALAside copies files of pg_wal to the state directory, and then deletes them in the given order.
 func (d *Dir) SetWALAside(names []string) error {

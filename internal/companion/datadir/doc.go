@@ -20,7 +20,7 @@
 //   - [Dir.SetWALAside] deletes WAL of foreign timelines after it has saved a copy: Rejoin.
 //   - [Dir.MoveWAL] (clone.go) deletes pg_wal of a new copy after it has copied it to its volume: Rejoin.
 //   - [DropSlots] deletes the replication slots of a backup: Renew, and Rejoin with a clone command.
-//   - [DropScratch] deletes the directories of trials, and saved copies of configuration files.
+//   - [Dir.DropScratch] and the result of [MakeScratch] delete the directories of trials, and saved copies of configuration files.
 //
 // # How data is replaced
 //
@@ -29,13 +29,13 @@
 // for a clone that does not start. [Dir.FinishClone] completes it after a crash.
 //
 // Two programs of PostgreSQL destroy data in place: pg_rewind (pgctl/rewind.go) and pg_resetwal
-// (pgctl/systemid.go). Other packages remove only single files without data: configuration, signal, lock
-// and status files, and temporary copies of WAL files.
+// (pgctl/systemid.go). Other packages remove only single files without data, with package disk: configuration,
+// signal, lock and status files, and temporary copies of WAL files.
 //
 // # Invariants
 //
 //   - Only a record in the state directory makes a directory beside the data one that may be deleted.
-//   - Old data is deleted without its foreign files, see foreign.go.
+//   - Old data is deleted file by file, without the foreign files that have no equal copy; see foreign.go.
 //   - New files replace a server's files only when they are complete, and on the same volumes. The
 //     directories themselves stay, so each may be a mount point.
 //   - The state of a [Dir] is on disk, so that the next process can continue. A Dir has no lock. The

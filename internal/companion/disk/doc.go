@@ -1,3 +1,4 @@
-// Package disk asks about paths and flushes files, for the packages that manage a server's files. It
-// deletes nothing: that is the job of package datadir. Its functions are safe for concurrent use.
+// Package disk asks about paths, flushes files, and removes or renames single files, for the packages that manage a
+// server's files. A directory with content is deleted or moved only by package datadir. Its functions are safe for
+// concurrent use.
 package disk

@@ -75,7 +75,7 @@ func (f *Files) SaveConfigFiles() error {
 		return err
 	}
 	dir := f.SavedDir()
-	if err := errors.Join(datadir.DropScratch(dir), f.user.Mkdir(dir)); err != nil {
+	if err := errors.Join(f.data.DropScratch(dir), f.user.Mkdir(dir)); err != nil {
 		return err
 	}
 	if err := f.copyConfigFiles(f.data.Path(), dir); err != nil {
@@ -97,7 +97,7 @@ func (f *Files) RestoreConfigFiles() error {
 	if err := f.copyConfigFiles(dir, f.data.Path()); err != nil {
 		return err
 	}
-	return errors.Join(disk.SyncDir(f.data.Path()), datadir.DropScratch(dir))
+	return errors.Join(disk.SyncDir(f.data.Path()), f.data.DropScratch(dir))
 }
 
 // copyConfigFiles copies configuration files to another directory and replaces existing

@@ -157,11 +157,11 @@ func (t *Trials) checkSlots(ctx context.Context, settings map[string]string) err
 
 // trial runs a trial with the given files and settings, and returns its output.
 func (t *Trials) trial(ctx context.Context, files map[string]string, settings []string) (out string, err error) {
-	dir, err := os.MkdirTemp(t.spare, "trial")
+	dir, drop, err := datadir.MakeScratch(t.spare, "trial")
 	if err != nil {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, datadir.DropScratch(dir)) }()
+	defer func() { err = errors.Join(err, drop()) }()
 	err = t.user.Own(dir)
 	for _, sub := range []string{"global", "pg_notify", "pg_dynshmem", "pg_stat_tmp", "base", "pg_tblspc"} {
 		err = errors.Join(err, t.user.Mkdir(filepath.Join(dir, sub)))

@@ -54,8 +54,8 @@ func (i *Instance) Upgrade(ctx context.Context, major int) error {
 
 // dropDefaults removes the configuration that createLike has made. If the server's own files are outside its
 // data directory, clones and restored backups would take these for them, and trust every local user.
-func dropDefaults(dir string) error {
-	err := os.Truncate(filepath.Join(dir, pgconf.AutoConf), 0)
+func (u *upgrader) dropDefaults(dir string) error {
+	err := u.user.Rewrite(filepath.Join(dir, pgconf.AutoConf), "")
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
 		err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
 	}
@@ -128,11 +128,11 @@ func (u *upgrader) runUpgrade(ctx context.Context, to Binaries, made string, mor
 	}
 	// The servers listen only on sockets in this directory, so their ports need not be free. The path of a
 	// socket must be short.
-	work, err := os.MkdirTemp("/tmp", "helios-upgrade")
+	work, drop, err := datadir.MakeScratch("/tmp", "helios-upgrade")
 	if err != nil {
 		return err
 	}
-	defer datadir.DropScratch(work) //nolint:errcheck // it has only a few small files
+	defer drop() //nolint:errcheck // it has only a few small files
 	if err := u.user.Own(work); err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (u *upgrader) convert(ctx context.Context, major int) error {
 	made := c.Dirs[0]
 	err = u.data.RestoreOpts(c)
 	u.conf.ForgetCommandLine() // it may be that of an adopted server of pg_upgrade
-	if err := errors.Join(err, dropDefaults(made)); err != nil {
+	if err := errors.Join(err, u.dropDefaults(made)); err != nil {
 		return err
 	}
 	if err := errors.Join(u.conf.CopyOwnConfiguration(made), disk.SyncDir(made)); err != nil {

@@ -160,7 +160,7 @@ func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 	}
 	trial := filepath.Join(u.data.State(), "upgrade-check")
 	remove := func() error {
-		return errors.Join(u.endServerIn(context.WithoutCancel(ctx), trial), datadir.DropScratch(trial))
+		return errors.Join(u.endServerIn(context.WithoutCancel(ctx), trial), u.data.DropScratch(trial))
 	}
 	if err := errors.Join(facts.check(u.superuser), u.data.MakeState(), remove()); err != nil {
 		return o, err
