@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // writers stops the sessions that write on a primary that may have been replaced.
@@ -124,7 +126,7 @@ func (w *writers) load() {
 func (w *writers) store(pids []int) {
 	w.set(pids)
 	if len(pids) == 0 {
-		_ = os.Remove(w.file)
+		_ = disk.RemoveFile(w.file)
 		return
 	}
 	_ = os.WriteFile(w.file, []byte(strings.Trim(fmt.Sprint(pids), "[]")+"\n"), 0o600)

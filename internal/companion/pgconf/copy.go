@@ -177,7 +177,7 @@ func (f *Files) replaceConfigDir(from, to string) error {
 		return err
 	}
 	for _, file := range FilesIn(to) {
-		if err := os.Remove(file); err != nil {
+		if err := disk.RemoveFile(file); err != nil {
 			return err
 		}
 	}

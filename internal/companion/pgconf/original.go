@@ -105,7 +105,7 @@ func (f *Files) dropGateLocked() error {
 // removeData removes files of the data directory, if they exist.
 func (f *Files) removeData(names ...string) (err error) {
 	for _, name := range names {
-		err = errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(f.data.Path(), name))))
+		err = errors.Join(err, disk.IgnoreGone(disk.RemoveFile(filepath.Join(f.data.Path(), name))))
 	}
 	return err
 }

@@ -238,7 +238,7 @@ func (rs *restorer) dropSource() error {
 		return err
 	}
 	for _, name := range pgconf.ManagedFiles {
-		err = errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(c.dir, name))))
+		err = errors.Join(err, disk.IgnoreGone(disk.RemoveFile(filepath.Join(c.dir, name))))
 	}
 	return errors.Join(err, rs.dropLines(sourceSettings))
 }

@@ -190,7 +190,7 @@ func (cl *cloner) cleanCopy(ctx context.Context, conn *pgx.Conn, copied string) 
 		}
 	}
 	for _, path := range old {
-		err = errors.Join(err, disk.IgnoreGone(os.Remove(path)))
+		err = errors.Join(err, disk.IgnoreGone(disk.RemoveFile(path)))
 	}
 	if err := errors.Join(err, datadir.DropSlots(copied)); err != nil {
 		return err
@@ -247,8 +247,8 @@ func (cl *cloner) checkNextWAL(ctx context.Context, conn *pgx.Conn, opt RejoinOp
 	if was.Empty { // restore_command may need a server in the data directory, and there is no old data to lose
 		kept = readBackupConfig(copied).Values()["restore_command"] != ""
 	} else if command, _ := cl.conf.RestoreCommand(); command != "" { // an error counts as no command
-		const local = "RECOVERYXLOG"                           // PostgreSQL's own name for this copy
-		defer os.Remove(filepath.Join(cl.pgWAL.Path(), local)) //nolint:errcheck // PostgreSQL removes it too
+		const local = "RECOVERYXLOG"                                 // PostgreSQL's own name for this copy
+		defer disk.RemoveFile(filepath.Join(cl.pgWAL.Path(), local)) //nolint:errcheck // PostgreSQL removes it too
 		kept = slices.ContainsFunc(names, func(name string) bool { return cl.pgWAL.RunCommand(ctx, command, name, local) == nil })
 	}
 	if !kept {

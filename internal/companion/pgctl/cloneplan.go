@@ -143,7 +143,7 @@ func (cl *cloner) sharesWithSource(ctx context.Context, conn *pgx.Conn, s datadi
 	if err != nil {
 		return true
 	}
-	defer os.Remove(probe) //nolint:errcheck // an empty directory does no harm
+	defer disk.RemoveEmptyDir(probe) //nolint:errcheck // an empty directory does no harm
 	var seen bool
 	err = conn.QueryRow(ctx, "SELECT (pg_stat_file($1, true)).size IS NOT NULL", s.Link+"/"+filepath.Base(probe)).Scan(&seen)
 	return seen || err != nil

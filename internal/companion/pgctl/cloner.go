@@ -160,7 +160,7 @@ func (cl *cloner) writeIfMissing(path, content string) error {
 
 // dropSettings removes the settings file of the source from a copy.
 func (cl *cloner) dropSettings(copied string) error {
-	if err := os.Remove(filepath.Join(copied, datadir.SettingsFile)); err != nil && !disk.Gone(err) {
+	if err := disk.RemoveFile(filepath.Join(copied, datadir.SettingsFile)); err != nil && !disk.Gone(err) {
 		return err
 	}
 	return nil

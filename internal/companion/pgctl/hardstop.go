@@ -58,7 +58,7 @@ func (i *Instance) cleanUp(sockets string) error {
 func removeSocketLocks(dir string) error {
 	locks, err := filepath.Glob(filepath.Join(dir, datadir.SocketPrefix+"*.lock"))
 	for _, lock := range locks {
-		err = errors.Join(err, disk.IgnoreGone(os.Remove(lock)))
+		err = errors.Join(err, disk.IgnoreGone(disk.RemoveFile(lock)))
 	}
 	return err
 }

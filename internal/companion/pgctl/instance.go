@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -249,7 +248,7 @@ func (i *Instance) initdb(ctx context.Context, dir string, more ...string) error
 		if err := i.user.WriteFile(file, i.cfg.Password); err != nil {
 			return err
 		}
-		defer os.Remove(file) //nolint:errcheck // a file that remains is readable for its owner only
+		defer disk.RemoveFile(file) //nolint:errcheck // a file that remains is readable for its owner only
 		args = append(args, "--auth-host", "scram-sha-256", "--pwfile", file)
 	}
 	_, err := i.tools.tool(ctx, "", "initdb", args...)
@@ -265,7 +264,7 @@ func (i *Instance) Remove() error {
 		return i.failed(errRunning)
 	}
 	err := postmaster.FreeSharedMemory(i.cfg.Dir)
-	if logErr := os.Remove(i.cfg.Log); !errors.Is(logErr, fs.ErrNotExist) {
+	if logErr := disk.RemoveFile(i.cfg.Log); !errors.Is(logErr, fs.ErrNotExist) {
 		err = errors.Join(err, logErr)
 	}
 	return i.failed(errors.Join(err, i.data.Delete()))

@@ -106,10 +106,10 @@ func (rs *restorer) renew(ctx context.Context, r Renewal) (done Renewed, err err
 		}
 	}
 	// The server has no earlier configuration to which Withdraw could return it.
-	if err := errors.Join(disk.IgnoreGone(os.Remove(rs.original)), rs.conf.Reset(r.Settings)); err != nil {
+	if err := errors.Join(disk.IgnoreGone(disk.RemoveFile(rs.original)), rs.conf.Reset(r.Settings)); err != nil {
 		return done, err
 	}
-	return done, errors.Join(disk.IgnoreGone(os.Remove(filepath.Join(rs.data.Path(), usedLabel))), os.Remove(record), disk.SyncDir(rs.data.Path()))
+	return done, errors.Join(disk.IgnoreGone(disk.RemoveFile(filepath.Join(rs.data.Path(), usedLabel))), disk.RemoveFile(record), disk.SyncDir(rs.data.Path()))
 }
 
 // completeData recovers the backup and runs the statements. The server is then shut down cleanly.
@@ -120,7 +120,7 @@ func (rs *restorer) completeData(ctx context.Context, r Renewal) (done Renewed, 
 		}
 	}
 	// A standby would wait for more WAL for ever. The signal is renamed first, because it wins over the other.
-	if err := disk.IgnoreGone(os.Rename(filepath.Join(rs.data.Path(), standbySignal), filepath.Join(rs.data.Path(), recoverySignal))); err != nil {
+	if err := disk.IgnoreGone(disk.RenameFile(filepath.Join(rs.data.Path(), standbySignal), filepath.Join(rs.data.Path(), recoverySignal))); err != nil {
 		return done, err
 	}
 	if err := errors.Join(rs.dropSource(), datadir.DropSlots(rs.data.Path())); err != nil {
@@ -232,7 +232,7 @@ func (rs *restorer) recoverBackup(ctx context.Context, r Renewal) (lastCommit st
 		err = rs.explainRecovery(text)
 	}
 	// Later starts must not take their command line from this one.
-	return lastMatch(lastCommitLine, text), errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(rs.data.Path(), "postmaster.opts"))))
+	return lastMatch(lastCommitLine, text), errors.Join(err, disk.IgnoreGone(disk.RemoveFile(filepath.Join(rs.data.Path(), "postmaster.opts"))))
 }
 
 // progressInterval is the time between two calls of Renewal.Progress.

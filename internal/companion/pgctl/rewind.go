@@ -177,7 +177,7 @@ func (rw *rewinder) recoverSingleUser(ctx context.Context, c ControlData) error 
 		return nil
 	}
 	for _, signal := range []string{"standby.signal", "recovery.signal"} {
-		if err := os.Remove(filepath.Join(rw.data.Path(), signal)); err != nil && !disk.Gone(err) {
+		if err := disk.RemoveFile(filepath.Join(rw.data.Path(), signal)); err != nil && !disk.Gone(err) {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
@@ -33,7 +34,7 @@ func MakeTempDir(pattern string) (string, error) {
 		return "", err
 	}
 	if err := errors.Join(os.Chmod(dir, 0o755), owner.Own(dir)); err != nil {
-		return "", errors.Join(err, os.Remove(dir))
+		return "", errors.Join(err, disk.RemoveEmptyDir(dir))
 	}
 	return dir, nil
 }

@@ -57,7 +57,7 @@ func (i *Instance) Upgrade(ctx context.Context, major int) error {
 func (u *upgrader) dropDefaults(dir string) error {
 	err := u.user.Rewrite(filepath.Join(dir, pgconf.AutoConf), "")
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf", "pg_ident.conf"} {
-		err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
+		err = errors.Join(err, disk.RemoveFile(filepath.Join(dir, name)))
 	}
 	return err
 }

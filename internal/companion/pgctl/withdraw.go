@@ -45,7 +45,7 @@ func (i *Instance) Withdraw(ctx context.Context) error {
 	if !adopted {
 		return nil
 	}
-	return i.failed(os.Remove(i.cfg.Original))
+	return i.failed(disk.RemoveFile(i.cfg.Original))
 }
 
 // alterSystem sets settings in postgresql.auto.conf.

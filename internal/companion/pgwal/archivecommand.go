@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -47,7 +46,7 @@ func (w *Dir) FinishArchiving(ctx context.Context) error {
 		if err := w.archive(ctx, command, name); err != nil {
 			return w.failed(fmt.Errorf("%s is not archived: %w", name, err))
 		}
-		err := os.Rename(path, filepath.Join(status, name+".done"))
+		err := disk.RenameFile(path, filepath.Join(status, name+".done"))
 		if err != nil && !disk.Gone(err) { // the server may have removed the segment
 			return w.failed(err)
 		}

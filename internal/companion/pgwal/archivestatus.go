@@ -60,7 +60,7 @@ func (w *Dir) HasUnarchived() bool { return datadir.HasUnarchived(w.data.Path())
 
 // SetReady gives a file in pg_wal to the archiver, even if its status is done.
 func (w *Dir) SetReady(name string) error {
-	err := os.Rename(w.statusFile(name, ".done"), w.statusFile(name, ".ready"))
+	err := disk.RenameFile(w.statusFile(name, ".done"), w.statusFile(name, ".ready"))
 	if disk.Gone(err) {
 		return w.SetFirstStatus(name, true)
 	}
@@ -83,7 +83,7 @@ func (w *Dir) SetFirstStatus(name string, ready bool) error {
 // Withhold takes a file away from the archiver by giving it the status done. It returns false if the file
 // was not ready, for example because the archiver has just finished it.
 func (w *Dir) Withhold(name string) (bool, error) {
-	err := os.Rename(w.statusFile(name, ".ready"), w.statusFile(name, ".done"))
+	err := disk.RenameFile(w.statusFile(name, ".ready"), w.statusFile(name, ".done"))
 	return err == nil, w.failed(disk.IgnoreGone(err))
 }
 
@@ -129,10 +129,10 @@ func (w *Dir) makeArchiveDir() error {
 func (w *Dir) InArchive(ctx context.Context, restoreCommand, name string) (bool, error) {
 	const restored = datadir.InsidePrefix + "restored"
 	path := filepath.Join(w.Path(), restored)
-	if err := disk.IgnoreGone(os.Remove(path)); err != nil {
+	if err := disk.IgnoreGone(disk.RemoveFile(path)); err != nil {
 		return false, w.failed(err)
 	}
-	defer os.Remove(path) //nolint:errcheck // the next call removes it too
+	defer disk.RemoveFile(path) //nolint:errcheck // the next call removes it too
 	if err := w.RunCommand(ctx, restoreCommand, name, restored); err != nil || !disk.Exists(path) {
 		return false, nil // that is how the command says that the file is missing
 	}

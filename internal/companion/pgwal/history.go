@@ -41,8 +41,8 @@ func (w *Dir) findHistory(ctx context.Context, command string, t wal.Timeline) (
 	if command != "" {
 		const copied = "RECOVERYHISTORY" // PostgreSQL's own name for this copy
 		path := filepath.Join(w.Path(), copied)
-		os.Remove(path)       //nolint:errcheck // it rarely exists
-		defer os.Remove(path) //nolint:errcheck // PostgreSQL removes it too
+		disk.RemoveFile(path)       //nolint:errcheck // it rarely exists
+		defer disk.RemoveFile(path) //nolint:errcheck // PostgreSQL removes it too
 		if w.RunCommand(ctx, command, t.HistoryFile(), copied) == nil {
 			return os.ReadFile(path)
 		}
@@ -70,7 +70,7 @@ func (w *Dir) SkipTimelines(own, last wal.Timeline, skipped wal.Switch) error {
 		}
 		file := fmt.Appendf(parent, "%s\t%s\tno recovery target specified\n", own, skipped.LSN) // writeTimeLineHistory in timeline.c
 		status := filepath.Join(w.data.Path(), "pg_wal", "archive_status", skipped.Timeline.HistoryFile())
-		err = errors.Join(w.AddHistory(skipped.Timeline, file), disk.IgnoreGone(os.Remove(status+".done")), w.user.WriteFile(status+".ready", ""))
+		err = errors.Join(w.AddHistory(skipped.Timeline, file), disk.IgnoreGone(disk.RemoveFile(status+".done")), w.user.WriteFile(status+".ready", ""))
 		if err != nil {
 			return w.failed(err)
 		}

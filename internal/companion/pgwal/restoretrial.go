@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/datadir"
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // trialLimit is the time after which a restore_command counts as hanging.
@@ -23,7 +23,7 @@ func (w *Dir) TryRestoreCommand(ctx context.Context, command string) (fault stri
 		return ""
 	}
 	const local = datadir.InsidePrefix + "trial"
-	defer os.Remove(filepath.Join(w.Path(), local)) //nolint:errcheck // it rarely exists
+	defer disk.RemoveFile(filepath.Join(w.Path(), local)) //nolint:errcheck // it rarely exists
 	limited, cancel := context.WithTimeout(ctx, trialLimit)
 	defer cancel()
 	const missing = "FFFFFFFF.history"

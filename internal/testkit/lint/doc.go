@@ -1,5 +1,5 @@
 // Package lint checks rules of this repository that no general linter knows: how goroutines are
-// started, which package may import which, and that tables in the documentation agree with the code.
+// started, which package may import which or delete files, and that tables in the documentation agree with the code.
 //
 // A rule is a function from parsed sources to findings, so it can be tested with small fixtures in
 // testdata. A finding says what to do instead and why. The package's tests run every rule on the

@@ -48,6 +48,7 @@ func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 		"documented": PackagesSayWhatTheyAreFor,
 		"runbook":    TheRunbookExplainsWarnings,
 		"conditions": ConditionsCanBeReadAloud,
+		"removals":   OnlyDatadirDeletes,
 	} {
 		t.Run(dir, func(t *testing.T) {
 			tree, err := Load(filepath.Join("testdata", dir))

@@ -21,6 +21,7 @@ func Rules() []Rule {
 		{"types are small", TypesAreSmall},
 		{"conditions can be read aloud", ConditionsCanBeReadAloud},
 		{"internal shows the parts", InternalShowsTheParts},
+		{"only datadir deletes", OnlyDatadirDeletes},
 	}
 }
 

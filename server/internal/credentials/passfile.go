@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/wal/relay"
@@ -96,9 +97,9 @@ func (f PassFile) Write(password string) error {
 	return errors.Join(os.MkdirAll(filepath.Dir(f.Path), 0o700), durable.Replace(f.Path, []byte("*:*:*:"+role+":"+password+"\n"), 0o600))
 }
 
-// Remove removes the file, if there is one.
+// Remove sets the file aside, if there is one. An operator may have written it.
 func (f PassFile) Remove() error {
-	err := os.RemoveAll(f.Path)
+	err := disk.IgnoreGone(disk.RenameFile(f.Path, f.Path+".discarded"))
 	if err == nil && f.made != nil {
 		f.made.Store(false)
 	}

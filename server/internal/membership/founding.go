@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/server/api"
 )
@@ -61,7 +62,7 @@ func (f *founding) ballots() (own, backs uint64) {
 
 // forget removes the stored backing of a companion that has become a member.
 func (f *founding) forget() {
-	os.Remove(f.file) //nolint:errcheck // a member does not use the file
+	disk.RemoveFile(f.file) //nolint:errcheck // a member does not use the file
 }
 
 // step takes the answers of the other peers, none of which belongs to a cluster. It returns nil if

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
@@ -39,7 +40,7 @@ func (n notes) setGaps(gaps []string) error {
 	case err == nil && slices.Equal(now, gaps):
 		return nil
 	case len(gaps) == 0:
-		return ignoreGone(os.Remove(n.path(gapsFile)))
+		return ignoreGone(disk.RemoveFile(n.path(gapsFile)))
 	}
 	return n.pg.WAL().WriteArchiveDir(gapsFile, strings.NewReader(strings.Join(gaps, "\n")+"\n"))
 }
@@ -76,4 +77,4 @@ func (n notes) keepCopy(name string) error {
 }
 
 // dropCopy removes the copy of a file that is known to be archived.
-func (n notes) dropCopy(name string) error { return ignoreGone(os.Remove(n.path(name))) }
+func (n notes) dropCopy(name string) error { return ignoreGone(disk.RemoveFile(n.path(name))) }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/wal"
 )
@@ -82,12 +83,12 @@ func (f *files) create(name string, content []byte, copies uint64) error {
 		return err
 	}
 	path := filepath.Join(f.dir, temporary)
-	os.Remove(path) //nolint:errcheck // after a crash it may be a second name of a segment; O_EXCL notices a failure
+	disk.RemoveFile(path) //nolint:errcheck // after a crash it may be a second name of a segment; O_EXCL notices a failure
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, dir.Mode().Perm()&0o640)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(path) //nolint:errcheck // the next call tries again
+	defer disk.RemoveFile(path) //nolint:errcheck // the next call tries again
 	if owner, ok := dir.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
 		err = file.Chown(int(owner.Uid), int(owner.Gid))
 	}

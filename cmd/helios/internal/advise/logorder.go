@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // A logItem is a line of a log with the indented lines after it, or a record of an export. Its fields
@@ -135,7 +137,7 @@ func (o *orderer) saveBlock() (err error) {
 		if err != nil {
 			return err
 		}
-		os.Remove(o.file.Name()) //nolint:errcheck // so that nothing remains after Ctrl-C; on Windows, close removes it
+		disk.RemoveFile(o.file.Name()) //nolint:errcheck // so that nothing remains after Ctrl-C; on Windows, close removes it
 	}
 	if err := gob.NewEncoder(o.file).Encode(o.block); err != nil {
 		return err
@@ -161,7 +163,7 @@ func (o *orderer) finish() error {
 // close removes the file.
 func (o *orderer) close() {
 	if o.file != nil {
-		o.file.Close()           //nolint:errcheck // its content is not needed
-		os.Remove(o.file.Name()) //nolint:errcheck // usually it is removed already
+		o.file.Close()                 //nolint:errcheck // its content is not needed
+		disk.RemoveFile(o.file.Name()) //nolint:errcheck // usually it is removed already
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
 
@@ -159,10 +160,10 @@ func (a User) Replace(path string, content io.Reader, mode fs.FileMode, durable 
 		err = errors.Join(err, next.Sync())
 	}
 	if err = errors.Join(err, next.Chmod(mode), next.Close()); err == nil {
-		err = os.Rename(next.Name(), path)
+		err = disk.RenameFile(next.Name(), path)
 	}
 	if err != nil {
-		os.Remove(next.Name()) //nolint:errcheck // the first error is the cause
+		disk.RemoveFile(next.Name()) //nolint:errcheck // the first error is the cause
 	}
 	return err
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // LockFile is the content of postmaster.pid (see miscadmin.h). If a line is not written yet, its
@@ -115,7 +117,7 @@ func SettledLockFile(dir string) (LockFile, bool, error) {
 			return lock, false, ignoreGone(err)
 		}
 		if info.Size() == 0 && time.Now().After(deadline) {
-			return lock, false, ignoreGone(os.Remove(path))
+			return lock, false, ignoreGone(disk.RemoveFile(path))
 		}
 	}
 }

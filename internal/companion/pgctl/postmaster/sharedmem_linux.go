@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
 // FreeSharedMemory removes the shared memory that killed servers have left in the kernel. It looks
@@ -92,12 +94,12 @@ func freeDynamic(segment int) error {
 	// of files are random, and all other numbers in the list are small. So try every large number.
 	for ; len(list) >= 4; list = list[4:] {
 		if n := binary.NativeEndian.Uint32(list); n > 1<<16 {
-			if err := ignoreGone(os.Remove(dynamicFile(n))); err != nil {
+			if err := ignoreGone(disk.RemoveFile(dynamicFile(n))); err != nil {
 				return err
 			}
 		}
 	}
-	return ignoreGone(os.Remove(control))
+	return ignoreGone(disk.RemoveFile(control))
 }
 
 func dynamicFile(number uint32) string {

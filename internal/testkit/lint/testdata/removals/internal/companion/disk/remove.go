@@ -1,0 +1,8 @@
+package disk
+
+import "os"
+
+func drop(dir string) {
+	os.Remove(dir)
+	os.RemoveAll(dir)
+}

@@ -1,0 +1,8 @@
+package server
+
+import "os"
+
+func drop(dir string) {
+	os.Remove(dir)
+	os.RemoveAll(dir)
+}

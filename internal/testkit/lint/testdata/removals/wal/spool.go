@@ -1,0 +1,8 @@
+package wal
+
+import "os"
+
+func drop(dir string) {
+	os.Remove(dir)
+	os.RemoveAll(dir)
+}
