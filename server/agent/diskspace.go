@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/heliosdb/helios/internal/companion/debian"
 	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/topology"
@@ -56,15 +57,21 @@ func readDisks(dataDir, stateDir string) diskCondition {
 		for _, link := range links {
 			d.checkLink("tablespace "+link.Name(), dataDir, filepath.Join("pg_tblspc", link.Name()))
 		}
+		d.problems = append(d.problems, debian.Check(dataDir)...)
 	}
 	d.check("the companion's state directory", stateDir)
 	return d
 }
 
-// watchDisks checks the directories of the node periodically. It has its own goroutine, because a
-// file system may hang.
+// watchDisks checks the directories of the node periodically, and rotates the server's log. It has its own goroutine,
+// because a file system may hang.
 func (ck *checks) watchDisks(ctx context.Context) {
-	for {
+	for warned := false; ; {
+		err := ck.pg.RotateLog()
+		if err != nil && !warned {
+			ck.log.WarnContext(ctx, "could not rotate the log of PostgreSQL", "error", err)
+		}
+		warned = err != nil
 		d := readDisks(ck.cfg.DataDir, ck.cfg.StateDir)
 		ck.change(func(c *condition) bool {
 			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems)

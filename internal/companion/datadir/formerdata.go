@@ -48,13 +48,14 @@ func (d *Dir) Former() string {
 	return f.Swaps[0].Old
 }
 
-// CheckFormer returns an error if a part of the former data is missing. It returns nil if there is no former data.
+// CheckFormer returns an error if a part of the former data is missing. It returns nil if there is no former data,
+// and while files are moved.
 func (d *Dir) CheckFormer() error {
 	dir := d.Former()
-	if dir == "" {
+	if dir == "" || disk.Exists(filepath.Join(d.state, replacementFile)) {
 		return nil
 	}
-	for _, part := range []string{"global/pg_control", "base", "pg_xact", WALLink} {
+	for _, part := range []string{controlFile, "base", "pg_xact", WALLink} {
 		if path := filepath.Join(dir, part); !disk.Exists(path) {
 			return fmt.Errorf("%s is missing", path)
 		}
@@ -166,7 +167,7 @@ func (d *Dir) BringBackFormer(keep bool) (kept string, err error) {
 	if major := Major(d.path); keep {
 		kept = r.Swaps[0].Old
 	} else if major != f.Major {
-		err = errors.Join(err, removeAll(VersionDirs(d.path, major)))
+		err = errors.Join(err, dropVersion(d.path, major))
 	}
 	if err := errors.Join(err, r.ListOld()); err != nil {
 		return "", err

@@ -123,8 +123,8 @@ func (cl *cloner) checkCopy(ctx context.Context, opt RejoinOptions, programs Bin
 		return start, 0, fmt.Errorf("the copy is of PostgreSQL %d, and the cluster runs %d; make a new backup", major, programs.Major())
 	case err != nil: // a copy of the files of a running server is corrupt, and would start nevertheless
 		return start, 0, fmt.Errorf("the copy is not a base backup: %w", err)
-	case len(datadir.LinksOf(dir)) > 0 || hasContent(filepath.Join(dir, "tablespace_map")):
-		return start, 0, errors.New("the copy has tablespaces, or a link for pg_wal")
+	case len(datadir.WrittenPlaces(dir)) > 0 || hasContent(filepath.Join(dir, "tablespace_map")):
+		return start, 0, errors.New("the copy has tablespaces, or a link for its data or its WAL")
 	}
 	copied := walReader{dir}
 	out, err := cl.user.Output(ctx, programs.Program("pg_controldata"), "--pgdata", dir)
@@ -183,8 +183,14 @@ func (cl *cloner) cleanCopy(ctx context.Context, conn *pgx.Conn, copied string) 
 	for _, name := range []string{recoverySignal, standbySignal, "postmaster.pid", "postmaster.opts"} {
 		old = append(old, filepath.Join(copied, name))
 	}
+	all, _ := os.ReadDir(copied) // ConfigDirs has reported the error
+	for _, e := range all {
+		if info, err := os.Stat(filepath.Join(copied, e.Name())); err == nil && info.IsDir() && !e.IsDir() {
+			old = append(old, filepath.Join(copied, e.Name())) // no file may be replaced through this link
+		}
+	}
 	for _, path := range old {
-		err = errors.Join(err, disk.IgnoreGone(os.Remove(path)))
+		err = errors.Join(err, disk.IgnoreGone(disk.RemoveFile(path)))
 	}
 	if err := errors.Join(err, datadir.DropSlots(copied)); err != nil {
 		return err
@@ -241,8 +247,8 @@ func (cl *cloner) checkNextWAL(ctx context.Context, conn *pgx.Conn, opt RejoinOp
 	if was.Empty { // restore_command may need a server in the data directory, and there is no old data to lose
 		kept = readBackupConfig(copied).Values()["restore_command"] != ""
 	} else if command, _ := cl.conf.RestoreCommand(); command != "" { // an error counts as no command
-		const local = "RECOVERYXLOG"                           // PostgreSQL's own name for this copy
-		defer os.Remove(filepath.Join(cl.pgWAL.Path(), local)) //nolint:errcheck // PostgreSQL removes it too
+		const local = "RECOVERYXLOG"                                 // PostgreSQL's own name for this copy
+		defer disk.RemoveFile(filepath.Join(cl.pgWAL.Path(), local)) //nolint:errcheck // PostgreSQL removes it too
 		kept = slices.ContainsFunc(names, func(name string) bool { return cl.pgWAL.RunCommand(ctx, command, name, local) == nil })
 	}
 	if !kept {

@@ -128,8 +128,8 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	if err := rw.conf.SaveConfigFiles(); err != nil {
 		return err
 	}
-	if foreign := rw.data.Foreign(rw.conf.SavedDir()); len(foreign) > 0 {
-		err := fmt.Errorf("%w: pg_rewind would remove %s, which is not the server's; move it elsewhere to allow rewinds", errCannotRewind, foreign[0])
+	if foreign := rw.data.Foreign(rw.conf.SavedDir()); foreign != "" {
+		err := fmt.Errorf("%w: pg_rewind would remove %s, which is not the server's; move it elsewhere to allow rewinds", errCannotRewind, foreign)
 		return errors.Join(err, rw.conf.RestoreConfigFiles())
 	}
 	if err := rw.data.SetBroken(true); err != nil {
@@ -177,7 +177,7 @@ func (rw *rewinder) recoverSingleUser(ctx context.Context, c ControlData) error 
 		return nil
 	}
 	for _, signal := range []string{"standby.signal", "recovery.signal"} {
-		if err := os.Remove(filepath.Join(rw.data.Path(), signal)); err != nil && !disk.Gone(err) {
+		if err := disk.RemoveFile(filepath.Join(rw.data.Path(), signal)); err != nil && !disk.Gone(err) {
 			return err
 		}
 	}

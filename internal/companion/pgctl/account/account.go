@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 )
 
@@ -139,9 +140,10 @@ func (a User) MkdirAll(dir string) error {
 	return a.Mkdir(dir)
 }
 
-// WriteFile replaces a file atomically, so that the server never reads a part of it.
+// WriteFile replaces a file atomically, so that the server never reads a part of it, and a loss of power leaves the
+// old content or the new one.
 func (a User) WriteFile(path, content string) error {
-	return a.Replace(path, strings.NewReader(content), 0o600, false)
+	return a.Replace(path, strings.NewReader(content), 0o600, true)
 }
 
 // Replace replaces a file atomically by a new one that the server's user owns. It never writes
@@ -158,10 +160,10 @@ func (a User) Replace(path string, content io.Reader, mode fs.FileMode, durable 
 		err = errors.Join(err, next.Sync())
 	}
 	if err = errors.Join(err, next.Chmod(mode), next.Close()); err == nil {
-		err = os.Rename(next.Name(), path)
+		err = disk.RenameFile(next.Name(), path)
 	}
 	if err != nil {
-		os.Remove(next.Name()) //nolint:errcheck // the first error is the cause
+		disk.RemoveFile(next.Name()) //nolint:errcheck // the first error is the cause
 	}
 	return err
 }
