@@ -166,7 +166,11 @@ func TestStatusShowsEveryMember(t *testing.T) {
 	f.overview.Bulletin.Warnings = []string{"n2 runs as a primary, and so does n1"}
 	code, out, stderr := runHelios(t.Context(), "", "status")
 	want := `cluster 7301, epoch 4 ready, async, lease 2s, led by n2
-warning: n2 runs as a primary, and so does n1
+risk  the leader warns: n2 runs as a primary, and so does n1
+    do:   correct the problem that the warning names; helios watch shows when it is over
+risk  n9: it is down or cut off: the leader gets no reports from it
+    do:   on n9: systemctl start helios; if that runs, check the firewalls between the nodes; if the machine is lost permanently, run helios replicas remove n9
+    also: n9: its companion does not answer at companion-of-n2: EOF
 MEMBER  HOST             ROLE     STATE    TL  LSN     RECV  REPLAY  LAG   EPOCH  LEASE  NOTE
 n1      db1:5432         primary  up       3   0/5000  -     -       -     4      1.5s
 n2      db2:5432         replica  up       3   0/4000  0     4096 B  12ms  -      -      priority 5; zone eu1a
@@ -186,20 +190,20 @@ func TestExitCodesAndHintsOfCompanionCommands(t *testing.T) {
 		want  string
 	}{
 		"no writes":      {func(f *fakeCompanion) { f.overview.Bulletin.Primary = "" }, "status", cli.ExitFailed, "no node takes writes"},
-		"a dead primary": {func(f *fakeCompanion) { f.overview.Bulletin.Nodes[0].State = "down" }, "status", cli.ExitFailed, "no node takes writes: n1 is down"},
+		"a dead primary": {func(f *fakeCompanion) { f.overview.Bulletin.Nodes[0].State = "down" }, "status", cli.ExitFailed, "outage: n1: the primary is down"},
 		"a primary whose commits wait": {func(f *fakeCompanion) {
 			f.overview.Bulletin.Nodes[0].Reason = "commits would wait for ever"
-		}, "status", cli.ExitFailed, "no write is acknowledged: n1: commits would wait for ever"},
+		}, "status", cli.ExitFailed, "outage: n1: its PostgreSQL answers, but commits would wait for ever"},
 		"a lost primary": {func(f *fakeCompanion) {
 			n := &f.overview.Bulletin.Nodes[0]
 			n.State, n.Reason = "unknown", "its companion has not reported for 7s"
-		}, "status", cli.ExitFailed, "no node takes writes: n1 is unknown: its companion has not reported for 7s"},
+		}, "status", cli.ExitFailed, "outage: n1: the primary does not answer"},
 		"a new leader": {func(f *fakeCompanion) {
 			f.overview.Members[0].Companion = f.addr // n1's own companion still reports a lease
 			n := &f.overview.Bulletin.Nodes[0]
 			n.State, n.Reason = "unknown", "its companion has not reported yet"
 		}, "status", cli.ExitOK, ""},
-		"no leader": {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Leader = nil, api.Leader{} }, "status", cli.ExitFailed, "the cluster has no leader"},
+		"no leader": {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Leader = nil, api.Leader{} }, "status", cli.ExitFailed, "outage: there is no leader"},
 		"just started": {func(f *fakeCompanion) {
 			f.overview = api.Overview{Companion: "n3"}
 		}, "status", cli.ExitFailed, "n3 was started, and no other companion has answered it yet"},
