@@ -14,7 +14,8 @@ import (
 const smallBacklog = 16 << 20
 
 // PrepareBudget is how long the checkpoint before a switchover may take. The primary takes writes
-// meanwhile.
+// meanwhile. A primary that stops and keeps its role gets this time for its shutdown too, on top of
+// Settings.StopBudget.
 const PrepareBudget = time.Minute
 
 // reconnectBudget is how long a standby may take to stream again. After a restart of its companion
@@ -181,10 +182,14 @@ func (e *Engine) carryOutSwitchover() {
 		e.replacePrimary()
 		return
 	}
+	budget := s.Settings.StopBudget
+	if s.last().InPlace {
+		budget += PrepareBudget // an immediate shutdown would empty its unlogged tables
+	}
 	switch {
 	case r.giveUpReason != "":
-	case e.due(r.fencedAt.Add(s.Settings.StopBudget)):
-		r.giveUpReason = fmt.Sprintf("it took longer than %v", s.Settings.StopBudget)
+	case e.due(r.fencedAt.Add(budget)):
+		r.giveUpReason = fmt.Sprintf("it took longer than %v", budget)
 	case r.stopped == nil && !e.heardRecently(s.Primary) && e.due(e.lease.until):
 		r.giveUpReason = s.Primary + " is silent" // the lease of the silent primary has ended, so it confirms nothing
 	}
@@ -192,7 +197,7 @@ func (e *Engine) carryOutSwitchover() {
 	case r.giveUpReason != "":
 		e.keepOldPrimary()
 	case r.stopped == nil:
-		if e.dueAgain(r.stopAskedAt, s.Settings.StopBudget/2) {
+		if e.dueAgain(r.stopAskedAt, budget/2) {
 			r.stopAskedAt = e.now
 			e.out = append(e.out, Stop{Node: s.Primary, Epoch: s.Epoch})
 		}

@@ -403,7 +403,7 @@ func (c *conductor) prepare(ctx context.Context, a failover.Prepare) failover.Pr
 }
 
 func (c *conductor) stop(ctx context.Context, a failover.Stop) failover.Stopped {
-	budget := c.log.State().Settings.StopBudget + peer.CallBudget
+	budget := c.log.State().Settings.StopBudget + failover.PrepareBudget + peer.CallBudget
 	done, err := onNode(ctx, c, budget, a.Node, peer.PathStop, epochCall{a.Epoch}, func(ctx context.Context) failover.Stopped {
 		return c.local.Stop(ctx, a.Epoch)
 	})

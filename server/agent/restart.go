@@ -42,7 +42,7 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 	if err := a.pg.Trials().CheckStart(ctx); err != nil {
 		return errors.New(failover.ReasonConfig + pglog.OneLine(err.Error()))
 	}
-	unlogged := a.gate.primaryEpoch() != 0 && a.pg.Data().HasUnlogged()
+	unlogged := a.gate.primaryEpoch() != 0 && a.HasUnlogged()
 	a.mu.Lock()
 	a.process.unlogged = unlogged
 	a.mu.Unlock()
@@ -57,6 +57,9 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 	}
 	return a.checks.checkReturn(ctx)
 }
+
+// HasUnlogged reports whether the server has unlogged relations. It reads the directories of all databases.
+func (a *Agent) HasUnlogged() bool { return a.pg.Data().HasUnlogged() }
 
 // checkFloors returns an error if a restart would lower a limit below what the companions need. The server would start,
 // but without a walsender for the gate it acknowledges no commit.

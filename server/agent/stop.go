@@ -41,11 +41,18 @@ const stopBudget = 5 * time.Second
 // still confirms what the server writes while it stops, as long as the lease is valid. Stop returns
 // when the server has written its last record and the standbys have it, or after a time limit. The
 // server may need a little longer to end.
+//
+// After the time limit the server is stopped immediately, which empties its unlogged tables
+// (ResetUnloggedRelations in reinit.c). So a primary that is to keep its role gets much more time.
 func (a *Agent) Stop(ctx context.Context, epoch failover.Epoch) failover.Stopped {
 	done := failover.Stopped{Epoch: epoch}
-	limited, cancel := context.WithTimeoutCause(ctx, a.cfg.stopLimit(), errStopTooSlow)
+	limit, stays := a.cfg.stopLimit(), a.staysPrimary(ctx, epoch)
+	if stays {
+		limit += failover.PrepareBudget
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, limit, errStopTooSlow)
 	defer cancel()
-	at, err := a.stop(limited, epoch)
+	at, err := a.stop(limited, epoch, stays)
 	if err != nil {
 		done.Err = err.Error()
 		return done
@@ -55,6 +62,24 @@ func (a *Agent) Stop(ctx context.Context, epoch failover.Epoch) failover.Stopped
 }
 
 var errStopTooSlow = errors.New("it took too long, so PostgreSQL was stopped immediately")
+
+// logLag is how long a stop waits for its order to appear in this companion's copy of the log.
+const logLag = 250 * time.Millisecond
+
+// staysPrimary reports whether the stop in epoch is for a restart in place or for a major upgrade.
+func (a *Agent) staysPrimary(ctx context.Context, epoch failover.Epoch) bool {
+	if upgrades := a.current().assignment.Upgrade.Offline(); upgrades || a.cfg.State == nil {
+		return upgrades
+	}
+	ctx, cancel := context.WithTimeout(ctx, logLag)
+	defer cancel()
+	var s *failover.State
+	wait.Until(ctx, drainPoll, func() (bool, error) {
+		s = a.cfg.State()
+		return s.Switchover != nil || s.Epoch >= epoch, nil
+	})
+	return s != nil && s.Switchover != nil && s.Switchover.To == a.cfg.Name
+}
 
 // stopLimit returns how long a stop may take. It is less than stop_budget: when stop_budget has
 // passed, the leader elects the same primary again, and the server must have ended before.
@@ -66,7 +91,7 @@ func (c Config) stopLimit() time.Duration {
 	return budget * 4 / 5
 }
 
-func (a *Agent) stop(ctx context.Context, epoch failover.Epoch) (wal.Position, error) {
+func (a *Agent) stop(ctx context.Context, epoch failover.Epoch, stays bool) (wal.Position, error) {
 	if newest := a.promises.get().newest(); epoch < newest {
 		return wal.Position{}, fmt.Errorf("agent: epoch %d is already known, and %d is older", newest, epoch)
 	}
@@ -83,7 +108,7 @@ func (a *Agent) stop(ctx context.Context, epoch failover.Epoch) (wal.Position, e
 	a.gate.closeBefore(epoch)
 	a.gate.setStopping(true)
 	a.relay.Release()
-	at, err := a.stopWriting(ctx, epoch)
+	at, err := a.stopWriting(ctx, epoch, stays)
 	if err != nil {
 		if errors.Is(context.Cause(ctx), errStopTooSlow) {
 			err = errors.Join(err, a.pg.HardStop(context.WithoutCancel(ctx), endGrace))
@@ -98,12 +123,17 @@ func (a *Agent) stop(ctx context.Context, epoch failover.Epoch) (wal.Position, e
 
 // stopWriting drains the server and begins its shutdown. It returns the end of the WAL when the
 // standbys have it.
-func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch) (wal.Position, error) {
+func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch, stays bool) (wal.Position, error) {
 	began := a.clock()
 	if !a.pg.Running() { // an earlier call has stopped it
 		return a.pg.FastStop(ctx)
 	}
 	a.drainer.drain(ctx)
+	if stays && a.HasUnlogged() {
+		if err := a.endSessions(ctx); err != nil {
+			return wal.Position{}, err
+		}
+	}
 	drained := a.clock()
 	walsenders := a.drainer.otherWalsenders(ctx)
 	a.drainer.endReaders(ctx) //nolint:errcheck // the server may be stopping already
@@ -120,6 +150,36 @@ func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch) (wal.Posi
 	a.log.InfoContext(ctx, "stopped the server for a switchover", "epoch", epoch, "at", at, "drained", (drained - began).Round(time.Millisecond),
 		"took", (stopped - drained).Round(time.Millisecond), "delivered", (a.clock() - stopped).Round(time.Millisecond))
 	return at, nil
+}
+
+const (
+	// endSessionsSQL ends all other sessions, and returns their process IDs.
+	endSessionsSQL = `SELECT coalesce(array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)), '{}') FROM pg_stat_activity
+ WHERE backend_type IN ('client backend', 'parallel worker', 'autovacuum worker') AND pid <> pg_backend_pid()`
+	// remainingSQL returns those of the process IDs $1 that still exist.
+	remainingSQL = `SELECT coalesce(array_agg(pid), '{}') FROM pg_stat_activity WHERE pid = ANY ($1)`
+)
+
+// endSessions ends the sessions that a shutdown would wait for. It returns an error if one of them does not
+// end within the limit of a switchover. The server can then continue, which it cannot once its shutdown has begun.
+func (a *Agent) endSessions(ctx context.Context) error {
+	conn, err := a.pg.ConnectSafely(ctx)
+	if err != nil {
+		return nil //nolint:nilerr // the server may be stopping already
+	}
+	defer conn.Close(ctx) //nolint:errcheck // nothing was written
+	var left []int32
+	if err := conn.QueryRow(ctx, endSessionsSQL).Scan(&left); err != nil {
+		return err
+	}
+	limit := a.clock() + a.cfg.stopLimit()
+	return wait.Until(ctx, drainPoll, func() (bool, error) {
+		if err := conn.QueryRow(ctx, remainingSQL, left).Scan(&left); err != nil || len(left) == 0 || a.clock() < limit {
+			return len(left) == 0, err
+		}
+		return false, fmt.Errorf("the processes %v did not end within %v, and an immediate shutdown would empty the unlogged tables; "+
+			"end those processes, or raise stop_budget", left, a.cfg.stopLimit())
+	})
 }
 
 // noteStopped records that the server takes no more connections. Otherwise the leader would see a

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -212,7 +213,9 @@ func (w *upgrader) dropFormer(ctx context.Context) error {
 // convert stops the primary and runs pg_upgrade.
 func (w *upgrader) convert(ctx context.Context, u failover.Upgrade) error {
 	if w.gate.primaryEpoch() != 0 && w.pg.Running() {
-		w.host.Stop(ctx, u.Epoch) // if the shutdown is not clean, Upgrade recovers the server
+		if done := w.host.Stop(ctx, u.Epoch); done.Err != "" {
+			return fmt.Errorf("%s was not shut down cleanly: %s", w.cfg.Name, done.Err)
+		}
 	}
 	if err := w.host.lockServer(ctx); err != nil {
 		return err
@@ -226,6 +229,10 @@ func (w *upgrader) convert(ctx context.Context, u failover.Upgrade) error {
 	}
 	if system, err := w.storedSystem(ctx); err != nil || system != u.OldSystemID {
 		return errors.Join(fmt.Errorf("%s does not have the data of the cluster", w.cfg.Name), err)
+	}
+	// Upgrade recovers a server that has crashed, or that stopForUpgrade has had to stop immediately.
+	if c, err := w.pg.ControlData(ctx); err != nil || (!c.State.Clean() && w.pg.Data().HasUnlogged()) {
+		return cmp.Or(err, fmt.Errorf("%s was not shut down cleanly, so its unlogged tables are empty", w.cfg.Name))
 	}
 	w.log.InfoContext(ctx, "running pg_upgrade", "from", u.From, "to", u.To)
 	if err := w.pg.Upgrade(ctx, u.To); err != nil {
@@ -246,7 +253,10 @@ func (w *upgrader) stopForUpgrade(ctx context.Context) error {
 	}
 	patient, cancel := context.WithTimeout(ctx, stopBudget)
 	defer cancel()
-	// The orderly stop of a primary would wait for the gate, which confirms nothing any more.
+	// After its last checkpoint, a primary would wait for the gate, which confirms nothing any more.
+	if !w.cfg.isReplica() && w.pg.Running() {
+		w.pg.StopWriting(patient, nil) //nolint:errcheck // pg_control shows whether the shutdown was clean
+	}
 	if !w.cfg.isReplica() || w.pg.Stop(patient, pgctl.Fast) != nil {
 		if err := w.pg.HardStop(ctx, time.Second); err != nil {
 			return err

@@ -150,10 +150,12 @@ func (t *turn) replan() Decision {
 func (t *turn) watch() Decision {
 	step := t.step()
 	why := t.absent(step.Node)
-	switch {
+	switch loss := t.loss(); {
 	case why != nil:
 	case t.Reports[step.Node].StartedAt.Equal(step.StartedAt):
 		return t.notStopped()
+	case loss != "":
+		return t.fail(loss)
 	case step.Node != t.State.Primary && !t.delayed(step.Node):
 		why = t.behind(step.Node, t.order.Mark)
 	}
@@ -162,6 +164,23 @@ func (t *turn) watch() Decision {
 	}
 	step.Status, t.order.Mark = failover.RestartDone, t.primary().LSN
 	return t.commit()
+}
+
+// loss returns what the restart of the primary has lost against the plan; "" if it went as planned.
+func (t *turn) loss() string {
+	step, s := t.step(), t.State
+	at := slices.IndexFunc(s.History, func(h failover.Transition) bool { return h.Epoch == step.Epoch+1 && h.Planned })
+	if at < 0 || step.Method == failover.RestartReplica {
+		return ""
+	}
+	switch stop := s.History[at]; {
+	case stop.To == step.Node && len(stop.Sealed) == 0: // only a clean shutdown has a position
+		return fmt.Sprintf("%s has not confirmed a clean shutdown, so its unlogged tables may be empty: %s", step.Node, stop.Reason)
+	case stop.InPlace && s.Primary != step.Node:
+		return fmt.Sprintf("%s was replaced by %s, which lacks the rows of its unlogged tables and its replication slots: %s",
+			step.Node, s.Primary, s.History[len(s.History)-1].Reason)
+	}
+	return ""
 }
 
 // notStopped continues a running step whose old server is still up.

@@ -389,3 +389,28 @@ func TestAPrimaryKeepsWhatNoReplicaHas(t *testing.T) {
 		}
 	}
 }
+
+func TestARestartInPlaceIsDoneOnlyAfterACleanShutdown(t *testing.T) {
+	stopped := []failover.Sealed{{Node: "n1"}}
+	for name, tt := range map[string]struct {
+		sealed  []failover.Sealed
+		primary string
+		status  failover.RestartStatus
+		reason  string
+	}{
+		"clean":               {stopped, "n1", failover.RestartDone, ""},
+		"stopped immediately": {nil, "n1", failover.RestartFailed, "unlogged tables may be empty"},
+		"replaced":            {stopped, "n2", failover.RestartFailed, "replaced by n2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 3)
+			w.order(failover.Restart{Node: "n1", InPlace: true})
+			w.decide(0)
+			w.State.History = append(w.State.History, failover.Transition{Epoch: 2, To: "n1", Planned: true, InPlace: true, Sealed: tt.sealed})
+			w.elect(tt.primary)
+			w.start("n1")
+			w.play()
+			w.wantEnd(tt.status, tt.reason)
+		})
+	}
+}
