@@ -1,9 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
+	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/peer"
 )
@@ -39,6 +43,8 @@ func (s *Server) plan(ctx context.Context, o api.Order) ([]string, error) {
 	case o.IsUpgrade():
 		_, steps, err := s.planUpgrade(ctx, o)
 		return steps, err
+	case o.Switchover != nil:
+		return s.switchoverSteps(ctx, o.Switchover.To)
 	case o.Restart != nil:
 		return s.restartSteps(ctx, *o.Restart)
 	case o.CancelRestart:
@@ -47,4 +53,32 @@ func (s *Server) plan(ctx context.Context, o api.Order) ([]string, error) {
 		return s.configurer.plan(ctx, o)
 	}
 	return nil, refused("", "the order %s has no dry run", o.Name())
+}
+
+// switchoverSteps answers the dry run of a switchover. Each step that loses something begins with "lose".
+func (s *Server) switchoverSteps(ctx context.Context, to string) ([]string, error) {
+	state := s.log.State()
+	if err := refusalOf(state, failover.Command{Switchover: &failover.Switchover{To: to}}); err != nil {
+		return nil, err
+	}
+	own, err := callNode(ctx, s, peer.CallBudget, state.Primary, pathInspect, inspectCall{Unlogged: true}, s.handleInspect)
+	if err != nil {
+		return nil, refused("helios status shows why", "the primary %s does not answer: %v", state.Primary, err)
+	}
+	steps := []string{fmt.Sprintf("stop the primary %s, and promote %s if it can take over", state.Primary, cmp.Or(to, "the best candidate"))}
+	if own.Unlogged {
+		steps = append(steps, "lose the rows of the unlogged tables on "+state.Primary+", which no replica has")
+	}
+	return append(steps, s.lostSlots(state.Primary)...), nil
+}
+
+// lostSlots returns the step of a dry run that names the slots which only the primary has; none if it has none.
+func (s *Server) lostSlots(primary string) []string {
+	b, _ := s.board.peek()
+	for _, n := range b.Nodes {
+		if n.Name == primary && len(n.BoundSlots) > 0 {
+			return []string{fmt.Sprintf("lose the replication slots %s: their clients must be set up again", strings.Join(n.BoundSlots, ", "))}
+		}
+	}
+	return nil
 }

@@ -37,6 +37,7 @@ type nodeExtras interface {
 	mover
 	recloner
 	restartable
+	unloggedKeeper
 	upgrader
 	formerDataKeeper
 	formerDataChecker
@@ -71,6 +72,8 @@ type (
 		CheckRestart(ctx context.Context) error
 		RestartReplica(ctx context.Context, startedAt time.Time) error
 	}
+	// An unloggedKeeper may have unlogged relations.
+	unloggedKeeper interface{ HasUnlogged() bool }
 	// An upgrader can change to another major version.
 	upgrader interface {
 		CheckUpgrade(ctx context.Context, major int) (from int, programs string, archive []string, err error)
@@ -93,6 +96,7 @@ type fullNode struct {
 	mover
 	recloner
 	restartable
+	unloggedKeeper
 	upgrader
 	formerDataKeeper
 	formerDataChecker
@@ -114,6 +118,7 @@ func completeNode(n Node) fullNode {
 		mover:             ownOr[mover](n, defaults),
 		recloner:          ownOr[recloner](n, defaults),
 		restartable:       ownOr[restartable](n, defaults),
+		unloggedKeeper:    ownOr[unloggedKeeper](n, defaults),
 		upgrader:          ownOr[upgrader](n, defaults),
 		formerDataKeeper:  ownOr[formerDataKeeper](n, defaults),
 		formerDataChecker: ownOr[formerDataChecker](n, defaults),
@@ -146,6 +151,7 @@ func (nodeDefaults) Move(context.Context)                    {}
 func (d nodeDefaults) ForceReinit(ctx context.Context) error { return d.node.Reinit(ctx) }
 func (nodeDefaults) CancelReinit() error                     { return errNoData }
 func (nodeDefaults) CheckRestart(context.Context) error      { return refused("", cannotRestart) }
+func (nodeDefaults) HasUnlogged() bool                       { return false }
 func (nodeDefaults) HasFormerData() bool                     { return false }
 func (nodeDefaults) CheckFormerData() error                  { return nil }
 func (nodeDefaults) PostgresConfig() *nodeconfig.Keeper      { return nil }

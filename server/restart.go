@@ -21,11 +21,12 @@ const (
 
 type (
 	// An inspectCall asks for a node's report. With Check, the node first checks that its server would
-	// come back after a stop.
-	inspectCall struct{ Check bool }
+	// come back after a stop. With Unlogged, it looks for unlogged relations.
+	inspectCall struct{ Check, Unlogged bool }
 	inspection  struct {
 		Report    failover.Report
 		Objection string // why the server must not be stopped; "" if it may, or was not checked
+		Unlogged  bool   // the call has asked for unlogged relations, and there are some
 	}
 	// A restartCall stops the replica whose postmaster started at StartedAt.
 	restartCall struct{ StartedAt time.Time }
@@ -42,7 +43,7 @@ func (s *Server) handleInspect(ctx context.Context, in inspectCall) (inspection,
 			out.Objection = err.Error()
 		}
 	}
-	out.Report = s.Local()
+	out.Report, out.Unlogged = s.Local(), in.Unlogged && s.node.HasUnlogged()
 	return out, nil
 }
 
@@ -58,7 +59,7 @@ const checkBudget = 20 * time.Second
 func (s *Server) inspect(ctx context.Context, state *failover.State, check func(node string) bool) restart.Cluster {
 	c := restart.Cluster{State: state, Reports: map[string]failover.Report{}, Objections: map[string]string{}}
 	answers := askNodes(state.Members, func(m failover.Member) (inspection, error) {
-		call, budget := inspectCall{check(m.Name)}, peer.CallBudget
+		call, budget := inspectCall{Check: check(m.Name)}, peer.CallBudget
 		if call.Check {
 			budget = checkBudget
 		}

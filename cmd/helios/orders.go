@@ -22,8 +22,8 @@ func orderCommand(base cli.Command, bind func(*flag.FlagSet, *companion) order) 
 	return companionCommand(base, func(fs *flag.FlagSet, c *companion) cli.Action {
 		do := bind(fs, c)
 		return func(ctx context.Context, s cli.Streams, args []string) error {
-			if base.Name == "switchover" || base.Name == "promote" {
-				c.nameBoundSlots(ctx, s.Err)
+			if base.Name == "promote" {
+				c.nameLosses(ctx, s.Err)
 			}
 			return c.sendOrder(ctx, s.Out, func() (*api.Done, error) { return do(ctx, args) })
 		}
@@ -93,7 +93,26 @@ func writeDone(w io.Writer, d *api.Done, took time.Duration) error {
 	return err
 }
 
-// nameBoundSlots prints a warning before the primary changes. The warning names the replication
+// lossTimeout limits the question that precedes a switchover.
+const lossTimeout = 2 * time.Second
+
+// nameLosses prints a warning for each thing that a switchover leaves behind.
+func (c *companion) nameLosses(ctx context.Context, w io.Writer) {
+	c.nameBoundSlots(ctx, w)
+	ctx, cancel := context.WithTimeout(ctx, lossTimeout)
+	defer cancel()
+	plan, err := c.client.PlanSwitchover(ctx, "")
+	if err != nil {
+		return // the order that follows reports the error, and an earlier release has no such dry run
+	}
+	for _, step := range plan.Steps {
+		if rows, ok := strings.CutPrefix(step, "lose the rows "); ok {
+			fmt.Fprintln(cli.PlainText(w), "warning: a switchover loses the rows "+rows)
+		}
+	}
+}
+
+// nameBoundSlots prints a warning before the primary or its major version changes. The warning names the replication
 // slots that exist only on the current primary.
 func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer) {
 	o, err := c.client.Cluster(ctx)
@@ -108,21 +127,25 @@ func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer) {
 
 // switchoverCommand hands the primary's role to another node.
 func switchoverCommand() cli.Command {
-	return orderCommand(cli.Command{
+	return companionCommand(cli.Command{
 		Name:    "switchover",
 		Args:    "[NODE]",
 		Summary: "hand the primary's role to another node without losing commits",
 		About: `Without NODE the leader chooses the best candidate. Drivers delay writes meanwhile, so that
-applications wait for a moment but see no errors. No commit is lost. If the primary does not
-stop in time, the switchover is cancelled.`,
-	}, func(fs *flag.FlagSet, c *companion) order {
-		to := fs.String("to", "", "`NODE`, like the argument")
-		return func(ctx context.Context, args []string) (*api.Done, error) {
+applications wait for a moment but see no errors. No commit is lost, but unlogged tables are
+empty afterwards. If the primary does not stop in time, the switchover is cancelled.`,
+	}, func(fs *flag.FlagSet, c *companion) cli.Action {
+		to, dry := fs.String("to", "", "`NODE`, like the argument"), dryRunFlag(fs)
+		return func(ctx context.Context, s cli.Streams, args []string) error {
 			node, err := c.optionalNode(args, *to)
 			if err != nil {
-				return nil, err
+				return err
 			}
-			return c.client.Switchover(ctx, node)
+			if *dry {
+				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanSwitchover(ctx, node) })
+			}
+			c.nameLosses(ctx, s.Err)
+			return c.sendOrder(ctx, s.Out, func() (*api.Done, error) { return c.client.Switchover(ctx, node) })
 		}
 	})
 }

@@ -50,6 +50,7 @@ The companions do the work, also if this command is interrupted. Run it again to
 			if *dry {
 				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanUpgrade(ctx, order) })
 			}
+			c.nameBoundSlots(ctx, s.Err)
 			fmt.Fprintln(s.Err, "checking the nodes")
 			return c.orderUpgrade(ctx, s, failover.UpgradeTrial, func() (*api.Done, error) { return c.client.Upgrade(ctx, order) })
 		}

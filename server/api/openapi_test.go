@@ -118,6 +118,8 @@ var bodies = map[string]string{
 	"/v1/settings": `{"replication_mode": "semisync", "k": 2, "min_replicas": 1, "auto_failover": false, "lease": "1s500ms", "seal_budget": "100ms",
 		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216}`,
 
+	"/v1/dry-run/switchover": `{"to": "n1"}`,
+
 	"/v1/restart": restartBody, "/v1/restart/cancel": `{}`, "/v1/dry-run/restart": restartBody, "/v1/dry-run/restart/cancel": `{}`,
 
 	"/v1/upgrade": `{"to": 17, "separate_archive": true}`, "/v1/upgrade/rollback": `{"accept_loss": true}`, "/v1/upgrade/finish": `{}`,

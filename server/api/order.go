@@ -12,8 +12,9 @@ func orders() []route {
 	post := func(path string, read func(http.ResponseWriter, *http.Request) (Order, error)) route {
 		return orderRoute(http.MethodPost, path, read)
 	}
+	switchover := withBody(func(o *Order, b Switchover) error { o.Switchover = &b; return nil })
 	return []route{
-		post("/v1/switchover", withBody(func(o *Order, b Switchover) error { o.Switchover = &b; return nil })),
+		post("/v1/switchover", switchover), dryRunRoute(http.MethodPost, "/v1/switchover", switchover),
 		post("/v1/failover", withBody(readFailover)),
 		post("/v1/promote", withBody(func(o *Order, b Target) error { o.Promote = b.Node; return requireNode(b.Node) })),
 		post("/v1/pause", withBody(func(o *Order, _ struct{}) error { o.Pause = new(true); return nil })),

@@ -75,6 +75,11 @@ func (c *Client) Switchover(ctx context.Context, to string) (*api.Done, error) {
 	return c.post(ctx, "switchover", api.Switchover{To: to})
 }
 
+// PlanSwitchover is the dry run of [Client.Switchover]. It does not ask the replicas whether they can take over.
+func (c *Client) PlanSwitchover(ctx context.Context, to string) (*api.Plan, error) {
+	return c.dryRun(ctx, http.MethodPost, "/v1/switchover", api.Switchover{To: to})
+}
+
 // Failover makes a node the primary without the cooperation of the present one.
 func (c *Client) Failover(ctx context.Context, f api.Failover) (*api.Done, error) {
 	return c.post(ctx, "failover", f)
