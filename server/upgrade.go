@@ -152,6 +152,7 @@ func (s *Server) planBeginning(ctx context.Context, state *failover.State, o api
 			steps = append(steps, fmt.Sprintf("clone %s with the programs in %s", m.Name, a.Programs))
 		}
 	}
+	steps = append(steps, s.lostSlots(state.Primary)...)
 	if own.PgBackRest {
 		steps = append(steps, "leave to you: pgbackrest stanza-upgrade, and a full backup; no WAL is archived before")
 	}
