@@ -42,7 +42,13 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 	if err := a.pg.Trials().CheckStart(ctx); err != nil {
 		return errors.New(failover.ReasonConfig + pglog.OneLine(err.Error()))
 	}
-	unlogged := a.gate.primaryEpoch() != 0 && a.HasUnlogged()
+	primary := a.gate.primaryEpoch() != 0
+	if primary { // a slot may be newer than the last survey
+		if err := a.probeConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.findBound(ctx, conn) }); err != nil {
+			return fmt.Errorf("its replication slots cannot be read: %w", err)
+		}
+	}
+	unlogged := primary && a.HasUnlogged()
 	a.mu.Lock()
 	a.process.unlogged = unlogged
 	a.mu.Unlock()

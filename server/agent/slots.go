@@ -171,9 +171,12 @@ func (k *slotKeeper) step(ctx context.Context) error {
 	})
 }
 
+// copiesSQL is the condition of copiesSlots.
+const copiesSQL = "(current_setting('wal_level') = 'logical' AND current_setting('server_version_num')::int >= 170000)"
+
 // copiesSlots reports whether the server can copy logical slots from a primary to a standby.
 func copiesSlots(ctx context.Context, conn *pgx.Conn) (can bool, err error) {
-	err = conn.QueryRow(ctx, "SELECT current_setting('wal_level') = 'logical' AND current_setting('server_version_num')::int >= 170000").Scan(&can)
+	err = conn.QueryRow(ctx, "SELECT "+copiesSQL).Scan(&can)
 	return can, err
 }
 
@@ -191,8 +194,8 @@ func failoverSlots(ctx context.Context, conn *pgx.Conn, condition string) ([]str
 // PostgreSQL 19 there can be logical slots with wal_level = replica too, and these are not copied.
 func (k *slotKeeper) findBound(ctx context.Context, conn *pgx.Conn) error {
 	rows, err := conn.Query(ctx, `SELECT slot_name::text FROM pg_replication_slots s
-		WHERE NOT temporary AND CASE slot_type WHEN 'logical' THEN NOT $1 OR to_jsonb(s) ->> 'failover' = 'false'
-			ELSE NOT starts_with(slot_name::text, $2) END ORDER BY 1`, k.copies, standbySlotPrefix) // the column failover is new in PostgreSQL 17
+		WHERE NOT temporary AND CASE slot_type WHEN 'logical' THEN NOT `+copiesSQL+` OR to_jsonb(s) ->> 'failover' = 'false'
+			ELSE NOT starts_with(slot_name::text, $1) END ORDER BY 1`, standbySlotPrefix) // the column failover is new in PostgreSQL 17
 	if err != nil {
 		return err
 	}

@@ -109,6 +109,9 @@ func (t *turn) begin() Decision {
 		return t.replan()
 	}
 	step := t.step()
+	if step.Method == failover.RestartSwitchover && t.switchoverLoses() { // since the order was planned
+		step.Method = failover.RestartInPlace
+	}
 	r := t.Reports[step.Node]
 	why := t.obstacle(t.order, *step, t.now(t.order))
 	// A replica learns from the WAL that its primary's limit is lower.

@@ -90,10 +90,7 @@ func planned(node string, method failover.RestartMethod, settings []string) fail
 // has needed as a replica, so a switchover lowers none. And it lacks some slots, and the rows of unlogged tables.
 func (c Cluster) method(o failover.Restart, own []string, before []failover.RestartStep) failover.RestartMethod {
 	successors := slices.DeleteFunc(c.replicas(), func(m failover.Member) bool { return !c.canTakeOver(m) })
-	if o.InPlace || len(successors) == 0 || lowers(c.primary(), own) {
-		return failover.RestartInPlace
-	}
-	if r := c.primary(); len(r.BoundSlots) > 0 || (r.NextStart != nil && r.NextStart.Unlogged) {
+	if o.InPlace || len(successors) == 0 || lowers(c.primary(), own) || c.switchoverLoses() {
 		return failover.RestartInPlace
 	}
 	for _, m := range successors {
@@ -103,6 +100,12 @@ func (c Cluster) method(o failover.Restart, own []string, before []failover.Rest
 		}
 	}
 	return failover.RestartSwitchover
+}
+
+// switchoverLoses reports whether the primary has slots or unlogged tables that a successor would lack.
+func (c Cluster) switchoverLoses() bool {
+	r := c.primary()
+	return len(r.BoundSlots) > 0 || (r.NextStart != nil && r.NextStart.Unlogged)
 }
 
 func stepOf(steps []failover.RestartStep, node string) (failover.RestartStep, bool) {

@@ -414,3 +414,12 @@ func TestARestartInPlaceIsDoneOnlyAfterACleanShutdown(t *testing.T) {
 		})
 	}
 }
+
+func TestASlotThatIsNewerThanTheOrderIsKept(t *testing.T) {
+	w := newWorld(t, 3)
+	w.order(all)
+	w.edit("n1", func(r *failover.Report) { r.BoundSlots = []string{"feed"} })
+	if got, want := w.play(), "n2 n3 n1>n1"; got != want {
+		t.Errorf("restarts: %s, want %s", got, want)
+	}
+}
