@@ -61,7 +61,7 @@ func (s *Server) switchoverSteps(ctx context.Context, to string) ([]string, erro
 	if err := refusalOf(state, failover.Command{Switchover: &failover.Switchover{To: to}}); err != nil {
 		return nil, err
 	}
-	own, err := callNode(ctx, s, peer.CallBudget, state.Primary, pathInspect, inspectCall{Unlogged: true}, s.handleInspect)
+	own, err := callNode(ctx, s, peer.CallBudget, state.Primary, pathInspect, inspectCall{Unlogged: true, Quick: true}, s.handleInspect)
 	if err != nil {
 		return nil, refused("helios status shows why", "the primary %s does not answer: %v", state.Primary, err)
 	}

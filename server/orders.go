@@ -290,7 +290,7 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 	if b, _ := s.board.peek(); !f.Force && slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == f.To && n.ApplyDelay != "" }) {
 		return refused("helios failover --force promotes it all the same", "the replay of %s is delayed", f.To)
 	}
-	if before.Phase == failover.PhaseReady && s.primaryIsUp() && s.isKnownNotUp(f.To) {
+	if before.Phase == failover.PhaseReady && f.To != "" && s.admitsNoSession(ctx, f.To) && !s.admitsNoSession(ctx, before.Primary) {
 		return refused("helios status shows why; repeat the order when it is up", "%s admits no session, so the primary %s would be fenced for nothing", f.To, before.Primary)
 	}
 	reason := "ordered"
@@ -313,10 +313,19 @@ func (s *Server) failOver(ctx context.Context, f api.Failover, by string) error 
 	return s.awaitState(ctx, done)
 }
 
-// isKnownNotUp reports whether the last bulletin has the node, in another state than up.
-func (s *Server) isKnownNotUp(node string) bool {
-	b, _ := s.board.peek()
-	return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == node && n.State != string(failover.ServerUp) })
+// admitsNoSession reports whether a node's server is not open for sessions. It asks the node, because the
+// bulletin may be outdated, and hides the state of a node in maintenance. A node with commits that the primary
+// lacks does not count: its server is kept stopped until a forced failover.
+func (s *Server) admitsNoSession(ctx context.Context, node string) bool {
+	got, err := callNode(ctx, s, peer.CallBudget, node, pathInspect, inspectCall{Quick: true}, s.handleInspect)
+	if errors.Is(err, &api.Error{Code: peer.CodeOlder}) {
+		b, _ := s.board.peek()
+		return slices.ContainsFunc(b.Nodes, func(n topology.Reported) bool {
+			return n.Name == node && !n.Ahead && !slices.Contains([]string{"up", "diverged", "maintenance"}, n.State)
+		})
+	}
+	r := got.Report
+	return err != nil || (r.Postgres != failover.ServerUp && r.Postgres != failover.ServerDiverged && !r.Ahead)
 }
 
 // reinit tells a node to replace its data directory with a new copy of the primary's.

@@ -45,10 +45,25 @@ func TestANodeThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 	}
 }
 
+func TestAForcedFailoverPromotesANodeInMaintenance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "n1", "n2", "n3")
+		c.await("n1 is primary of three", c.ready("n1", "n1"))
+		err := c.order("n2", api.Order{Maintenance: &api.Maintenance{Node: "n3", On: true}})
+		time.Sleep(5 * time.Second)
+		if err := errors.Join(err, c.order("n2", api.Order{Failover: &api.Failover{To: "n3", Force: true, AcceptLoss: "n1"}})); err != nil {
+			t.Errorf("the orders = %v, want n3 promoted", err)
+		}
+	})
+}
+
 func TestAForcedFailoverToAServerThatIsDownLeavesThePrimaryAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, "n1", "n2", "n3")
 		c.await("n1 is primary of three", c.ready("n1", "n1"))
+		if err := c.order("n2", api.Order{Maintenance: &api.Maintenance{Node: "n1", On: true}}); err != nil { // the bulletin then hides that it is up
+			t.Fatal(err)
+		}
 		n3 := c.members["n3"].node
 		n3.mu.Lock()
 		n3.staysDown = true

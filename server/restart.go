@@ -21,8 +21,9 @@ const (
 
 type (
 	// An inspectCall asks for a node's report. With Check, the node first checks that its server would
-	// come back after a stop. With Unlogged, it looks for unlogged relations.
-	inspectCall struct{ Check, Unlogged bool }
+	// come back after a stop. With Unlogged, it looks for unlogged relations. With Quick, it does not
+	// read settings that are missing in the report.
+	inspectCall struct{ Check, Unlogged, Quick bool }
 	inspection  struct {
 		Report    failover.Report
 		Objection string // why the server must not be stopped; "" if it may, or was not checked
@@ -38,7 +39,7 @@ func (s *Server) handleInspect(ctx context.Context, in inspectCall) (inspection,
 		return inspection{Report: s.Local(), Objection: cannotRestart}, nil
 	}
 	var out inspection
-	if r := s.node.Picture(); r.Postgres == failover.ServerUp && (in.Check || r.NextStart == nil) {
+	if r := s.node.Picture(); r.Postgres == failover.ServerUp && !in.Quick && (in.Check || r.NextStart == nil) {
 		if err := s.node.CheckRestart(ctx); err != nil && in.Check {
 			out.Objection = err.Error()
 		}
