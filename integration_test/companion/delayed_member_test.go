@@ -133,6 +133,33 @@ func TestADelayedReplicaIsPromotedOnlyByForce(t *testing.T) {
 	}
 }
 
+// A restart does not open a standby for sessions until its WAL shows that a transaction with many
+// subtransactions has ended. Here the transaction is still open at the failover.
+func TestADelayedMemberIsPromotedWhileATransactionHasManySubtransactions(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--lease=4s"}})
+	old, delayed := c.Node("n1"), c.Node("n2")
+	execOn(t, old, "CREATE TABLE late (n int)")
+	conn := connectTo(t, old)
+	defer conn.Close(t.Context())
+	harness.PgxExec(t, pgtest.Context(t), conn, "BEGIN;"+strings.Repeat("SAVEPOINT s; INSERT INTO late VALUES (0);", 100))
+	execOn(t, old, "CHECKPOINT")
+	end := valueOn(t, old, "SELECT pg_current_wal_flush_lsn()::text")
+	harness.Await(t, "the checkpoint to be replayed", func() bool {
+		return valueOn(t, delayed, "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text") == "true"
+	})
+	execOn(t, delayed, "CHECKPOINT", "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
+	awaitBulletin(t, c, "the delay is reported", func(b *topology.Bulletin) bool { return reportedIn(b, delayed).ApplyDelay == "1h" })
+	execOn(t, old, "INSERT INTO late VALUES (1)")
+	awaitReceived(t, c, old, delayed)
+
+	forceFailover(t, c, old, delayed)
+	execOn(t, delayed, "INSERT INTO late VALUES (2)")
+	if got := valueOn(t, delayed, "SELECT string_agg(n::text, '' ORDER BY n) FROM late"); got != "12" {
+		t.Errorf("the promoted member has the rows %s, want 12", got)
+	}
+	awaitBulletin(t, c, "the old primary follows", companions.Healthy(3))
+}
+
 // A delay is added to a member and removed again, by the configuration of its companion.
 func TestADelayIsAddedAndRemoved(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})

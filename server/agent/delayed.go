@@ -101,6 +101,33 @@ func (a *Agent) rereadWAL(ctx context.Context, p failover.Promote) error {
 	a.mu.Lock()
 	a.process.standIn.reread = true // the order is repeated if the replay takes long
 	a.mu.Unlock()
-	_, err := a.inRecovery(ctx)
+	if err := a.promoteClosed(ctx, p, f.Timeline); err != nil {
+		return err
+	}
+	recovery, err := a.inRecovery(ctx)
+	if err == nil && !recovery {
+		a.checkpointLater(ctx)
+	}
 	return err
+}
+
+// promoteClosed requests the promotion of a standby that admits no session after its start. If a transaction with more
+// than 64 subtransactions was open at its last restartpoint, only a later snapshot in the WAL opens it
+// (hot-standby.html). That record lies behind a delayed commit, or was never written. The request ends the
+// delay (recoveryApplyDelay in xlogrecovery.c), and the end of the recovery opens the server.
+func (a *Agent) promoteClosed(ctx context.Context, p failover.Promote, own wal.Timeline) error {
+	if p.Until != (wal.Position{}) { // it must fetch WAL first, which needs a session
+		return nil
+	}
+	if closed, err := a.pg.AwaitReplay(ctx); err != nil || !closed {
+		return err
+	}
+	if err := a.requireMarks(p.Marks); err != nil {
+		return err
+	}
+	if err := a.pg.WAL().SkipTimelines(own, p.Timeline, p.Skipped); err != nil {
+		return err
+	}
+	a.log.InfoContext(ctx, "the delayed replica admits no session: promoting it without one")
+	return a.pg.SignalPromotion(ctx)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/topology"
 )
 
 // A Decision is what the leader does next. The zero Decision means to wait.
@@ -154,6 +155,9 @@ func (t *turn) watch() Decision {
 	step := t.step()
 	why := t.absent(step.Node)
 	switch loss := t.loss(); {
+	case t.staysClosed():
+		return t.fail(step.Node + " was restarted, but admits no session yet. If a transaction with more than 64 subtransactions was open, " +
+			"a delayed replica admits none until it has replayed the end of that transaction: wait for its delay of " + t.Reports[step.Node].ApplyDelay)
 	case why != nil:
 	case t.Reports[step.Node].StartedAt.Equal(step.StartedAt):
 		return t.notStopped()
@@ -167,6 +171,18 @@ func (t *turn) watch() Decision {
 	}
 	step.Status, t.order.Mark = failover.RestartDone, t.primary().LSN
 	return t.commit()
+}
+
+// openingLimit is the least time that a delayed replica gets to admit sessions.
+const openingLimit = 30 * time.Second
+
+// staysClosed reports whether the step's server is a delayed replica that has been starting for too long. It may
+// need its whole delay (hot-standby.html), so the order waits only for a tenth of its limit.
+func (t *turn) staysClosed() bool {
+	r := t.Reports[t.step().Node]
+	failing := slices.ContainsFunc(r.Problems, func(p topology.Problem) bool { return p.Code == "postgres_ended" })
+	starts := r.ApplyDelay != "" && r.Postgres == failover.ServerStarting && !failing
+	return starts && t.waited >= min(t.order.Limit, max(openingLimit, t.order.Limit/10))
 }
 
 // loss returns what the restart of the primary has lost against the plan; "" if it went as planned.

@@ -423,3 +423,15 @@ func TestASlotThatIsNewerThanTheOrderIsKept(t *testing.T) {
 		t.Errorf("restarts: %s, want %s", got, want)
 	}
 }
+
+func TestADelayedReplicaThatStaysClosedEndsTheOrder(t *testing.T) {
+	w := newWorld(t, 3)
+	w.edit("n3", func(r *failover.Report) { r.ApplyDelay = "1h" })
+	w.order(failover.Restart{Node: "n3"})
+	w.decide(0)
+	w.edit("n3", func(r *failover.Report) { r.Postgres = failover.ServerStarting })
+	w.decide(openingLimit - time.Second)
+	w.wantEnd(failover.RestartRunning, "")
+	w.decide(openingLimit)
+	w.wantEnd(failover.RestartFailed, "wait for its delay of 1h")
+}
