@@ -113,7 +113,7 @@ func (cp *copier) planRejoin(ctx context.Context, as failover.Assignment, from p
 	if ctx.Err() != nil {
 		return opt, context.Cause(ctx)
 	}
-	if err != nil { // the end and the origin of the WAL are unknown: only a clone helps
+	if err != nil && cp.cfg.otherCluster(local.SystemID) == "" { // the end and the origin of the WAL are unknown: only a clone helps
 		cp.log.WarnContext(ctx, "cannot read the state of the data directory: cloning it again", "error", err)
 		opt.From, opt.DropOld = pgctl.Reclone, false
 		return opt, cp.promises.change(func(p *promise) { p.ForeignWAL = true })

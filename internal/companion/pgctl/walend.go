@@ -42,13 +42,17 @@ func (i *Instance) WALEnd(ctx context.Context) (wal.Position, error) {
 }
 
 // ReceivedWAL returns the end of the WAL in the files of a running replica. It needs no
-// connection to the server, and more WAL may arrive meanwhile.
+// connection to the server, and more WAL may arrive meanwhile. For a base backup that has yet to get its
+// WAL, it returns where its checkpoint began.
 func (i *Instance) ReceivedWAL(ctx context.Context) (wal.Position, error) {
 	c, err := i.ControlData(ctx)
 	if err != nil {
 		return wal.Position{}, err
 	}
 	end, err := i.reader.walEnd(ctx, c)
+	if errors.Is(err, errUnrecovered) {
+		return wal.Position{Timeline: c.Timeline, LSN: c.Redo}, nil
+	}
 	return end, i.failed(err)
 }
 
@@ -79,7 +83,7 @@ func (w walReader) walEnd(ctx context.Context, c ControlData) (wal.Position, err
 		// A replica that has only the history file of t is still at the end of t's
 		// parent.
 		if begin, _ := h.Begin(t); t == c.Reached() || end.LSN > begin {
-			return end, c.checkEnd(end)
+			return end, w.checkEnd(c, end)
 		}
 	}
 	return wal.Position{}, fmt.Errorf("there is no WAL of timeline %s", c.Reached())
@@ -100,7 +104,7 @@ func (w walReader) withoutUnreplayed(ctx context.Context, c ControlData) (LocalD
 	if err != nil {
 		return LocalData{}, err
 	}
-	return LocalData{SystemID: c.SystemID, Position: end, History: h}, c.checkEnd(end)
+	return LocalData{SystemID: c.SystemID, Position: end, History: h}, w.checkEnd(c, end)
 }
 
 // follows reports whether all data in the files of a replica is part of the history of
@@ -111,10 +115,16 @@ func (c ControlData) follows(h wal.History, t wal.Timeline) bool {
 		h.Holds(c.MinRecovery, t) == wal.Kept
 }
 
+// errUnrecovered means that the WAL is incomplete, as is normal for a backup of a program such as pgBackRest.
+var errUnrecovered = errors.New("the data is a base backup that has yet to get its WAL, from the archive or the primary")
+
 // checkEnd returns an error if the WAL ends before a position that the files are known to
 // include. Some WAL is then missing.
-func (c ControlData) checkEnd(end wal.Position) error {
+func (w walReader) checkEnd(c ControlData, end wal.Position) error {
 	if end.LSN < c.Checkpoint || end.LSN < c.MinRecovery.LSN {
+		if c.BackupStart != 0 || disk.HasEntry(w.dir, backupLabel) {
+			return errUnrecovered
+		}
 		return fmt.Errorf("the WAL ends at %s, before the checkpoint at %s or the end of recovery at %s: segments in pg_wal are missing or damaged",
 			end, c.Checkpoint, c.MinRecovery.LSN)
 	}
