@@ -75,6 +75,12 @@ func (c *condition) addAnswering(r *failover.Report, node nodeState, delay strin
 			Code: "config_file", What: "PostgreSQL's configuration files have errors: " + lines, Fix: "correct the line, and run SELECT pg_reload_conf()",
 		})
 	}
+	if r.Primary && c.config.restored {
+		r.Problems = append(r.Problems, topology.Problem{
+			Code: "restored", What: "the cluster was restored from a backup, and archives no WAL, unlike its source",
+			Fix: "set up backups with an archive of their own; to do without, remove helios.restored from postgresql.conf on all nodes, and reload",
+		})
+	}
 	if r.Primary {
 		c.addWrites(r)
 		return

@@ -26,6 +26,7 @@ type configCondition struct {
 	readAt   time.Duration     // when the configuration was last read
 	compared map[string]string // see failover.Report.Compared
 	readOnly string            // the problem that an operator's setting makes transactions read-only; "" if none does
+	restored bool              // the cluster was restored from a backup, and lacks the WAL archive that its source had
 }
 
 // versionSQL reads cheaply what shows a change of the configuration. $1 are the roles that companions use.
@@ -63,20 +64,21 @@ func (ck *checks) checkConfig(ctx context.Context) {
 
 // settingsSQL reads the limits that a standby needs at least as high as its primary
 // (CheckRequiredParameterValues in xlog.c). It also reads the place of a setting that makes transactions
-// read-only, unless that is the companion's own.
+// read-only, unless that is the companion's own, and whether a restored cluster lacks its archive.
 const settingsSQL = `
 SELECT (SELECT json_object_agg(n, current_setting(n))
           FROM unnest('{max_connections,max_prepared_transactions,max_locks_per_transaction,max_wal_senders,max_worker_processes}'::text[]) n),
        CASE WHEN current_setting('default_transaction_read_only') = 'on' THEN
          coalesce((SELECT format('default_transaction_read_only is on in %s', sourcefile) FROM pg_settings
-                    WHERE name = 'default_transaction_read_only' AND sourcefile NOT LIKE '%pgctl.conf'), '') ELSE '' END`
+                    WHERE name = 'default_transaction_read_only' AND sourcefile NOT LIKE '%pgctl.conf'), '') ELSE '' END,
+       coalesce(current_setting('` + pgctl.RestoredSetting + `', true), '') = 'on' AND current_setting('archive_mode') = 'off'`
 
 // readConfig returns the errors that would prevent the next start, and the values of a configCondition.
 func (ck *checks) readConfig(ctx context.Context, conn *pgx.Conn) (wrong []string, c configCondition, err error) {
 	if wrong, err = pgctl.ConfigErrors(ctx, conn); err != nil {
 		return nil, c, err
 	}
-	if err := conn.QueryRow(ctx, settingsSQL).Scan(&c.compared, &c.readOnly); err != nil {
+	if err := conn.QueryRow(ctx, settingsSQL).Scan(&c.compared, &c.readOnly, &c.restored); err != nil {
 		return nil, c, err
 	}
 	rules, digest, err := readHBA(ctx, conn)
@@ -110,13 +112,13 @@ func (ck *checks) readConfigErrors(ctx context.Context) {
 	}
 	ck.change(func(all *condition) bool {
 		c := &all.config
-		if c.errors == text && c.readOnly == read.readOnly && maps.Equal(c.compared, read.compared) {
+		if c.errors == text && c.readOnly == read.readOnly && c.restored == read.restored && maps.Equal(c.compared, read.compared) {
 			return false
 		}
 		if c.errors != text && text != "" {
 			ck.log.WarnContext(ctx, "the configuration files of PostgreSQL have errors", "errors", strings.Join(wrong, "; "))
 		}
-		c.errors, c.compared, c.readOnly = text, read.compared, read.readOnly
+		c.errors, c.compared, c.readOnly, c.restored = text, read.compared, read.readOnly, read.restored
 		return true
 	})
 }

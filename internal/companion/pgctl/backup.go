@@ -217,6 +217,9 @@ func (c *backupConfig) problems() []Problem {
 	return found
 }
 
+// RestoredSetting is on in a cluster that was restored from the backup of one with a WAL archive.
+const RestoredSetting = "helios.restored"
+
 // dropSource removes the files of the source's companion and all sourceSettings from the configuration.
 // It may be repeated after an interruption.
 func (rs *restorer) dropSource() error {
@@ -226,6 +229,9 @@ func (rs *restorer) dropSource() error {
 		if pgconf.IsManaged(l.File) && slices.Contains(neededSettings, l.Name) {
 			needed[l.Name] = values[l.Name]
 		}
+	}
+	if values["archive_command"]+values["archive_library"]+values["restore_command"] != "" && values[RestoredSetting] == "" {
+		needed[RestoredSetting] = "on"
 	}
 	err := rs.user.Edit(filepath.Join(c.dir, "postgresql.conf"), func(text string) string {
 		text = withoutLines(text, func(line string) bool { return pgconf.IncludesFile(line, pgconf.SharedFile) })

@@ -32,21 +32,26 @@ func (i *Instance) requirePrimarys(ctx context.Context) error {
 // replica. For a primary that certainly has no such transactions it returns none, so that an operator can
 // lower the values.
 func (i *Instance) primarysLimits(ctx context.Context) (map[string]string, error) {
-	limits := map[string]string{}
 	if !i.cfg.Detached || (!disk.Exists(filepath.Join(i.cfg.Dir, "standby.signal")) && !i.mayHavePrepared()) {
-		return limits, nil
+		return map[string]string{}, nil
 	}
 	out, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), "--pgdata", i.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
-	for line := range strings.Lines(out) {
+	return limitsIn(out), nil
+}
+
+// limitsIn returns the settings of ControlNames in an output of pg_controldata.
+func limitsIn(control string) map[string]string {
+	limits := map[string]string{}
+	for line := range strings.Lines(control) {
 		label, value, _ := strings.Cut(line, ":")
 		if name, ok := pgconf.ControlNames[strings.TrimSpace(label)]; ok {
 			limits[name] = strings.TrimSpace(value)
 		}
 	}
-	return limits, nil
+	return limits
 }
 
 // mayHavePrepared reports whether a stopped server may have prepared transactions. After a clean shutdown

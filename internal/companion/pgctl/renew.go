@@ -109,7 +109,10 @@ func (rs *restorer) renew(ctx context.Context, r Renewal) (done Renewed, err err
 	if err := errors.Join(disk.IgnoreGone(os.Remove(rs.original)), rs.conf.Reset(r.Settings)); err != nil {
 		return done, err
 	}
-	return done, errors.Join(disk.IgnoreGone(os.Remove(filepath.Join(rs.data.Path(), usedLabel))), os.Remove(record), disk.SyncDir(rs.data.Path()))
+	for _, name := range []string{usedLabel, limitsFile} {
+		err = errors.Join(err, disk.IgnoreGone(os.Remove(filepath.Join(rs.data.Path(), name))))
+	}
+	return done, errors.Join(err, os.Remove(record), disk.SyncDir(rs.data.Path()))
 }
 
 // completeData recovers the backup and runs the statements. The server is then shut down cleanly.
@@ -126,7 +129,7 @@ func (rs *restorer) completeData(ctx context.Context, r Renewal) (done Renewed, 
 	if err := errors.Join(rs.dropSource(), datadir.DropSlots(rs.data.Path())); err != nil {
 		return done, err
 	}
-	done.LastCommit, err = rs.recoverBackup(ctx, r)
+	done.LastCommit, err = rs.recoverWithLimits(ctx, r)
 	if err != nil {
 		return done, err
 	}
@@ -179,14 +182,13 @@ func (rs *restorer) recoveryCommand(r Renewal) *exec.Cmd {
 	maps.Copy(settings, map[string]string{
 		"listen_addresses": "", "unix_socket_directories": rs.recoverySockets(r),
 		"recovery_target_action": "promote",
-		// Without hot standby the server needs none of the limits of its source (CheckRequiredParameterValues in
+		// Without hot standby the server does not insist on the limits of its source (CheckRequiredParameterValues in
 		// xlogrecovery.c), and is ready only after the recovery. No subscription or scheduler may start then.
 		"hot_standby": "off", "max_worker_processes": "0", "autovacuum": "off",
 		"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C", "log_min_messages": "warning",
 	})
-	if readBackupConfig(rs.data.Path()).Values()["restore_command"] == "" {
-		settings["restore_command"] = "exit 1" // an archive recovery needs one, and then reads pg_wal
-	}
+	// An archive recovery needs a command, and reads pg_wal if that fails.
+	settings["restore_command"] = rs.notingLimits(cmp.Or(readBackupConfig(rs.data.Path()).Values()["restore_command"], "exit 1"))
 	cmd := exec.Command(rs.programs.ofData().Program("postgres"), append([]string{"-D", rs.data.Path()}, settingArgs(settings)...)...) //nolint:noctx // it is stopped in order
 	rs.user.Prepare(cmd)
 	return cmd

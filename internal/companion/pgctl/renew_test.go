@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -188,6 +189,45 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 		ok(t, i.Stop(ctx, Fast))
 		s.wantRenewed(ctx, t, i, "1")
 	})
+}
+
+// A backup of pgBackRest has no WAL, and its source may have raised its limits since.
+func TestABackupGetsItsWALAndItsLimitsFromTheArchive(t *testing.T) {
+	ctx := testContext(t)
+	s := newArchivedSource(ctx, t)
+	raise := func(settings map[string]string) {
+		ok(t, errors.Join(s.Stop(ctx, Fast), s.Configure(settings), s.Start(ctx)))
+	}
+	raise(map[string]string{"max_prepared_transactions": "5", "max_connections": "150"})
+	for n := range 4 {
+		run(ctx, t, s.Instance, fmt.Sprintf("BEGIN; INSERT INTO t VALUES (0); PREPARE TRANSACTION 'more %d'", n))
+	}
+	raise(map[string]string{"max_worker_processes": "12"}) // the recovery does not need this one
+	run(ctx, t, s.Instance, "SELECT pg_create_restore_point('raised')")
+	raise(map[string]string{"max_connections": "200"})
+	last := ask(ctx, t, s.Instance, "SELECT pg_walfile_name(pg_switch_wal())")
+	await(ctx, t, s.Instance, "SELECT (coalesce(last_archived_wal, '') >= '"+last+"')::text FROM pg_stat_archiver", "true")
+
+	i := s.restore(ctx, t, recoverySignal, "recovery_target_name = 'raised'\nmax_connections = 60\n")
+	segments, _ := filepath.Glob(filepath.Join(i.Dir(), "pg_wal", "0*"))
+	for _, segment := range segments {
+		ok(t, os.Remove(segment))
+	}
+	if _, err := i.LocalData(ctx); err == nil || !strings.Contains(err.Error(), "is a base backup") {
+		t.Errorf("LocalData = %v, want an error that names the backup", err)
+	}
+	if at, err := i.ReceivedWAL(ctx); err != nil || at.LSN == 0 {
+		t.Errorf("ReceivedWAL = %v, %v; want the start of the backup", at, err)
+	}
+
+	_, err := i.Renew(ctx, Renewal{})
+	ok(t, err)
+	ok(t, i.Start(ctx))
+	const sql = `SELECT concat_ws(' ', count(*), current_setting('max_connections'), current_setting('max_worker_processes'),
+		current_setting('helios.restored', true)) FROM pg_prepared_xacts`
+	if got, want := ask(ctx, t, i, sql), "5 150 12 on"; got != want {
+		t.Errorf("%s = %q, want %q", sql, got, want)
+	}
 }
 
 func FuzzSetSystemID(f *testing.F) {
