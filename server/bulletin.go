@@ -183,6 +183,9 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		n.State = "maintenance"
 	}
 	n.Timeline, n.Streaming, n.StartedAt, n.Ahead = r.Timeline, r.Streaming, r.StartedAt, r.Ahead
+	if s.SystemID != 0 && r.SystemID != s.SystemID {
+		n.OtherSystemID = r.SystemID
+	}
 	if m.Witness || r.Postgres == failover.ServerDown {
 		return n
 	}

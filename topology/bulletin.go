@@ -67,6 +67,9 @@ type Reported struct {
 	// Ahead means that the node has WAL or data that the primary lacks, and that may contain acknowledged
 	// commits. Reason says what to do.
 	Ahead bool `json:"ahead,omitempty"`
+	// OtherSystemID is the system identifier of the node's data if that is not the cluster's; otherwise 0.
+	// Timeline and positions then cannot be compared with those of other nodes.
+	OtherSystemID uint64 `json:"other_system_id,omitempty,string"`
 	// ApplyDelay is the recovery_min_apply_delay of a replica, as PostgreSQL shows it; "" if it is 0.
 	ApplyDelay string `json:"apply_delay,omitempty"`
 	// Via is the name of the member through whose companion a replica gets its WAL; "" if it streams from

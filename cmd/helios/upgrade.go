@@ -178,6 +178,9 @@ func writeUpgrade(w io.Writer, p upgradeProgress) error {
 		text += "next: run vacuumdb --all --analyze-in-stages; with pgBackRest, run its stanza-upgrade and a full backup, because it archives nothing before\n" +
 			"then: test your applications, and run helios upgrade finish or helios upgrade rollback\n"
 	}
+	if p.Upgrade.Stage == failover.UpgradeTrial || p.Upgrade.Stage == failover.UpgradeFinished {
+		text += "helios doctor --dsn finds missing statistics, and collations whose version has changed\n"
+	}
 	_, err := io.WriteString(cli.PlainText(w), text)
 	return err
 }

@@ -178,6 +178,9 @@ func TestDocsBackup(t *testing.T) {
 				wantOwnIdentity(t, n, source)
 			}
 			restored.fillSegment(primaryOf(t, restored.Cluster))
+			harness.Await(t, "the doctor to miss the archive", func() bool {
+				return strings.Contains(fmt.Sprint(problemsOf(t, restored.Cluster)), "archives no WAL")
+			})
 		})
 	}
 	if now := s.run(first, listArchive); now != archive {
@@ -219,21 +222,32 @@ func wantOwnIdentity(t *testing.T, n *companions.Node, source string) {
 	}
 }
 
-// The backup of a replica in a cluster without certificates starts a cluster with certificates. A backup with
-// a recovery target never joins its source.
+// The backup of a replica in a cluster without certificates starts a cluster with certificates, also if its node
+// starts long after a majority. A backup with a recovery target never joins its source.
 func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 	source := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{"--lease=4s"}})
 	primary, replica := primaryOf(t, source), standbyOf(t, source)
 	pgtest.OK(t, setParameters(t, operator(t, source.Nodes...), "work_mem=7MB"))
 	awaitParameter(t, "work_mem", "7MB", replica)
-	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 2, Peers: true, Flags: []string{"--lease=4s"}, Place: func(n *companions.Node) error {
-		if n.Name == "n2" {
+	execOn(t, primary, "CREATE TABLE kept AS SELECT 1 AS n")
+	const keptSQL = "SELECT count(*)::text FROM kept"
+	harness.Await(t, "the replica to have the table", func() bool { return valueOn(t, replica, keptSQL) == "1" })
+	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 2, Witness: true, Peers: true, Flags: []string{"--lease=4s"}, Place: func(n *companions.Node) error {
+		if n.Name == "n2" || n.Name == "n4" {
 			baseBackup(t, replica, n.Dir)
+		}
+		if n.Name == "n2" {
+			n.Wrap(func(cmd *exec.Cmd) {
+				cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", `sleep 8; exec "$0" "$@"`}, cmd.Args...)
+			})
 		}
 		return nil
 	}}))
 	const passwordSQL = "SELECT rolpassword FROM pg_authid WHERE rolname = current_user"
-	for _, n := range c.Nodes {
+	for _, n := range c.Nodes[:2] {
+		if rows := valueOn(t, n, keptSQL); rows != "1" {
+			t.Errorf("%s has %s rows of the backup, want 1", n.Name, rows)
+		}
 		wantOwnIdentity(t, n, valueOn(t, primary, systemIDSQL))
 		if key := valueOn(t, n, "SHOW ssl_key_file"); key != filepath.Join(certificateDir(t, n), "node.key") {
 			t.Errorf("%s uses the key %s", n.Name, key)
@@ -242,6 +256,13 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 			t.Errorf("%s has the password or the parameters of the source", n.Name)
 		}
 	}
+
+	_, err := c.Add(pgtest.Context(t), "n4", false) // its backup is of another cluster
+	pgtest.OK(t, err)
+	harness.Await(t, "the doctor to spare the backup", func() bool {
+		found := fmt.Sprint(problemsOf(t, c))
+		return strings.Contains(found, "may be the only copy") && !strings.Contains(found, "reinit")
+	})
 
 	cfg := config.Default()
 	cfg.Name, cfg.PGData, cfg.Join = "n3", filepath.Join(harness.TempDirOfServers(t), "n3"), []string{primary.Companion}

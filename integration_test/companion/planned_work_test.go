@@ -106,5 +106,10 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 		w.freezeSession()
 		w.expect(upgrade, false, "rolled back", "would empty the unlogged tables")
 	})
-	w.step("a slow stop for an upgrade is waited for", func(w plannedWork) { w.slowly(upgrade) })
+	w.step("a slow stop for an upgrade is waited for", func(w plannedWork) {
+		w.on(w.primary, "ALTER TABLE scratch SET (autovacuum_enabled = off)")
+		w.slowly(upgrade)
+		w.on(w.primary, "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' ENCODING 'UTF8' COLLATION_VERSION '1'")
+		w.expect("doctor --timeout 1m --dsn helios://postgres@"+w.primary.Postgres+"/postgres", false, "tables without statistics in the database postgres: 1", "collations of the database shop")
+	})
 }

@@ -19,7 +19,7 @@ func (p *picture) findings() []Finding {
 	for _, check := range []func(*picture) []Finding{
 		unreachable, quorum, twoPrimaries, voters, warnings, members, reported, replication, syncStandbys,
 		credentials, servers, pendingRestarts, localServer, openAccess, pausedReplay, archives, archiveState, slots, clocks, disks, certificates, disabled,
-		parameters,
+		parameters, databases, restoredAsync,
 	} {
 		all = append(all, check(p)...)
 	}
@@ -220,6 +220,8 @@ func members(p *picture) []Finding {
 				Why:  "it counts as a voter, but its node cannot be promoted",
 				Fix:  "start its companion, or remove it: helios replicas remove " + m.Name,
 			})
+		case p.hasOtherData(p.Overview.Bulletin.Nodes[at]) && !p.Overview.Bulletin.Nodes[at].Ahead:
+			found = append(found, otherData(p.Overview.Bulletin.Nodes[at], p.Overview.SystemID))
 		case !m.Witness:
 			found = append(found, serverProblems(m, p.Overview, at)...)
 		}
@@ -315,7 +317,7 @@ func isConfigError(reason string) bool { return strings.HasPrefix(reason, failov
 
 // isForeignPrimary reports whether a node was promoted by something other than the companions.
 func isForeignPrimary(b *topology.Bulletin, n topology.Reported) bool {
-	return b.Phase == string(failover.PhaseReady) && n.Name != b.Primary && n.Timeline > b.Timeline
+	return b.Phase == string(failover.PhaseReady) && n.Name != b.Primary && n.OtherSystemID == 0 && n.Timeline > b.Timeline
 }
 
 // replication finds replicas that do not receive WAL.

@@ -105,7 +105,7 @@ func servers(p *picture) []Finding {
 			Code: "two_systems", Severity: Problem,
 			What: "the servers do not belong to the same cluster: " + systems(ids),
 			Why:  "a server cannot be the replica of one with a different system identifier",
-			Fix:  "clone the wrong ones again with helios reinit NODE; check the addresses in --dsn",
+			Fix:  "check the addresses in --dsn; " + keepOtherData,
 		})
 	}
 	if c := p.Local.Control; c != nil && !c.CanRewind() {

@@ -26,6 +26,7 @@ var consequences = map[string]string{
 	"read_only":              "it refuses writes, also as the primary",
 	"refuses_sessions":       "no client can connect; a primary is replaced if this lasts longer than promote_budget",
 	"replay_waits":           "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"restored":               "after the loss of its machines, nothing that was written since the restore can be recovered",
 	"wrong_password":         whyLogin,
 }
 

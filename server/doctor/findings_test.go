@@ -156,7 +156,15 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 		},
 		"a server of another cluster": {
 			func(p *picture) { p.Servers[2].SystemID = 1 },
-			"two_systems", "", "n3 have system identifier 1", "helios reinit",
+			"two_systems", "", "n3 have system identifier 1", "which data you need",
+		},
+		"a restored backup beside an empty cluster": {
+			func(p *picture) {
+				n := &p.Overview.Bulletin.Nodes[1]
+				n.State, n.Timeline, n.OtherSystemID = "down", 4, 1
+				p.Servers[1].Err = errors.New("connection refused")
+			},
+			"other_data", "n2", "system identifier 1", "to make a restored backup the cluster",
 		},
 		"WAL that cannot be archived": {
 			func(p *picture) { p.Servers[0].Unarchived = "000000010000000000000005" },

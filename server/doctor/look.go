@@ -103,7 +103,7 @@ func isSteady(o *api.Overview) bool {
 			return false
 		}
 		n := &o.Bulletin.Nodes[at]
-		if n.Ahead || isForeignPrimary(o.Bulletin, *n) { // waiting does not help: an operator must intervene
+		if n.Ahead || n.OtherSystemID != 0 || isForeignPrimary(o.Bulletin, *n) { // waiting does not help: an operator must intervene
 			continue
 		}
 		connecting := n.Role == "replica" && n.State == "up" && !n.Streaming
@@ -177,7 +177,7 @@ func (p *picture) lookAtServers(ctx context.Context, r Request, looking *sync.Wa
 	}
 	for i := range p.Servers {
 		s := &p.Servers[i]
-		looking.Go(func() { s.Err = s.look(ctx, r) })
+		looking.Go(func() { s.Err = s.look(ctx, r, p.isUpgraded()) })
 	}
 }
 
@@ -223,7 +223,7 @@ func (p *picture) startedAt(t time.Time) string {
 }
 
 // look queries one server.
-func (s *serverAnswer) look(ctx context.Context, r Request) error {
+func (s *serverAnswer) look(ctx context.Context, r Request, upgraded bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.Timeout, fmt.Errorf("no answer within %v", r.Timeout))
 	defer cancel()
 	conf, err := r.Connect(s.Addr)
@@ -242,7 +242,11 @@ func (s *serverAnswer) look(ctx context.Context, r Request) error {
 	if err := s.lookAtArchive(ctx, conn); err != nil {
 		return err
 	}
-	return s.lookAtSlots(ctx, conn)
+	if err := s.lookAtSlots(ctx, conn); err != nil || s.InRecovery {
+		return err
+	}
+	s.lookAtDatabases(ctx, conn, upgraded)
+	return nil
 }
 
 // lookAtArchive finds out whether the last attempt to archive WAL has failed.

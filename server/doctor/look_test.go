@@ -148,3 +148,38 @@ func TestServersAreCheckedOverSQL(t *testing.T) {
 		t.Errorf("findings for an unknown user: %q, want %q", got, want)
 	}
 }
+
+func TestStatisticsAndCollationsAreCheckedInEachDatabase(t *testing.T) {
+	n := pgtest.New(t, pgtest.Options{Settings: map[string]string{"autovacuum": "off"}}).Primary()
+	pgtest.OK(t, n.Exec(t.Context(), "CREATE DATABASE shop"))
+	conf, err := pgx.ParseConfig(n.DSN())
+	pgtest.OK(t, err)
+	wanted := Request{Timeout: time.Minute, Connect: func(string) (*pgx.ConnConfig, error) { return conf.Copy(), nil }}
+	shop := conf.Copy()
+	shop.Database = "shop"
+	conn, err := pgx.ConnectConfig(t.Context(), shop)
+	pgtest.OK(t, err)
+	defer conn.Close(t.Context())
+	for _, tt := range []struct {
+		sql      string
+		upgraded bool
+		want     []string
+	}{
+		{"CREATE TABLE t AS SELECT generate_series(1, 1000)", false, nil},
+		{"SELECT", true, []string{"no_statistics"}},
+		{`ANALYZE t; CREATE COLLATION old (provider = icu, locale = 'de', version = '1')`, true, nil},
+		{"CREATE TABLE u (name text COLLATE old)", false, []string{"collation_version"}},
+	} {
+		_, err := conn.Exec(t.Context(), tt.sql)
+		pgtest.OK(t, err)
+		p := &picture{Servers: make([]serverAnswer, 1)}
+		pgtest.OK(t, p.Servers[0].look(t.Context(), wanted, tt.upgraded))
+		var got []string
+		for _, f := range databases(p) {
+			got = append(got, f.Code)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("after %s: findings %q, want %q", tt.sql, got, tt.want)
+		}
+	}
+}

@@ -66,6 +66,8 @@ type serverAnswer struct {
 	Pending      []string // settings that wait for a restart
 	Slots        []slotAnswer
 	Unarchived   string // the WAL file that could not be archived at the last attempt; "" if archiving works
+
+	Databases []databaseAnswer // of a primary
 }
 
 // A slotAnswer is a replication slot.
