@@ -55,8 +55,7 @@ func (w plannedWork) slowly(line string) {
 	thaw := w.freeze(queryOn[int](w.t, w.primary, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'"))
 	epoch, wait := w.epoch(), w.start(line)
 	awaitBulletin(w.t, w.Cluster, "the primary is fenced", func(b *topology.Bulletin) bool { return b.Epoch > epoch })
-	time.Sleep(3 * time.Second) // the fault itself: twice stop_budget
-	thaw()
+	defer time.AfterFunc(3*time.Second, thaw).Stop() // the fault lasts twice stop_budget
 	if _, err := wait(); err != nil {
 		w.t.Errorf("helios %s: %v", line, err)
 	}
