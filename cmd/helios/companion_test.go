@@ -49,6 +49,9 @@ func startFake(t *testing.T) *fakeCompanion {
 		f.tell(w, api.Health{Node: "n1", Role: "primary", Epoch: 4, LeaseMS: 1500})
 	})
 	mux.HandleFunc("GET /v1/watch", f.watch)
+	mux.HandleFunc("POST /v1/dry-run/switchover", func(w http.ResponseWriter, _ *http.Request) {
+		f.tell(w, api.Plan{Steps: []string{"stop the primary n1", "lose the rows of the unlogged tables on n1"}})
+	})
 	mux.HandleFunc("/", f.order)
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
@@ -278,6 +281,8 @@ func TestSwitchoverNamesTheSlotsThatStayBehind(t *testing.T) {
 		f.overview.Bulletin.Nodes[0].BoundSlots = []string{"audit", "events"}
 		if code, _, stderr := runHelios(t.Context(), "", strings.Fields(args)...); code != cli.ExitOK || !strings.Contains(stderr, "stay behind on n1: audit, events;") {
 			t.Errorf("helios %s: exit code %d, stderr %q, want the slots that stay behind", args, code, stderr)
+		} else if !strings.Contains(stderr, "loses the rows of the unlogged tables on n1") {
+			t.Errorf("helios %s: stderr %q, want the unlogged tables", args, stderr)
 		}
 	}
 }
