@@ -165,7 +165,7 @@ const (
 func (a *Agent) endSessions(ctx context.Context) error {
 	conn, err := a.pg.ConnectSafely(ctx)
 	if err != nil {
-		return nil //nolint:nilerr // the server may be stopping already
+		return nil // the server may be stopping already
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing was written
 	var left []int32
