@@ -51,6 +51,7 @@ The companions do the work, also if this command is interrupted. Run it again to
 			if *dry {
 				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanUpgrade(ctx, order) })
 			}
+			c.nameBoundSlots(ctx, s.Err)
 			fmt.Fprintln(s.Err, "checking the nodes")
 			return c.orderUpgrade(ctx, s, failover.UpgradeTrial, func() (*api.Done, error) { return c.client.Upgrade(ctx, order) })
 		}
@@ -184,6 +185,9 @@ func writeUpgrade(w io.Writer, p upgradeProgress) error {
 	if p.Upgrade.Stage == failover.UpgradeTrial {
 		text += "next: run vacuumdb --all --analyze-in-stages; with pgBackRest, run its stanza-upgrade and a full backup, because it archives nothing before\n" +
 			"then: test your applications, and run helios upgrade finish or helios upgrade rollback\n"
+	}
+	if p.Upgrade.Stage == failover.UpgradeTrial || p.Upgrade.Stage == failover.UpgradeFinished {
+		text += "helios doctor --dsn finds missing statistics, and collations whose version has changed\n"
 	}
 	if len(p.Warnings) > 0 {
 		text += "warning: " + strings.Join(p.Warnings, "\nwarning: ") + "\n"
