@@ -226,7 +226,7 @@ func (c Config) otherCluster(system uint64) string {
 	}
 	if ours := c.State().SystemID; ours != 0 && ours != system {
 		return fmt.Sprintf("its data belongs to another cluster, with system identifier %d instead of %d: it is left alone; "+
-			"to replace the data, run helios reinit %s", system, ours, c.Name)
+			"it may be the only copy of a backup; only if it is not needed, run helios reinit %s", system, ours, c.Name)
 	}
 	return ""
 }

@@ -40,7 +40,8 @@ func (a *Agent) readNextStart(ctx context.Context) error {
 // configuration files, so the next report has their newest state.
 func (a *Agent) CheckRestart(ctx context.Context) error {
 	if err := a.pg.Trials().CheckStart(ctx); err != nil {
-		return errors.New(failover.ReasonConfig + pglog.OneLine(err.Error()))
+		shared, _, _ := a.pg.Conf().Shared() // if the file cannot be read, PostgreSQL has quoted nothing of it
+		return errors.New(failover.ReasonConfig + pglog.OneLine(pgconfig.Scrub(err.Error(), shared)))
 	}
 	primary := a.gate.primaryEpoch() != 0
 	if primary { // a slot may be newer than the last survey
