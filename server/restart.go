@@ -21,11 +21,13 @@ const (
 
 type (
 	// An inspectCall asks for a node's report. With Check, the node first checks that its server would
-	// come back after a stop.
-	inspectCall struct{ Check bool }
+	// come back after a stop. With Unlogged, it looks for unlogged relations. With Quick, it does not
+	// read settings that are missing in the report.
+	inspectCall struct{ Check, Unlogged, Quick bool }
 	inspection  struct {
 		Report    failover.Report
 		Objection string // why the server must not be stopped; "" if it may, or was not checked
+		Unlogged  bool   // the call has asked for unlogged relations, and there are some
 	}
 	// A restartCall stops the replica whose postmaster started at StartedAt.
 	restartCall struct{ StartedAt time.Time }
@@ -37,12 +39,12 @@ func (s *Server) handleInspect(ctx context.Context, in inspectCall) (inspection,
 		return inspection{Report: s.Local(), Objection: cannotRestart}, nil
 	}
 	var out inspection
-	if r := s.node.Picture(); r.Postgres == failover.ServerUp && (in.Check || r.NextStart == nil) {
+	if r := s.node.Picture(); r.Postgres == failover.ServerUp && !in.Quick && (in.Check || r.NextStart == nil) {
 		if err := s.node.CheckRestart(ctx); err != nil && in.Check {
 			out.Objection = err.Error()
 		}
 	}
-	out.Report = s.Local()
+	out.Report, out.Unlogged = s.Local(), in.Unlogged && s.node.HasUnlogged()
 	return out, nil
 }
 
@@ -58,7 +60,7 @@ const checkBudget = 20 * time.Second
 func (s *Server) inspect(ctx context.Context, state *failover.State, check func(node string) bool) restart.Cluster {
 	c := restart.Cluster{State: state, Reports: map[string]failover.Report{}, Objections: map[string]string{}}
 	answers := askNodes(state.Members, func(m failover.Member) (inspection, error) {
-		call, budget := inspectCall{check(m.Name)}, peer.CallBudget
+		call, budget := inspectCall{Check: check(m.Name)}, peer.CallBudget
 		if call.Check {
 			budget = checkBudget
 		}
