@@ -77,8 +77,10 @@ func (p *doctorCluster) look() []string {
 	}
 	codes := []string{}
 	for i := range findings {
-		if findings[i].Code != "parameter_differs" { // most faults are caused by a setting on one node
-			codes = append(codes, strings.TrimSpace(findings[i].Code+" "+findings[i].Node))
+		for node := range strings.SplitSeq(findings[i].Node, ", ") {
+			if findings[i].Code != "parameter_differs" { // most faults are caused by a setting on one node
+				codes = append(codes, strings.TrimSpace(findings[i].Code+" "+node))
+			}
 		}
 	}
 	slices.Sort(codes)
@@ -220,9 +222,9 @@ func (p *doctorCluster) clocks(n *companions.Node) {
 // twoPrimaries promotes a replica whose companion is down.
 func (p *doctorCluster) twoPrimaries(primary, n *companions.Node) {
 	pgtest.OK(p.t, n.KillCompanion())
-	p.finds("a companion that is down", "unreachable_companion "+n.Name)
+	p.finds("a companion that is down", "never_heard "+n.Name, "unreachable_companion "+n.Name)
 	execOn(p.t, n, "SELECT pg_promote()")
-	p.finds("two primaries", "two_primaries "+n.Name, "unreachable_companion "+n.Name)
+	p.finds("two primaries", "two_primaries "+n.Name, "never_heard "+n.Name, "unreachable_companion "+n.Name)
 	pgtest.OK(p.t, n.Start())
 	p.finds("two primaries of which one was stopped", "astray "+n.Name, "postgres_ended "+n.Name)
 	_, err := operator(p.t, primary).Reinit(pgtest.Context(p.t), n.Name)
@@ -241,7 +243,7 @@ func (p *doctorCluster) noHints(n *companions.Node) {
 	_, err = i.Adopt(pgtest.Context(p.t))
 	pgtest.OK(p.t, err)
 	pgtest.OK(p.t, i.Stop(pgtest.Context(p.t), pgctl.Fast))
-	p.finds("a machine that is down", "unreachable_companion "+n.Name, "unreachable_postgres "+n.Name)
+	p.finds("a machine that is down", "never_heard "+n.Name, "unreachable_companion "+n.Name, "unreachable_postgres "+n.Name)
 	pgtest.OK(p.t, i.Start(pgtest.Context(p.t)))
 	i.Release()
 	pgtest.OK(p.t, n.Start())
