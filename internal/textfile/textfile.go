@@ -16,8 +16,10 @@ import (
 
 const (
 	mark = "\ufeff"
-	// maxSize limits the text that ReadFile returns.
-	maxSize = 16 << 20
+	// MaxSize limits the text that ReadFile returns.
+	MaxSize = 16 << 20
+	// maxLine limits a line, so that a reader of lines needs no limit of its own.
+	maxLine = 64 << 20
 )
 
 // ReadFile returns the text in a small file, such as a configuration or a certificate. Errors name
@@ -38,14 +40,14 @@ func ReadAll(r io.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := io.ReadAll(io.LimitReader(in, maxSize+1))
+	text, err := io.ReadAll(io.LimitReader(in, MaxSize+1))
 	switch {
 	case err != nil:
 		return nil, err
 	case bytes.IndexByte(text, 0) >= 0:
 		return nil, ErrBinary
-	case len(text) > maxSize:
-		return nil, fmt.Errorf("has more than %d MB", maxSize>>20)
+	case len(text) > MaxSize:
+		return nil, fmt.Errorf("has more than %d MB", MaxSize>>20)
 	}
 	return text, nil
 }
@@ -63,8 +65,11 @@ func Named(name string, err error) error {
 }
 
 // NewReader returns the text in r. It waits for the first bytes of r, but never for more than a
-// line, so r may be a terminal.
-func NewReader(r io.Reader) (io.Reader, error) {
+// line, so r may be a terminal. Reading fails within a line of more than 64 MB.
+func NewReader(r io.Reader) (io.Reader, error) { return NewDelimitedReader(r, '\n') }
+
+// NewDelimitedReader is like [NewReader], but its limit applies to the text between two delimiters.
+func NewDelimitedReader(r io.Reader, delimiter byte) (io.Reader, error) {
 	in, start, err := begin(r)
 	if err == nil && bytes.HasPrefix(start, []byte("\x1f\x8b")) {
 		if r, err = gzip.NewReader(in); err == nil {
@@ -85,7 +90,34 @@ func NewReader(r io.Reader) (io.Reader, error) {
 		}
 	}
 	onlyCR := !bytes.Contains(start, []byte("\n")) && bytes.Contains(bytes.TrimRight(start, "\r"), []byte("\r"))
-	return transform.NewReader(in, &lines{onlyCR: onlyCR}), nil
+	return &lineLimit{in: transform.NewReader(in, &lines{onlyCR: onlyCR}), delimiter: delimiter}, nil
+}
+
+// A lineLimit fails as soon as a line is longer than maxLine.
+type lineLimit struct {
+	in        io.Reader // returns far less than maxLine at a time
+	delimiter byte
+	ended     int // number of complete lines
+	length    int // of the line after them
+}
+
+// Read implements [io.Reader].
+func (l *lineLimit) Read(p []byte) (n int, err error) {
+	if l.length <= maxLine {
+		n, err = l.in.Read(p)
+	}
+	first := bytes.IndexByte(p[:n], l.delimiter)
+	if first < 0 || len(bytes.TrimLeft(p[:n], "\x00")) == 0 { // endless zeros are no endless list of empty lines
+		first = n
+	}
+	if l.length += first; l.length > maxLine {
+		return 0, fmt.Errorf("line %d has more than %d MB; divide or remove it", l.ended+1, maxLine>>20)
+	}
+	if first < n {
+		l.ended += bytes.Count(p[:n], []byte{l.delimiter})
+		l.length = n - 1 - bytes.LastIndexByte(p[:n], l.delimiter)
+	}
+	return n, err
 }
 
 // begin returns a reader for all of r, and the first bytes of r.
@@ -106,6 +138,8 @@ func begin(r io.Reader) (*bufio.Reader, []byte, error) {
 	}
 }
 
+const isDER = "is in the binary format DER or PKCS #12; convert it to PEM with openssl"
+
 // foreign are the signatures of formats that are not read, from the database of file(1).
 var foreign = []struct {
 	at             int
@@ -124,7 +158,10 @@ var foreign = []struct {
 	{0, "PGDMP\x01", "is an archive of pg_dump; convert it with pg_restore -f FILE.sql"},
 	{0, "LPKSHHRH", "is a binary journal; print it with journalctl --file"},
 	{0, `{\rtf`, "is rich text (RTF); save it as plain text"},
-	{0, "\x30\x82", "is in the binary format DER or PKCS #12; convert it to PEM with openssl"},
+	{0, "\x30\x82", isDER},
+	{0, "\x30\x81", isDER},
+	{0, "\x30\x77\x02\x01\x01", isDER}, // a key for P-256 (RFC 5915)
+	{0, "\x30\x2e\x02\x01\x00", isDER}, // a key for Ed25519 (RFC 8410)
 	{0, "\xff\xfe\x00\x00", "is in UTF-32; save it as UTF-8"},
 	{0, "\x00\x00\xfe\xff", "is in UTF-32; save it as UTF-8"},
 }

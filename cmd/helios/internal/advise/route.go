@@ -136,7 +136,7 @@ func (w *routeWriter) arguments(texts []string) error {
 // stream prints the routes of the statements in a stream, one at a time. It writes each
 // answer at once, for users who type statements.
 func (w *routeWriter) stream(in io.Reader, delimiter byte) error {
-	in, err := textfile.NewReader(in)
+	in, err := textfile.NewDelimitedReader(in, delimiter)
 	if err != nil {
 		return cli.Failed(fmt.Errorf("route: standard input: %w", err), "")
 	}

@@ -280,7 +280,8 @@ func readUsers(name string) (map[string]relay.Verifier, error) {
 	}
 	users := make(map[string]relay.Verifier)
 	in := bufio.NewScanner(strings.NewReader(string(text)))
-	for n := 1; in.Scan(); n++ {
+	n := 1
+	for ; in.Scan(); n++ {
 		line := strings.TrimSpace(in.Text())
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
@@ -297,8 +298,8 @@ func readUsers(name string) (map[string]relay.Verifier, error) {
 		}
 		users[user] = verifier
 	}
-	if err := in.Err(); err != nil {
-		return nil, err
+	if errors.Is(in.Err(), bufio.ErrTooLong) {
+		return nil, fmt.Errorf("%s: line %d has 64 kB or more", name, n)
 	}
 	if len(users) == 0 {
 		return nil, fmt.Errorf("%s contains no users", name)
