@@ -1,13 +1,16 @@
 package pgfiles
 
 import (
+	"bufio"
 	"bytes"
-	"encoding/pem"
+	"cmp"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgservicefile"
@@ -33,12 +36,20 @@ func Parse[T any](conninfo string, parse func(string) (T, error)) (config T, err
 			return config, err
 		}
 	}
-	if config, err = parse(f.conninfo); err != nil && strings.Contains(err.Error(), "failed to configure TLS") {
-		if cause := f.checkPEM(); cause != nil {
-			return config, cause // pgx does not name the file
-		}
+	if config, err = parse(f.conninfo); !isAboutTLS(err) {
+		return config, err
+	}
+	if err := f.checkPEM(); err != nil { // only now, because pgx knows whether it needs the files
+		return config, err
+	}
+	if config, err = parse(f.conninfo); isAboutTLS(err) && isFile(f.setting("sslcert")) && isFile(f.setting("sslkey")) {
+		err = fmt.Errorf("sslcert %s with sslkey %s: %w", f.setting("sslcert"), f.setting("sslkey"), cmp.Or(errors.Unwrap(err), err))
 	}
 	return config, err
+}
+
+func isAboutTLS(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "failed to configure TLS")
 }
 
 var pemKeys = []string{"sslrootcert", "sslcert", "sslkey"}
@@ -120,13 +131,16 @@ func (f *files) readService() error {
 // nil if the file cannot be read: pgx knows whether that is an error.
 func (f *files) read(key string) ([]byte, error) {
 	name := f.setting(key)
-	if !isFile(name) || (key == "sslrootcert" && name == "system") {
+	if key == "sslrootcert" && name == "system" {
 		return nil, nil
 	}
-	content, _ := os.ReadFile(name)
+	content, err := readSmall(name)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %s %w", key, name, err)
+	}
 	obstacle := textfile.Obstacle(content)
-	if obstacle == "" {
-		return content, nil
+	if obstacle == "" || isDER(content) {
+		return content, checkLines(key, name, content)
 	}
 	text, err := textfile.ReadAll(bytes.NewReader(content))
 	if err == nil {
@@ -135,7 +149,36 @@ func (f *files) read(key string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s %s; save it as UTF-8 without a byte order mark: %w", key, name, obstacle, err)
 	}
-	return text, nil
+	return text, checkLines(key, name, text)
+}
+
+// readSmall returns the content of a regular file, or nil. It refuses what pgx might read without end.
+func readSmall(name string) ([]byte, error) {
+	switch info, err := os.Stat(name); {
+	case err != nil:
+	case info.Mode()&os.ModeDevice != 0:
+		if null, err := os.Stat(os.DevNull); err != nil || !os.SameFile(info, null) {
+			return nil, errors.New("is a device, not a file")
+		}
+	case info.Size() > textfile.MaxSize:
+		return nil, fmt.Errorf("has more than %d MB", textfile.MaxSize>>20)
+	case info.Mode().IsRegular():
+		content, _ := os.ReadFile(name) // pgx knows whether that is an error
+		return content, nil
+	}
+	return nil, nil
+}
+
+// checkLines refuses a line that is too long for the bufio.Scanner of pgpassfile and pgservicefile.
+// pgx would ignore such a password file without an error.
+func checkLines(key, name string, text []byte) error {
+	number := 0
+	for line := range bytes.Lines(text) {
+		if number++; len(line) >= bufio.MaxScanTokenSize && !slices.Contains(pemKeys, key) {
+			return fmt.Errorf("%s: %s: line %d has 64 kB or more", key, name, number)
+		}
+	}
+	return nil
 }
 
 // replace sets a parameter to a new file with this text. Of two values, pgx uses the last.
@@ -164,22 +207,4 @@ func (f *files) removeCopies() {
 	if f.dir != "" {
 		os.RemoveAll(f.dir) //nolint:errcheck // the directory is private
 	}
-}
-
-// checkPEM returns an error for the first certificate or key that is not in PEM format.
-func (f *files) checkPEM() error {
-	for _, key := range pemKeys {
-		name := f.setting(key)
-		if !isFile(name) {
-			continue
-		}
-		text, err := textfile.ReadFile(name)
-		if err != nil {
-			return fmt.Errorf("%s: %w", key, err)
-		}
-		if block, _ := pem.Decode(text); block == nil {
-			return fmt.Errorf("%s: %s contains no certificate or key in PEM format", key, name)
-		}
-	}
-	return nil
 }
