@@ -20,6 +20,7 @@ type routeCounts struct {
 	open       map[string]*openTx   // by session
 	unfollowed bool                 // a transaction began in an unknown session
 	summed     bool                 // pg_stat_statements has counted transactions
+	audited    bool                 // a log has entries of pgaudit
 }
 
 // A routeFinding is a statement that replicas do not answer.

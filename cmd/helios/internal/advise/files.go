@@ -54,6 +54,7 @@ func withFile(name string, read func(io.Reader) error) error {
 
 // addLog adds the statements in a log.
 func (w *routeCounts) addLog(log io.Reader) error {
+	audited, before := false, w.statements
 	for m, err := range logMessages(log) {
 		if err != nil {
 			return err
@@ -61,8 +62,10 @@ func (w *routeCounts) addLog(log io.Reader) error {
 		if m.bounds() {
 			w.end(m.session)
 		}
-		switch sql, ok := m.statement(); {
-		case !ok || isFromTool(sql):
+		audited = audited || m.isAudit()
+		text, _ := m.statement()
+		switch sql := ofApplication(text, m.calls > 0); {
+		case sql == "":
 		case m.calls > 0:
 			if err := w.addCalls(sql, m.calls); err != nil {
 				return err
@@ -70,6 +73,9 @@ func (w *routeCounts) addLog(log io.Reader) error {
 		default:
 			w.add(m.session, "", sql)
 		}
+	}
+	if w.audited = w.audited || audited; audited && w.statements == before {
+		return errors.New("the statements are entries of pgaudit, which omits some statements and repeats others; set log_statement = 'all', or export pg_stat_statements")
 	}
 	return nil
 }

@@ -3,11 +3,13 @@ package advise
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/textfile"
 )
 
@@ -42,11 +44,9 @@ func (m logMessage) bounds() bool {
 	return strings.HasPrefix(m.text, "connection received: ") || strings.HasPrefix(m.text, "disconnection: ")
 }
 
-// isFromTool reports whether a statement comes from the driver, psql or pg_dump instead of the
-// application. These tools write pg_catalog before the names of functions, because the search_path
-// could otherwise select other functions.
-func isFromTool(sql string) bool {
-	return strings.HasPrefix(sql, "SELECT pg_catalog.") || strings.HasPrefix(sql, "RESET SESSION AUTHORIZATION; ") || strings.HasPrefix(sql, "DO $helios$")
+// isAudit reports whether pgaudit has written the message.
+func (m logMessage) isAudit() bool {
+	return strings.HasPrefix(m.text, "AUDIT: SESSION,") || strings.HasPrefix(m.text, "AUDIT: OBJECT,")
 }
 
 // logMessages yields the messages of a log or an export, one at a time.
@@ -99,12 +99,13 @@ func readItems(log io.Reader, add func(logItem) error) error {
 // readLines passes on each line together with the lines that continue it.
 func readLines(in *bufio.Reader, continues func(line string) bool, add func(logItem) error) error {
 	var lines []string
+	next := 1 // number of lines[0]
 	flush := func() error {
-		text := strings.Join(lines, "\n")
-		if lines = lines[:0]; strings.HasPrefix(text, `{"`) {
-			return readJSONLine(text, add)
+		text, number := strings.Join(lines, "\n"), next
+		if lines, next = lines[:0], next+len(lines); strings.HasPrefix(text, `{"`) {
+			return readJSONLine(text, number, add)
 		}
-		return add(logItem{Text: text})
+		return add(logItem{Text: text, Line: number})
 	}
 	err := eachLine(in, func(line string) (err error) {
 		if len(lines) > 0 && (!continues(line)) {
@@ -117,6 +118,23 @@ func readLines(in *bufio.Reader, continues func(line string) bool, add func(logI
 		return err
 	}
 	return flush()
+}
+
+// A damagedError is the error for an entry in JSON or CSV that cannot be parsed. Without the entry, the
+// result might be wrong.
+type damagedError struct {
+	line  int // 0 if it is not known
+	text  string
+	cause string
+}
+
+// Error implements error.
+func (e *damagedError) Error() string {
+	where := ""
+	if e.line > 0 {
+		where = fmt.Sprintf("line %d: ", e.line)
+	}
+	return fmt.Sprintf("%sthe entry %q is invalid or cut short (%s); repair or remove it", where, cli.Shorten(e.text, reasonWidth), e.cause)
 }
 
 // plainSpaces replaces no-break spaces, which text gets when it is copied from a web page.

@@ -2,6 +2,7 @@ package advise
 
 import (
 	"encoding/csv"
+	"errors"
 	"regexp"
 	"strings"
 )
@@ -39,8 +40,8 @@ func cutCollapsed(entry string) (prefix, severity, message string) {
 	return entry, "", ""
 }
 
-// sqlState is the code before a message with log_error_verbosity=verbose.
-var sqlState = regexp.MustCompile(`^[0-9A-Z]{5}: `)
+// sqlState is the code before a message with log_error_verbosity=verbose. AUDIT is none (errcodes.txt).
+var sqlState = regexp.MustCompile(`^[0-9A-Z]{2}[0-9P][0-9A-Z]{2}: `)
 
 // parseStderr reads an entry of the format stderr. Each line after the first one begins with an
 // additional tab.
@@ -74,7 +75,14 @@ func prefixSession(prefix string) string {
 
 // csvBegin matches the first line of an entry of the format csvlog, up to the number of the entry
 // in its session. It distinguishes entries from lines of multi-line statements.
-var csvBegin = regexp.MustCompile(`^[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9:.]+ [^,"]+,(?:"(?:[^"]|"")*")?,(?:"(?:[^"]|"")*")?,[0-9]+,(?:"[^"]*")?,[0-9a-f]+\.[0-9a-f]+,[0-9]+,`)
+var csvBegin = regexp.MustCompile(`^"?[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9:.]+ [^,;\t"]+"?(?:` + csvStart(",") + `|` + csvStart(";") + `|` + csvStart(`\t`) + `)`)
+
+// csvStart returns the pattern for the columns after the time. A program that saves the log again may
+// use another delimiter, and quote other columns than PostgreSQL does.
+func csvStart(delimiter string) string {
+	text, number := `(?:"(?:[^"]|"")*"|[^"`+delimiter+`]*)`, `"?[0-9]+"?`
+	return strings.Join([]string{"", text, text, number, text, `"?[0-9a-f]+\.[0-9a-f]+"?`, number, ""}, delimiter)
+}
 
 // Columns of the format csvlog.
 const (
@@ -83,11 +91,16 @@ const (
 	csvMessage  = 13
 )
 
-// parseCSV reads an entry of the format csvlog.
-func parseCSV(entry string) (m logMessage, ok bool) {
-	fields, err := csv.NewReader(strings.NewReader(entry)).Read()
-	if err != nil || len(fields) <= csvMessage || fields[csvSeverity] != "LOG" {
-		return m, false // a crash may have cut the entry short
+// parseCSV reads an entry that csvBegin matches. ok is false if its level is not LOG.
+func parseCSV(entry string) (m logMessage, ok bool, err error) {
+	r := csv.NewReader(strings.NewReader(entry))
+	r.Comma = rune(entry[strings.IndexAny(entry, ",;\t")])
+	fields, err := r.Read()
+	if bad, is := errors.AsType[*csv.ParseError](err); is {
+		return m, false, bad.Err // its line is not that of the file
 	}
-	return logMessage{session: fields[csvSession], text: fields[csvMessage]}, true
+	if len(fields) <= csvMessage {
+		return m, false, errors.New("it has too few columns")
+	}
+	return logMessage{session: fields[csvSession], text: fields[csvMessage]}, fields[csvSeverity] == "LOG", nil
 }

@@ -20,12 +20,14 @@ type joiner struct {
 	entries map[string]*openEntry // by source
 	last    string                // source of the last line
 	count   int                   // entries so far
+	lineAt  int                   // number of the last line in the file; 0 if it is not known
 	partial map[string]string     // by source, the start of a line that a container runtime has cut
 }
 
 // An openEntry is an entry that may get more lines.
 type openEntry struct {
 	number  int
+	line    int // number of its first line in the file, or 0
 	text    strings.Builder
 	head    string // its first line
 	pid     string // from syslog; the session if log_line_prefix has none
@@ -57,7 +59,7 @@ func (j *joiner) add(it logItem) error {
 	if isIndented(l.text) && (!l.prefixed || (j.entries[l.source] == nil && strings.HasPrefix(j.last, l.source))) { // log_line_prefix may look like a source
 		l.source = j.last
 	}
-	j.last = l.source
+	j.last, j.lineAt = l.source, it.Line
 	l.text = j.partial[l.source] + l.text
 	if l.partial {
 		j.partial[l.source] = l.text
@@ -111,17 +113,18 @@ func (j *joiner) line(l logLine) error {
 	case numbered && (l.syslog || prefixSession(strings.SplitN(rest, ":  ", 2)[0]) != ""): // else the number may be log_line_prefix
 		l.text, pid = rest, l.pid
 	}
-	if strings.HasPrefix(l.text, `{"`) {
+	begins := beginsEntry(l.text)
+	if strings.HasPrefix(l.text, `{"`) || (!begins && j.lineAt != 1 && !isIndented(l.text) && isJSONLog(l.text)) { // a log may begin within an entry
 		return j.object(l)
 	}
-	if !beginsEntry(l.text) {
+	if !begins {
 		return e.addOther(l.text)
 	}
 	if err := j.close(l.source); err != nil {
 		return err
 	}
 	j.count++
-	e = &openEntry{number: j.count, head: l.text, pid: pid, csv: csvBegin.MatchString(l.text), repeats: repeats}
+	e = &openEntry{number: j.count, line: j.lineAt, head: l.text, pid: pid, csv: csvBegin.MatchString(l.text), repeats: repeats}
 	e.write(l.text)
 	if j.entries[l.source] = e; len(j.entries) > maxSources {
 		return j.closeOldest(maxSources / 2)
@@ -131,10 +134,19 @@ func (j *joiner) line(l logLine) error {
 
 // object takes a line in JSON, such as one of jsonlog.
 func (j *joiner) object(l logLine) error {
-	return readJSONLine(l.text, func(it logItem) error {
+	err := readJSONLine(l.text, j.lineAt, func(it logItem) error {
 		it.Source = l.source + it.Source
 		return j.add(it)
 	})
+	if bad, is := errors.AsType[*damagedError](err); is && bad.text == l.text && !isJSONLog(l.text) { // of another program
+		return nil
+	}
+	return err
+}
+
+// isJSONLog reports whether a line has keys of the format jsonlog, even if it is no valid JSON.
+func isJSONLog(line string) bool {
+	return strings.Contains(line, `error_severity"`) || strings.Contains(line, "error_severity':") || (strings.Contains(line, `"session_id":`) && strings.Contains(line, `"line_num":`))
 }
 
 func (e *openEntry) write(text string) {
@@ -229,6 +241,21 @@ func isWrapped(line string) bool {
 	return may && wrapping.MatchString(prefix)
 }
 
+// parse returns the message of a complete entry. ok is false if its level is not LOG.
+func (e *openEntry) parse() (m logMessage, ok bool, err error) {
+	switch {
+	case e.csv:
+		if m, ok, err = parseCSV(e.text.String()); err != nil {
+			err = &damagedError{e.line, e.head, err.Error()}
+		}
+	case isWrapped(e.head):
+		err = errors.New("the entries are wrapped in YAML, or in JSON or CSV with other text around it; export them as JSON, and save nothing else in the file")
+	default:
+		m, ok = parseStderr(e.text.String())
+	}
+	return m, ok, err
+}
+
 // close emits the open entry of a source, if there is one.
 func (j *joiner) close(source string) error {
 	e := j.entries[source]
@@ -236,13 +263,10 @@ func (j *joiner) close(source string) error {
 		return nil
 	}
 	delete(j.entries, source)
-	parse := parseStderr
-	if e.csv {
-		parse = parseCSV
-	} else if isWrapped(e.head) {
-		return errors.New("the entries are wrapped in YAML, or in JSON or CSV with other text around it; export them as JSON, and save nothing else in the file")
+	m, ok, err := e.parse()
+	if err != nil {
+		return err
 	}
-	m, ok := parse(e.text.String())
 	m.session = scoped(source, cmp.Or(m.session, e.pid))
 	for n := 0; ok && n < e.repeats; n++ {
 		if err := j.emit(m); err != nil {

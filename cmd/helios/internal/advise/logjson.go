@@ -14,7 +14,7 @@ import (
 var jsonArray = regexp.MustCompile(`^\[\s*(?:[{\["]|\]\s*$)`)
 
 // isJSONDocument reports whether a file that begins with start is JSON, and does not have one object
-// in each line. Lines are read one by one, because a crash may have cut some of them short.
+// in each line. Lines are read one by one, because other programs may have written some of them.
 func isJSONDocument(start string) bool {
 	start = strings.TrimSpace(start)
 	if !strings.HasPrefix(start, "{") {
@@ -32,10 +32,11 @@ func isJSONDocument(start string) bool {
 func readJSON(in io.Reader, records *recordReader) error {
 	w := jsonWalker{json.NewDecoder(in), records}
 	w.UseNumber()
+	records.json = true
 	for {
 		t, err := w.Token()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return records.loki.finish(records.add)
 		}
 		if err == nil {
 			err = w.element(t, record{}, 0)
@@ -49,9 +50,8 @@ func readJSON(in io.Reader, records *recordReader) error {
 	}
 }
 
-// readJSONLine passes on the items in a line with a JSON object. It skips a line that a crash has cut
-// short.
-func readJSONLine(line string, add func(logItem) error) error {
+// readJSONLine passes on the items in a line with a JSON object. number is that of the line, or 0.
+func readJSONLine(line string, number int, add func(logItem) error) error {
 	var plain struct { // of jsonlog
 		Time     string `json:"timestamp"`
 		Session  string `json:"session_id"`
@@ -62,9 +62,9 @@ func readJSONLine(line string, add func(logItem) error) error {
 	_, bad := errors.AsType[*json.SyntaxError](err)
 	switch {
 	case bad && json.Valid([]byte(strings.TrimRight(line, ",] "))): // an element of an array whose start is missing
-		return readJSONLine(strings.TrimRight(line, ",] "), add)
+		return readJSONLine(strings.TrimRight(line, ",] "), number, add)
 	case bad:
-		return nil
+		return &damagedError{number, line, err.Error()}
 	case plain.Severity == "LOG" && plain.Session != "":
 		return add(logItem{Text: plain.Message, Session: plain.Session, Whole: true, time: plain.Time})
 	}

@@ -17,6 +17,7 @@ type logItem struct {
 	Text    string
 	Source  string
 	Session string
+	Line    int  // number of its first line in the file; 0 for a record
 	Calls   int  // from pg_stat_statements
 	Whole   bool // Text is a whole message of level LOG, without log_line_prefix
 	Wrapped bool // it comes from a record

@@ -32,12 +32,13 @@ var toolPrefixes = []struct {
 	sign   string // is in each match; it is faster to look for than form
 	syslog bool
 }{
-	{regexp.MustCompile(`^([\w.@-]+) +\|(?: |$)`), " |", false},                                        // docker compose logs, docker service logs
-	{regexp.MustCompile(`^\[(\w+/[\w./-]+)\](?: |$)`), "/", false},                                     // kubectl logs --prefix
-	{regexp.MustCompile(`^` + rfc3339 + ` (stdout|stderr) [FP](?: |$)`), " std", false},                // CRI, in /var/log/pods
-	{regexp.MustCompile(`^(?:<\d+>)?` + syslogTime + ` (?:([\w.-]+) )?` + syslogTag), ":", true},       // RFC 3164, rsyslog, journalctl
-	{regexp.MustCompile(`^<\d+>1 \S+ (\S+) (\S+) (\S+) \S+ (?:-|(?:\[[^\]]*\])+) {1,2}`), ">1 ", true}, // RFC 5424
-	{regexp.MustCompile(`^` + rfc3339 + `(?: |$)`), "T", false},                                        // docker and kubectl with --timestamps
+	{regexp.MustCompile(`^([\w.@-]+) +\|(?: |$)`), " |", false},                                            // docker compose logs, docker service logs
+	{regexp.MustCompile(`^\[(\w+/[\w./-]+)\](?: |$)`), "/", false},                                         // kubectl logs --prefix
+	{regexp.MustCompile(`^` + rfc3339 + ` (stdout|stderr) [FP](?: |$)`), " std", false},                    // CRI, in /var/log/pods
+	{regexp.MustCompile(`^(?:<\d+>)?` + syslogTime + ` (?:([\w.-]+) )?` + syslogTag), ":", true},           // RFC 3164, rsyslog, journalctl
+	{regexp.MustCompile(`^<\d+>1 \S+ (\S+) (\S+) (\S+) \S+ (?:-|(?:\[[^\]]*\])+) {1,2}`), ">1 ", true},     // RFC 5424
+	{regexp.MustCompile(`^(?:<\d+>)?` + syslogTime + ` ([\w.-]+) app\[(postgres\.\d+)\] `), " app[", true}, // a log drain of Heroku
+	{regexp.MustCompile(`^` + rfc3339 + `(?: |$)`), "T", false},                                            // docker and kubectl with --timestamps
 }
 
 var colors = regexp.MustCompile(`\x1b\[[0-9;]*[mK]`)

@@ -59,12 +59,17 @@ const dockerLine = 16 << 10
 // A recordReader turns the records of one file into items.
 type recordReader struct {
 	add     func(logItem) error
+	json    bool   // the records come from JSON
 	mixed   bool   // the records may come from other programs
 	message string // the field with an unknown name in which an entry was found
+	loki    lokiAnswer
 }
 
 // read passes on the item in r, if there is one.
 func (rr *recordReader) read(r record) error {
+	if rr.json && rr.loki.take(r) {
+		return nil
+	}
 	text := plainSpaces(r.first(messageFields))
 	if text == "" && r.has(queryFields) && (r.has(callsFields) || !rr.mixed) {
 		return rr.statistics(r)
@@ -80,7 +85,7 @@ func (rr *recordReader) read(r record) error {
 	it.Text = strings.TrimSuffix(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
 	bare := logMessage{text: it.Text}
 	_, isStatement := bare.statement()
-	it.Whole = r["error_severity"] != "" || isStatement || bare.bounds()
+	it.Whole = r["error_severity"] != "" || isStatement || bare.bounds() || bare.isAudit()
 	if text == "" || (it.Whole && cmp.Or(r["error_severity"], r["errorlevel"], "LOG") != "LOG") {
 		return nil
 	}
@@ -89,14 +94,18 @@ func (rr *recordReader) read(r record) error {
 
 // search returns the field of r that has lines of the log, if its name is unknown.
 func (rr *recordReader) search(r record) string {
+	further := "" // a further line of a message may come first, as in an export with the newest line first
 	if rr.message == "" {
 		for _, name := range slices.Sorted(maps.Keys(r)) {
-			if beginsEntry(r[name]) {
+			switch text := r[name]; {
+			case beginsEntry(text):
 				rr.message = name
+			case strings.HasPrefix(text, "\t"), isIndented(text) && sqlLine.MatchString(strings.TrimSpace(text)):
+				further = text
 			}
 		}
 	}
-	return r[rr.message]
+	return cmp.Or(r[rr.message], further)
 }
 
 // statistics passes on a row of pg_stat_statements.

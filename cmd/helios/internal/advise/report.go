@@ -41,6 +41,9 @@ func (w *routeCounts) report(out io.Writer, asJSON bool) error {
 	if w.summed {
 		note += "pg_stat_statements does not show which statements share a transaction, so reads in transactions are counted as if they were alone.\n"
 	}
+	if w.audited {
+		note += "The entries of pgaudit are not counted.\n"
+	}
 	fmt.Fprintf(out, "Replicas can answer %d of %d statements (%d%%).\n%s", w.replica, w.statements, 100*w.replica/w.statements, note)
 	if len(w.findings) == 0 {
 		return nil

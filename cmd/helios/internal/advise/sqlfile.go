@@ -34,14 +34,19 @@ type script struct {
 // A scriptStatement is the statement that is being read.
 type scriptStatement struct {
 	text      []byte
-	verb      string // the first word, in upper case
+	verb      string // the first word, in upper case; after the queries of a WITH, the word that follows them
+	object    string // the second word
 	last      string // the last token, in upper case
 	parens    int
 	blocks    int // depth of BEGIN ATOMIC and CASE in a routine
 	routine   bool
-	hasValues bool
+	hasWith   bool
+	hasAs     bool
+	hasInput  bool // an INSERT has had its VALUES or query, or an UPDATE its SET
+	lateWith  bool // the last token is a WITH at a place where no query may begin
 	fromStdin bool
 	named     bool // a comment with a name precedes it
+	hasKind   bool // that comment has a kind too, so the file has no bare names
 	nameAt    int  // position of such a comment after its last token; 0 if there is none
 }
 
@@ -110,11 +115,11 @@ func (s *script) addLine(line string) (err error) {
 		switch {
 		case queryStart.MatchString(line) && s.now.verb != "":
 			err = s.end(len(s.now.text))
-			s.now.named = true
+			s.now.named, s.now.hasKind = true, true
 		case !queryStart.MatchString(line) && !bareName.MatchString(line):
 		case s.now.verb == "":
-			s.now.named = true
-		case s.now.parens == 0 && s.now.blocks == 0:
+			s.now.named, s.now.hasKind = true, s.now.hasKind || queryStart.MatchString(line)
+		case s.now.parens == 0 && s.now.blocks == 0 && !s.now.hasKind:
 			s.now.nameAt = len(s.now.text)
 		}
 	}
@@ -193,59 +198,98 @@ func (s *script) token(line string) (n int) {
 }
 
 // verbs are the words that begin the statements of an application.
-var verbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "CREATE", "ALTER", "DROP", "TRUNCATE", "CALL"}
+var verbs = slices.Concat(queryVerbs, strings.Fields(`WITH CREATE ALTER DROP TRUNCATE CALL BEGIN COMMIT ROLLBACK GRANT REVOKE COPY EXPLAIN VACUUM REFRESH`))
+
+// queryVerbs are those that may follow the queries of a WITH.
+var queryVerbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "MERGE"}
+
+// afterWith are the tokens after a WITH that begins no query, as in WITH ORDINALITY (gram.y).
+var afterWith = strings.Fields(`( ORDINALITY TIES TIME OIDS`)
 
 // follow takes the next token. first tells whether it begins its line.
 func (s *script) follow(token string, first bool) error {
-	if at := s.now.nameAt; at > 0 && ((s.now.named && s.now.last != ",") || token == "WITH" || slices.Contains(verbs, token)) {
+	if at := s.now.nameAt; at > 0 && s.now.endsAtName(token) {
 		if err := s.end(at); err != nil {
 			return err
 		}
 		s.now.named = true
 	}
 	now := &s.now
-	if first && now.lacksSemicolon(token) {
+	lacks := first && now.lacksSemicolon(token)
+	switch {
+	case now.lateWith && !slices.Contains(afterWith, token):
+		return errors.New("the semicolon before WITH is missing")
+	case lacks && token != "WITH":
 		return fmt.Errorf("the semicolon before %s is missing", token)
 	}
+	now.lateWith = lacks
+	now.take(token)
+	return nil
+}
+
+// take notes what a token means for the rest of the statement.
+func (st *scriptStatement) take(token string) {
 	switch token {
 	case "(":
-		now.parens++
+		st.parens++
 	case ")":
-		now.parens = max(0, now.parens-1)
+		st.parens = max(0, st.parens-1)
 	case "FUNCTION", "PROCEDURE":
-		now.routine = now.verb == "CREATE"
+		st.routine = st.verb == "CREATE"
 	case "ATOMIC", "CASE":
-		if now.routine && (now.last == "BEGIN" || (token == "CASE" && now.blocks > 0)) {
-			now.blocks++
+		if st.routine && (st.last == "BEGIN" || (token == "CASE" && st.blocks > 0)) {
+			st.blocks++
 		}
 	case "END":
-		now.blocks = max(0, now.blocks-1)
-	case "VALUES":
-		now.hasValues = now.hasValues || now.parens == 0
+		st.blocks = max(0, st.blocks-1)
+	case "WITH":
+		st.hasWith = true
+	case "AS":
+		st.hasAs = st.hasAs || st.parens == 0
+	case "VALUES", "SELECT", "TABLE", "SET":
+		st.hasInput = st.hasInput || (st.verb != "WITH" && (st.parens == 0 || !st.hasWith))
 	case "STDIN":
-		now.fromStdin = now.verb == "COPY" && now.last == "FROM" && now.parens == 0
+		st.fromStdin = st.verb == "COPY" && st.last == "FROM" && st.parens == 0
 	}
-	if now.verb == "" {
-		now.verb = token
+	afterQueries := st.verb == "WITH" && st.parens == 0 && !slices.Contains([]string{"WITH", "RECURSIVE", ","}, st.last)
+	switch {
+	case st.verb == "", afterQueries && (slices.Contains(queryVerbs, token) || token == "VALUES" || token == "TABLE"):
+		st.verb = token
+	case st.object == "":
+		st.object = token
 	}
-	now.last, now.nameAt = token, 0
-	return nil
+	st.last, st.nameAt = token, 0
 }
 
 // beforeVerb are the tokens after which one of the verbs continues a statement, as a keyword or a name.
 var beforeVerb = strings.Fields(`, . = < > + - / | FOR KEY DO UNION INTERSECT EXCEPT ALL DISTINCT SELECT AS BY SET WHERE AND OR NOT ON FROM JOIN
-	INTO RETURNING WHEN THEN ELSE CASE HAVING`)
+	INTO RETURNING WHEN THEN ELSE CASE HAVING BETWEEN COLUMN`)
 
-// lacksSemicolon reports whether a token at the start of a line can only begin the next statement.
+// endsAtName reports whether a comment with a bare name divides two statements. token follows it.
+func (st *scriptStatement) endsAtName(token string) bool {
+	switch isQuery := slices.Contains(queryVerbs, st.verb); {
+	case st.verb == "WITH", st.last == ",", (st.verb == "INSERT" || st.verb == "UPDATE") && !st.hasInput:
+		return false
+	case isQuery && (slices.Contains(beforeVerb, st.last) || token == "END" || token == "FETCH"):
+		return false
+	}
+	return slices.Contains(verbs, token) || (st.named && (token == "(" || !isUnknown(token)))
+}
+
+// lacksSemicolon reports whether a token at the start of a line can only begin the next statement. For
+// WITH, that also depends on the token after it.
 func (st *scriptStatement) lacksSemicolon(token string) bool {
 	if st.parens > 0 || !slices.Contains(verbs, token) || slices.Contains(beforeVerb, st.last) {
 		return false
 	}
 	switch st.verb {
-	case "SELECT", "UPDATE", "DELETE", "BEGIN", "COMMIT", "SET":
+	case "SELECT", "UPDATE", "DELETE", "MERGE", "VALUES", "TABLE", "SHOW", "CALL", "TRUNCATE", "DROP", "BEGIN", "START", "COMMIT", "ROLLBACK", "SET":
 		return true
 	case "INSERT":
-		return token != "SELECT" || st.hasValues
+		return (token != "SELECT" && token != "WITH") || st.hasInput
+	case "CREATE", "ALTER":
+		isPart := st.verb == "ALTER" && (token == "ALTER" || token == "DROP")
+		return !isPart && !st.hasAs && slices.Contains([]string{"TABLE", "INDEX", "UNIQUE"}, st.object)
 	}
 	return false
 }
