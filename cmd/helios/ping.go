@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -130,6 +131,8 @@ type answer struct {
 
 	Companion *helios.CompanionStatus `json:"companion,omitempty"` // omitted if the DSN has no companion
 	Members   *helios.MembersStatus   `json:"members,omitempty"`   // omitted unless Patroni or Aurora lists them
+
+	refusal error // of the first node that has refused the login
 }
 
 // nodeAnswer is the output for one node. Unknown values are omitted.
@@ -153,12 +156,37 @@ func answerOf(status helios.Status, password string) answer {
 	a.Addresses = addressesOf(status.Nodes)
 	for i := range status.Nodes {
 		n := nodeAnswerOf(&status.Nodes[i])
+		if err := loginRefusal(&n); err != nil {
+			n.State, a.refusal = "refused", cmp.Or(a.refusal, err)
+		}
 		if password != "" {
 			n.Reason = strings.ReplaceAll(n.Reason, password, "…")
 		}
 		a.Nodes = append(a.Nodes, n)
 	}
 	return a
+}
+
+// loginRefusals are the reasons for which a running server admits no session, by a part of their text.
+// The codes are those of auth_failed in auth.c and of InitPostgres in postinit.c. PgBouncer has only texts.
+var loginRefusals = []struct{ sign, what, hint string }{
+	{"SQLSTATE 28P01", "the password is wrong or missing", hintPassword},
+	{"authentication failed", "authentication failed", hintPassword},
+	{"SQLSTATE 28000", "the user may not log in", "check the user in the DSN, sslmode, and the rules of pg_hba.conf"},
+	{"SQLSTATE 3D000", "the database does not exist", "check the database in the DSN"},
+	{"SQLSTATE 42501", "the user lacks a privilege", "see the reasons of the nodes, and grant it"},
+}
+
+const hintPassword = "check the user, and the password in the DSN, PGPASSWORD or the password file"
+
+// loginRefusal returns an error if the node runs, and has refused the login.
+func loginRefusal(n *nodeAnswer) error {
+	for _, r := range loginRefusals {
+		if n.State != "up" && strings.Contains(n.Reason, r.sign) {
+			return cli.Failed(fmt.Errorf("ping: %s refuses the login: %s", n.Name, r.what), r.hint)
+		}
+	}
+	return nil
 }
 
 // nodeAnswerOf returns the output for one node's status.
@@ -186,11 +214,16 @@ func (a *answer) verdict() error {
 	switch {
 	case a.Split:
 		return cli.Failed(errors.New("ping: two nodes are primaries on the same timeline"), "stop one of them; until then the driver refuses writes")
-	case a.Primary == "":
-		return cli.Failed(errors.New("ping: no node is a primary that takes writes"), "see the reasons of the nodes; if all are replicas, add the primary to the DSN, or promote one if the primary is lost")
-	default:
+	case a.Primary != "":
 		return nil
+	case a.refusal != nil:
+		return a.refusal
 	}
+	hint := "see the reasons of the nodes, and check the addresses and TLS settings in the DSN"
+	if slices.ContainsFunc(a.Nodes, func(n nodeAnswer) bool { return n.Role == "replica" && n.State == "up" }) {
+		hint = "see the reasons of the nodes; if all are replicas, add the primary to the DSN, or promote one if the primary is lost"
+	}
+	return cli.Failed(errors.New("ping: no node is a primary that takes writes"), hint)
 }
 
 // write prints a line per node, or a JSON object.
