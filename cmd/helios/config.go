@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/companion/confline"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 )
@@ -22,14 +24,16 @@ func configCommand() cli.Command {
 the format of helios.conf. The exit code is 1 if helios server would not start with it.
 
 Settings of the cluster apply only to a new cluster; helios settings show prints those of a
-running one.`,
+running one.
+
+` + threeKinds,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			asJSON := fs.Bool("json", false, "print a JSON array")
 			sample := fs.Bool("sample", false, "print a helios.conf that explains all settings, and read no configuration")
 			loader := config.Register(fs)
 			return func(ctx context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
-					return cli.UsageError(fmt.Sprintf("config: unexpected argument %q", args[0]), "helios help config")
+					return cli.UsageError(fmt.Sprintf("config: unexpected argument %q", args[0]), hintKinds)
 				}
 				if *sample && *asJSON {
 					return cli.UsageError("config: --sample contradicts --json", "remove one of them")
@@ -56,7 +60,7 @@ func printConfig(ctx context.Context, s cli.Streams, loader *config.Loader, asJS
 		err = server.CheckConfig(ctx, effective.Config)
 	}
 	if err != nil {
-		return cli.Failed(fmt.Errorf("config: %w", err), "")
+		return cli.Failed(fmt.Errorf("config: %w", err), hintForConfig(err, ""))
 	}
 	return nil
 }
@@ -64,7 +68,7 @@ func printConfig(ctx context.Context, s cli.Streams, loader *config.Loader, asJS
 // warn prints warnings.
 func warn(w io.Writer, warnings []string) {
 	for _, text := range warnings {
-		fmt.Fprintf(w, "warning: %s\n", text)
+		fmt.Fprintf(cli.PlainText(w), "warning: %s\n", text)
 	}
 }
 
@@ -76,15 +80,34 @@ func writeConfig(w io.Writer, settings []config.Setting, asJSON bool) error {
 	}
 	width := 0
 	for i := range settings {
-		width = max(width, len(settings[i].Line()))
+		width = max(width, len(printableLine(&settings[i])))
 	}
 	for i := range settings {
-		line := fmt.Sprintf("%-*s  # %s", width, settings[i].Line(), source(&settings[i]))
+		line := fmt.Sprintf("%-*s  # %s", width, printableLine(&settings[i]), cli.Printable(source(&settings[i])))
 		if _, err := fmt.Fprintln(w, line); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// printableLine returns a setting as a line of the file. Characters that would control a terminal are
+// written in octal, so that the line still has the same value.
+func printableLine(s *config.Setting) string {
+	if cli.Printable(s.Value) == s.Value {
+		return s.Line()
+	}
+	var line strings.Builder
+	for _, char := range strings.Split(s.Name+" = "+confline.Quote(s.Value), "") {
+		if cli.Printable(char) == char {
+			line.WriteString(char)
+			continue
+		}
+		for _, b := range []byte(char) {
+			fmt.Fprintf(&line, `\%03o`, b)
+		}
+	}
+	return line.String()
 }
 
 // source describes the source of a value.

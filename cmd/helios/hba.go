@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -69,26 +70,57 @@ func hbaOrder(base cli.Command, bind func(*flag.FlagSet) func([]string) api.HBAP
 			if err != nil {
 				return err
 			}
-			if len(rules) > 1 && !strings.ContainsAny(rules[0], " \t") { // the words of one rule, without quotes around them
-				rules = []string{strings.Join(rules, " ")}
+			if len(args) > 1 && !strings.ContainsAny(args[0], " \t") { // the words of one rule, without quotes around them
+				rules = []argument{{text: strings.Join(args, " "), index: 1}}
 			}
-			patch := patchOf(rules)
-			plan := func() (*api.Plan, error) { return c.client.PlanHBA(ctx, patch) }
+			patch := patchOf(textsOf(rules))
+			plan := func(texts []string) (*api.Plan, error) { return c.client.PlanHBA(ctx, patchOf(texts)) }
 			if *dryRun {
-				return c.sendDryRun(ctx, s.Out, plan)
+				return placeRefusal(c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return plan(textsOf(rules)) }), rules, plan)
 			}
 			// A typing error in a rule to remove would leave access open, so it must not pass silently.
 			for i, rule := range patch.Remove {
 				if p, err := c.client.PlanHBA(ctx, api.HBAPatch{Remove: []string{rule}}); err == nil && len(p.Steps) == 0 {
-					fmt.Fprintf(s.Err, "warning: argument %d is not a rule of the cluster, so it removes nothing\n", i+1)
+					fmt.Fprintf(s.Err, "warning: %s is not a rule of the cluster, so it removes nothing\n", rules[i].place())
 				}
 			}
 			if err := c.repeatOrder(ctx, s.Err, func() (*api.Done, error) { return c.client.ChangeHBA(ctx, patch) }); err != nil {
-				return err
+				return placeRefusal(err, rules, plan)
 			}
 			return show(c, c.client.HBA, writeHBA)(ctx, s, nil)
 		}
 	})
+}
+
+// validRule is a rule that matches no login. Only dry runs get it.
+const validRule = "host helios_none helios_none 127.0.0.1/32 scram-sha-256"
+
+// placeRefusal returns the refusal of the first rule that is refused, with its line. The companions do
+// not tell which rule that is, so dry runs of the first rules find it. It returns err itself if the
+// cause is not a rule.
+func placeRefusal(err error, rules []argument, plan func([]string) (*api.Plan, error)) error {
+	isRefusal := func(err error) bool {
+		return errors.Is(err, &api.Error{Code: api.CodeRefused}) || errors.Is(err, &api.Error{Code: api.CodeBadRequest})
+	}
+	if !isRefusal(err) || (len(rules) == 1 && rules[0].line == 0) {
+		return err
+	}
+	if _, other := plan([]string{validRule}); other != nil {
+		return err
+	}
+	accepted, refused, reason := 0, len(rules), err // numbers of rules
+	for refused-accepted > 1 {
+		n := (accepted + refused) / 2
+		switch _, answer := plan(textsOf(rules[:n])); {
+		case answer == nil:
+			accepted = n
+		case isRefusal(answer):
+			refused, reason = n, answer
+		default:
+			return err
+		}
+	}
+	return fmt.Errorf("%s: %w", rules[accepted].place(), reason)
 }
 
 // writeHBA writes the rules as lines of pg_hba.conf, and the rest as comments.

@@ -2,16 +2,18 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/textfile"
+	"github.com/heliosdb/helios/internal/companion/confline"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -22,7 +24,9 @@ func parametersCommand() cli.Command {
 		Args:    "COMMAND",
 		Summary: "show and change parameters of PostgreSQL on all nodes",
 		About: `The cluster stores these parameters, so nodes that are away or join later get them too. They take
-precedence over postgresql.conf. ALTER SYSTEM on a node takes precedence over them.`,
+precedence over postgresql.conf. ALTER SYSTEM on a node takes precedence over them.
+
+` + threeKinds,
 		Parts: []cli.Command{parametersShowCommand(), parametersSetCommand(), parametersResetCommand()},
 	}
 }
@@ -47,23 +51,61 @@ func parametersSetCommand() cli.Command {
   helios parameters set max_connections=200 work_mem=16MB
 
 Parameters that name programs, libraries or files, or concern security, need allow_parameters in
-helios.conf of every node. With - as the only argument, the lines of the standard input are the
-arguments. This keeps secrets out of the list of processes.`,
-	}, func(args []string) (api.ParametersPatch, error) {
-		patch := api.ParametersPatch{Set: map[string]string{}}
-		for i, arg := range args {
-			name, value, ok := strings.Cut(arg, "=")
-			name = strings.TrimSpace(name)
-			if _, twice := patch.Set[name]; twice {
-				return patch, fmt.Errorf("%q is named twice", name)
-			}
-			if !ok {
-				return patch, fmt.Errorf("argument %d is not NAME=VALUE", i+1) // it may be a part of a secret
-			}
-			patch.Set[name] = value
+helios.conf of every node. With - as the only argument, the standard input has lines of
+postgresql.conf, or NAME=VALUE. This keeps secrets out of the list of processes.
+
+` + threeKinds,
+	}, parametersToSet)
+}
+
+// parametersToSet returns the order for the arguments of parameters set.
+func parametersToSet(args []argument) (api.ParametersPatch, error) {
+	patch, places := api.ParametersPatch{Set: map[string]string{}}, map[string]string{}
+	for _, arg := range args {
+		name, value, err := parameterOf(arg)
+		if err != nil {
+			return patch, fmt.Errorf("%s %w", arg.place(), err)
 		}
-		return patch, nil
-	})
+		if first, twice := places[strings.ToLower(name)]; twice {
+			return patch, fmt.Errorf("%q is named twice, in %s and %s", name, first, arg.place())
+		}
+		patch.Set[name], places[strings.ToLower(name)] = value, arg.place()
+	}
+	return patch, nil
+}
+
+var (
+	// assignment matches NAME=VALUE without blanks around the equals sign.
+	assignment = regexp.MustCompile(`(?s)^([^\s=]*)=(|\S.*)$`)
+	// plainValue matches the values that need no quotes in postgresql.conf (UNQUOTED_STRING, INTEGER and REAL in guc-file.l).
+	plainValue = regexp.MustCompile(`^[\pL\pN_.:/+-]+$`)
+	// quotedValue matches a line of postgresql.conf up to the opening quote.
+	quotedValue = regexp.MustCompile(`^[^\s=#']+\s*=?\s*'`)
+)
+
+// parameterOf reads an argument or a line. The value of NAME=VALUE is taken as it is. Other forms, and
+// lines with a value in quotes, are those of postgresql.conf. Errors quote nothing, because of secrets.
+func parameterOf(arg argument) (name, value string, err error) {
+	name, value, isPair := strings.Cut(arg.text, "=")
+	isLine, isQuoted := arg.line > 0, quotedValue.MatchString(arg.text)
+	switch literal := assignment.MatchString(arg.text); {
+	case !isLine && !isPair:
+		return "", "", errors.New("is not NAME=VALUE")
+	case !isLine && name == strings.TrimRight(name, " \t"):
+		return strings.TrimSpace(name), value, nil
+	case !literal || isQuoted:
+	case strings.Contains(value, "#"):
+		return "", "", errors.New("is ambiguous: # may begin a comment or belong to the value; write NAME = 'VALUE'")
+	case strings.IndexAny(value, "“”„‘’‚«»") == 0:
+		return "", "", errors.New("has typographic quotes; write NAME = 'VALUE'")
+	default:
+		return name, value, nil
+	}
+	name, value, err = confline.Parse(arg.text)
+	if err != nil || (!isQuoted && !plainValue.MatchString(value)) {
+		return "", "", errors.New("is neither NAME=VALUE nor a line of postgresql.conf; write NAME = 'VALUE', and each quote in the value twice")
+	}
+	return name, value, nil
 }
 
 func parametersResetCommand() cli.Command {
@@ -72,21 +114,26 @@ func parametersResetCommand() cli.Command {
 		Args:    "NAME...",
 		Summary: "remove parameters from the cluster",
 		About:   "The value in each node's postgresql.conf applies again, or else the default.",
-	}, func(args []string) (api.ParametersPatch, error) { return api.ParametersPatch{Reset: args}, nil })
+	}, func(args []argument) (api.ParametersPatch, error) {
+		return api.ParametersPatch{Reset: textsOf(args)}, nil
+	})
 }
 
 // parametersOrder returns a command that changes parameters, and prints them afterwards.
-func parametersOrder(base cli.Command, parse func([]string) (api.ParametersPatch, error)) cli.Command {
+func parametersOrder(base cli.Command, parse func([]argument) (api.ParametersPatch, error)) cli.Command {
 	return companionCommand(base, func(fs *flag.FlagSet, c *companion) cli.Action {
 		dryRun := dryRunFlag(fs)
 		return func(ctx context.Context, s cli.Streams, args []string) error {
-			args, err := c.argumentsOrLines(s.In, args, base.Args)
+			given, err := c.argumentsOrLines(s.In, args, base.Args)
 			if err != nil {
 				return err
 			}
-			patch, err := parse(args)
+			patch, err := parse(given)
 			if err != nil {
 				return c.usage(err.Error())
+			}
+			if err := refuseSettings(c.name, slices.Concat(slices.Sorted(maps.Keys(patch.Set)), patch.Reset)); err != nil {
+				return err
 			}
 			if *dryRun {
 				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanParameters(ctx, patch) })
@@ -114,37 +161,6 @@ func warnOfUnstored(ctx context.Context, c *companion, w io.Writer, names []stri
 			fmt.Fprintf(w, "warning: the cluster does not store %q, so there is nothing to reset\n", name)
 		}
 	}
-}
-
-// maxInput limits the arguments on the standard input. The API accepts no larger order.
-const maxInput = 64 << 10
-
-// argumentsOrLines returns the arguments, or the lines of the input if the only argument is "-". It
-// skips empty lines and comments.
-func (c *companion) argumentsOrLines(in io.Reader, args []string, want string) ([]string, error) {
-	if slices.Equal(args, []string{"-"}) {
-		in, err := textfile.NewReader(in)
-		if err != nil {
-			return nil, textfile.Named("standard input", err)
-		}
-		text, err := io.ReadAll(io.LimitReader(in, maxInput+1))
-		if err != nil {
-			return nil, err
-		}
-		if len(text) > maxInput {
-			return nil, c.usage(fmt.Sprintf("the input has more than %d bytes", maxInput))
-		}
-		args = nil
-		for line := range strings.Lines(string(text)) {
-			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-				args = append(args, line)
-			}
-		}
-	}
-	if len(args) == 0 {
-		return nil, c.usage("want " + want)
-	}
-	return args, nil
 }
 
 // orderPatience is how long repeatOrder tries if the leader is lost during an order.

@@ -69,7 +69,7 @@ func (r *serverRun) run(ctx context.Context, s cli.Streams, args []string) error
 	}
 	effective, err := r.loader.Load(os.Environ())
 	if err != nil {
-		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("server: %w", err), Hint: "helios config shows where each value comes from"}
+		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("server: %w", err), Hint: hintForConfig(err, "helios config shows where each value comes from")}
 	}
 	cfg := effective.Config
 	r.level.Set(cfg.LogLevel)

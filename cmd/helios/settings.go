@@ -22,7 +22,9 @@ func settingsCommand() cli.Command {
 		Args:    "COMMAND",
 		Summary: "show and change the settings of a cluster",
 		About: `The cluster keeps these settings in its log. Flags and helios.conf set them only when a new
-cluster is created. helios config shows the settings of a node.`,
+cluster is created.
+
+` + threeKinds,
 		Parts: []cli.Command{settingsShowCommand(), settingsSetCommand()},
 	}
 }
@@ -66,12 +68,14 @@ func settingsSetCommand() cli.Command {
 		Summary: "change settings of a cluster",
 		About: `All are changed together, or none if one is invalid. Values have the format of helios.conf:
 
-  helios settings set replication_mode=semisync k=1 lease=3s`,
+  helios settings set replication_mode=semisync k=1 lease=3s
+
+` + threeKinds,
 	}, func(_ *flag.FlagSet, c *companion) order {
 		return func(ctx context.Context, args []string) (*api.Done, error) {
 			patch, err := settingsPatch(args)
 			if err != nil {
-				return nil, c.usage(err.Error())
+				return nil, cli.UsageError(c.name+": "+err.Error(), hintForSettings(args))
 			}
 			return c.client.ChangeSettings(ctx, patch)
 		}
