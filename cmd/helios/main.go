@@ -19,6 +19,7 @@ package main
 import (
 	"context"
 	"os"
+	"slices"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/advise"
 	"github.com/heliosdb/helios/cmd/helios/internal/bench"
@@ -45,14 +46,13 @@ func main() {
 // commands returns all commands in the order of the help. It cannot be a variable, because the
 // command "help" uses it: the variable would depend on itself.
 func commands() []cli.Command {
-	return []cli.Command{
-		serverCommand(), statusCommand(), watchCommand(), topologyCommand(), lagCommand(), historyCommand(),
-		switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand(), maintenanceCommand(),
-		restartCommand(),
-		parametersCommand(), hbaCommand(),
-		settingsCommand(), replicasCommand(), reinitCommand(), leaveCommand(), doctorCommand(), configCommand(), certCommand(),
-		upgradeCommand(),
-		demo.Command(), advise.Command(), pingCommand(), bench.Command(), waltools.Command(), versionCommand(), cli.Help(commands),
-		dsnCommand(), cli.Completion(commands), cli.Man(commands),
-	}
+	return withSuggestions(slices.Concat(
+		cli.Under("Run a node", serverCommand(), configCommand(), certCommand(), leaveCommand(), demo.Command()),
+		cli.Under("Look at a cluster", statusCommand(), doctorCommand(), watchCommand(), topologyCommand(), historyCommand(), lagCommand()),
+		cli.Under("Change the primary", switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand()),
+		cli.Under("Work on nodes", maintenanceCommand(), replicasCommand(), restartCommand(), reinitCommand(), upgradeCommand()),
+		cli.Under("Configure a cluster", settingsCommand(), parametersCommand(), hbaCommand()),
+		cli.Under("Connect programs", dsnCommand(), pingCommand(), advise.Command()),
+		cli.Under("Others", waltools.Command(), bench.Command(), cli.Completion(commands), cli.Man(commands), versionCommand(), cli.Help(commands)),
+	))
 }

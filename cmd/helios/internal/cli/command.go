@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -37,6 +38,18 @@ type Command struct {
 	// arguments that are no flags.
 	Flags func(*flag.FlagSet) Action
 	Parts []Command // subcommands; a command with parts has no flags and no action
+
+	Topic    string            // heading under which the help lists it
+	Harmless bool              // it may be suggested after a typing error
+	Hints    map[string]string // for unknown commands with a similar meaning, by their last word
+}
+
+// Under returns commands that the help lists under one heading.
+func Under(topic string, commands ...Command) []Command {
+	for i := range commands {
+		commands[i].Topic = topic
+	}
+	return commands
 }
 
 // Action executes a command.
@@ -58,11 +71,13 @@ func Run(ctx context.Context, all []Command, args []string, s Streams) int {
 
 // dispatch finds the command, parses its flags and executes it.
 func dispatch(ctx context.Context, all []Command, args []string, s Streams) error {
-	if len(args) == 0 {
-		return UsageError("no command given", "helios help lists the commands")
-	}
-	if isHelp(args[0]) {
+	switch {
+	case len(args) == 0:
+		return cmp.Or(listCommands(s.Err, all), UsageError("no command given", ""))
+	case isHelp(args[0]):
 		args[0] = "help"
+	case args[0] == "--version" || args[0] == "-version" || args[0] == "-V":
+		args[0] = "version"
 	}
 	c, args, err := findCommand(all, args)
 	switch {

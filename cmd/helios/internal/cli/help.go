@@ -47,7 +47,7 @@ const (
 
 // listCommands lists all commands.
 func listCommands(w io.Writer, all []Command) error {
-	fmt.Fprintf(w, "%s\n\nUsage: helios %s\n\n", programAbout, programArgs)
+	fmt.Fprintf(w, "%s\n\nUsage: helios %s\n", programAbout, programArgs)
 	if err := listAll(w, all); err != nil {
 		return err
 	}
@@ -55,13 +55,22 @@ func listCommands(w io.Writer, all []Command) error {
 	return err
 }
 
-// listAll writes a line for each command.
+// listAll writes a line for each command, and the heading of each topic.
 func listAll(w io.Writer, all []Command) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	var text strings.Builder
+	width, topic := 0, ""
 	for _, c := range all {
-		fmt.Fprintf(table, "  %s\t%s\n", c.Name, c.Summary)
+		width = max(width, len(c.Name))
 	}
-	return table.Flush()
+	for _, c := range all {
+		if c.Topic != topic {
+			topic = c.Topic
+			fmt.Fprintf(&text, "\n%s:\n", topic)
+		}
+		fmt.Fprintf(&text, "  %-*s  %s\n", width, c.Name, c.Summary)
+	}
+	_, err := io.WriteString(w, text.String())
+	return err
 }
 
 // flagSet returns the flags of a command. A group has none.
@@ -137,18 +146,27 @@ func findCommand(all []Command, words []string) (c *Command, rest []string, err 
 }
 
 // findNamed finds a command by its name in a list. The list contains the subcommands of the group, or
-// the top-level commands if group is "". The error suggests a similar name if there is one.
-func findNamed(all []Command, group, name string) (*Command, error) {
-	name = strings.TrimSpace(group + " " + name)
+// the top-level commands if group is "".
+func findNamed(all []Command, group, word string) (*Command, error) {
+	name := strings.TrimSpace(group + " " + word)
 	if i := slices.IndexFunc(all, func(c Command) bool { return c.Name == name }); i >= 0 {
 		return &all[i], nil
 	}
+	return nil, UsageError(fmt.Sprintf("unknown command %q", name), hintForUnknown(all, group, strings.ToLower(word)))
+}
+
+// hintForUnknown says what to use instead of a well-known word. For another word, it suggests the
+// command with the most similar name, if that command is harmless.
+func hintForUnknown(all []Command, group, word string) string {
+	if i := slices.IndexFunc(all, func(c Command) bool { return c.Hints[word] != "" }); i >= 0 {
+		return all[i].Hints[word]
+	}
+	name := strings.TrimSpace(group + " " + word)
 	nearest := slices.MinFunc(all, func(a, b Command) int {
 		return cmp.Compare(spelling.Distance(name, a.Name), spelling.Distance(name, b.Name))
 	})
-	hint := strings.TrimSpace("helios help "+group) + " lists the commands"
-	if own := len(nearest.Name) - len(group); spelling.Distance(name, nearest.Name) <= own/2 {
-		hint = "did you mean helios " + nearest.Name + "?"
+	if own := len(nearest.Name) - len(group); nearest.Harmless && spelling.Distance(name, nearest.Name) <= own/2 {
+		return "did you mean helios " + nearest.Name + "?"
 	}
-	return nil, UsageError(fmt.Sprintf("unknown command %q", name), hint)
+	return strings.TrimSpace("helios help "+group) + " lists the commands"
 }
