@@ -84,6 +84,9 @@ func csvStart(delimiter string) string {
 	return strings.Join([]string{"", text, text, number, text, `"?[0-9a-f]+\.[0-9a-f]+"?`, number, ""}, delimiter)
 }
 
+// csvStatement matches the columns of csvlog from the severity to the start of a statement.
+var csvStatement = regexp.MustCompile(`LOG"?[,;\t] ?"?[0-9.E+]+"?[,;\t] ?"?(?:statement: |execute |duration: )`)
+
 // Columns of the format csvlog.
 const (
 	csvSession  = 5

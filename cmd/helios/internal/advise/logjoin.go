@@ -70,7 +70,10 @@ func (j *joiner) add(it logItem) error {
 		return err
 	}
 	for text := range strings.SplitSeq(more, "\n") {
-		if e := j.entries[l.source]; e != nil && ((e.csv && e.quotes%2 == 1) || (e.strays == "" && !beginsEntry(text))) {
+		if j.lineAt > 0 {
+			j.lineAt++
+		}
+		if e := j.entries[l.source]; e != nil && ((e.csv && e.quotes%2 == 1) || (!e.csv && e.strays == "" && !beginsEntry(text))) {
 			e.addLine(text)
 		} else if err := j.line(logLine{text: text, source: l.source}); err != nil {
 			return err
@@ -116,6 +119,9 @@ func (j *joiner) line(l logLine) error {
 	begins := beginsEntry(l.text)
 	if strings.HasPrefix(l.text, `{"`) || (!begins && j.lineAt != 1 && !isIndented(l.text) && isJSONLog(l.text)) { // a log may begin within an entry
 		return j.object(l)
+	}
+	if !begins && !isIndented(l.text) && csvStatement.MatchString(l.text) {
+		return &damagedError{j.lineAt, l.text, "its first columns are not those of csvlog"}
 	}
 	if !begins {
 		return e.addOther(l.text)
@@ -232,7 +238,7 @@ func cutSharedPrefix(head, line string) (rest string, found bool) {
 }
 
 // wrapping matches the text before a severity if the entry is a value in JSON, CSV or YAML.
-var wrapping = regexp.MustCompile(`(?:^|[,;\t:\[{] *)"[^"]*$|^[ -]*'?(?:textPayload|message)'?: `)
+var wrapping = regexp.MustCompile(`(?:^|[,;\t:\[{]) *"[^"]*$|^[ -]*'?(?:textPayload|message)'?: `)
 
 // isWrapped reports whether a line has an entry as a value in another format.
 func isWrapped(line string) bool {

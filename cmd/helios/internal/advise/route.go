@@ -2,6 +2,7 @@ package advise
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -170,6 +171,8 @@ func texts(r *bufio.Reader, delimiter byte) iter.Seq2[string, error] {
 			if !yield(text, nil) || err != nil {
 				return
 			}
+			next, _ := r.Peek(r.Buffered())                                     // so that endless zeros reach the limit quickly
+			r.Discard(len(next) - len(bytes.TrimLeft(next, string(delimiter)))) //nolint:errcheck // they are in the buffer
 		}
 	}
 }
