@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/topology"
 )
 
 // A Decision is what the leader does next. The zero Decision means to wait.
@@ -109,6 +110,9 @@ func (t *turn) begin() Decision {
 		return t.replan()
 	}
 	step := t.step()
+	if step.Method == failover.RestartSwitchover && t.switchoverLoses() { // since the order was planned
+		step.Method = failover.RestartInPlace
+	}
 	r := t.Reports[step.Node]
 	why := t.obstacle(t.order, *step, t.now(t.order))
 	// A replica learns from the WAL that its primary's limit is lower.
@@ -150,10 +154,15 @@ func (t *turn) replan() Decision {
 func (t *turn) watch() Decision {
 	step := t.step()
 	why := t.absent(step.Node)
-	switch {
+	switch loss := t.loss(); {
+	case t.staysClosed():
+		return t.fail(step.Node + " was restarted, but admits no session yet. If a transaction with more than 64 subtransactions was open, " +
+			"a delayed replica admits none until it has replayed the end of that transaction: wait for its delay of " + t.Reports[step.Node].ApplyDelay)
 	case why != nil:
 	case t.Reports[step.Node].StartedAt.Equal(step.StartedAt):
 		return t.notStopped()
+	case loss != "":
+		return t.fail(loss)
 	case step.Node != t.State.Primary && !t.delayed(step.Node):
 		why = t.behind(step.Node, t.order.Mark)
 	}
@@ -162,6 +171,35 @@ func (t *turn) watch() Decision {
 	}
 	step.Status, t.order.Mark = failover.RestartDone, t.primary().LSN
 	return t.commit()
+}
+
+// openingLimit is the least time that a delayed replica gets to admit sessions.
+const openingLimit = 30 * time.Second
+
+// staysClosed reports whether the step's server is a delayed replica that has been starting for too long. It may
+// need its whole delay (hot-standby.html), so the order waits only for a tenth of its limit.
+func (t *turn) staysClosed() bool {
+	r := t.Reports[t.step().Node]
+	failing := slices.ContainsFunc(r.Problems, func(p topology.Problem) bool { return p.Code == "postgres_ended" })
+	starts := r.ApplyDelay != "" && r.Postgres == failover.ServerStarting && !failing
+	return starts && t.waited >= min(t.order.Limit, max(openingLimit, t.order.Limit/10))
+}
+
+// loss returns what the restart of the primary has lost against the plan; "" if it went as planned.
+func (t *turn) loss() string {
+	step, s := t.step(), t.State
+	at := slices.IndexFunc(s.History, func(h failover.Transition) bool { return h.Epoch == step.Epoch+1 && h.Planned })
+	if at < 0 || step.Method == failover.RestartReplica {
+		return ""
+	}
+	switch stop := s.History[at]; {
+	case stop.To == step.Node && len(stop.Sealed) == 0: // only a clean shutdown has a position
+		return fmt.Sprintf("%s has not confirmed a clean shutdown, so its unlogged tables may be empty: %s", step.Node, stop.Reason)
+	case stop.InPlace && s.Primary != step.Node:
+		return fmt.Sprintf("%s was replaced by %s, which lacks the rows of its unlogged tables and its replication slots: %s",
+			step.Node, s.Primary, s.History[len(s.History)-1].Reason)
+	}
+	return ""
 }
 
 // notStopped continues a running step whose old server is still up.
