@@ -1,11 +1,11 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
@@ -61,16 +61,41 @@ func (s *Server) switchoverSteps(ctx context.Context, to string) ([]string, erro
 	if err := refusalOf(state, failover.Command{Switchover: &failover.Switchover{To: to}}); err != nil {
 		return nil, err
 	}
-	own, err := callNode(ctx, s, peer.CallBudget, state.Primary, pathInspect, inspectCall{Unlogged: true, Quick: true}, s.handleInspect)
-	if err != nil {
-		return nil, refused("helios status shows why", "the primary %s does not answer: %v", state.Primary, err)
+	var reports []failover.Report
+	unlogged := false
+	for _, a := range askNodes(state.Members, func(m failover.Member) (inspection, error) {
+		call, budget := inspectCall{Quick: true}, replicaBudget
+		if m.Name == state.Primary {
+			call.Unlogged, budget = true, peer.CallBudget
+		}
+		return callNode(ctx, s, budget, m.Name, pathInspect, call, s.handleInspect)
+	}) {
+		switch {
+		case errors.Is(a.err, &api.Error{Code: peer.CodeOlder}):
+			return nil, refused("upgrade helios on all nodes first", "the companion of %s is of an earlier release, which has no dry runs", a.node)
+		case a.err == nil:
+			reports, unlogged = append(reports, a.out.Report), unlogged || a.out.Unlogged
+		case a.node == state.Primary:
+			return nil, refused("helios status shows why", "the primary %s does not answer: %v", state.Primary, a.err)
+		}
 	}
-	steps := []string{fmt.Sprintf("stop the primary %s, and promote %s if it can take over", state.Primary, cmp.Or(to, "the best candidate"))}
-	if own.Unlogged {
+	to, why := failover.Successor(state, reports, to)
+	if why != "" {
+		return nil, refused("helios status shows the replicas", "the switchover would be cancelled: %s", why)
+	}
+	steps := []string{
+		fmt.Sprintf("check the configuration of %s and %s, and run a checkpoint on %[1]s", state.Primary, to),
+		fmt.Sprintf("stop the primary %s, promote %s, and start %[1]s as a replica", state.Primary, to),
+	}
+	if unlogged {
 		steps = append(steps, "lose the rows of the unlogged tables on "+state.Primary+", which no replica has")
 	}
 	return append(steps, s.lostSlots(state.Primary)...), nil
 }
+
+// replicaBudget limits the wait for a replica's report. helios switchover waits 2 s for the dry run that
+// precedes it, and a frozen replica must not cost it the warnings.
+const replicaBudget = 1500 * time.Millisecond
 
 // lostSlots returns the step of a dry run that names the slots which only the primary has; none if it has none.
 func (s *Server) lostSlots(primary string) []string {

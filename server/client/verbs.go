@@ -75,7 +75,7 @@ func (c *Client) Switchover(ctx context.Context, to string) (*api.Done, error) {
 	return c.post(ctx, "switchover", api.Switchover{To: to})
 }
 
-// PlanSwitchover is the dry run of [Client.Switchover]. It does not ask the replicas whether they can take over.
+// PlanSwitchover is the dry run of [Client.Switchover]. It names the node that would take over.
 func (c *Client) PlanSwitchover(ctx context.Context, to string) (*api.Plan, error) {
 	return c.dryRun(ctx, http.MethodPost, "/v1/switchover", api.Switchover{To: to})
 }
