@@ -2,6 +2,7 @@ package advise
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -136,7 +137,7 @@ func (w *routeWriter) arguments(texts []string) error {
 // stream prints the routes of the statements in a stream, one at a time. It writes each
 // answer at once, for users who type statements.
 func (w *routeWriter) stream(in io.Reader, delimiter byte) error {
-	in, err := textfile.NewReader(in)
+	in, err := textfile.NewDelimitedReader(in, delimiter)
 	if err != nil {
 		return cli.Failed(fmt.Errorf("route: standard input: %w", err), "")
 	}
@@ -170,6 +171,8 @@ func texts(r *bufio.Reader, delimiter byte) iter.Seq2[string, error] {
 			if !yield(text, nil) || err != nil {
 				return
 			}
+			next, _ := r.Peek(r.Buffered())                                     // so that endless zeros reach the limit quickly
+			r.Discard(len(next) - len(bytes.TrimLeft(next, string(delimiter)))) //nolint:errcheck // they are in the buffer
 		}
 	}
 }
