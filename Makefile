@@ -113,12 +113,12 @@ bench-zones: ## run twenty replicas in two zones, and print the bytes between th
 		tee zones.out | grep --line-buffered -E '^(--- |FAIL|\|)'
 
 .PHONY: screenshots
-screenshots: ## take pictures of the page in several states of a cluster, into bin/screenshots, and renew docs/page.png (RUN=)
+screenshots: ## take pictures of the page in several states of a cluster, into bin/screenshots, and renew docs/cluster/web-ui.png (RUN=)
 	@scripts/setup
 	@INSTALL=yes scripts/get-browser
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_SCREENSHOTS="$(CURDIR)/bin/screenshots" \
 		go test -count=1 -timeout=30m -run='^TestScreenshots.*$(RUN)' ./integration_test/companion
-	cp bin/screenshots/healthy.png docs/page.png
+	cp bin/screenshots/healthy.png docs/cluster/web-ui.png
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME (30s)

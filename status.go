@@ -71,7 +71,7 @@ type MembersStatus struct {
 type Stats struct {
 	Reads          map[string]uint64 `json:"reads"`           // by node
 	Writes         map[string]uint64 `json:"writes"`          // by node
-	PrimaryReads   map[string]uint64 `json:"primary_reads"`   // reads on the primary, by the reasons in docs/routing.md
+	PrimaryReads   map[string]uint64 `json:"primary_reads"`   // reads on the primary, by the reasons in docs/driver/routing.md
 	SharedReads    uint64            `json:"shared_reads"`    // reads that were answered in one round trip with others
 	Retries        uint64            `json:"retries"`         // statements that were sent again after a failure of a node or a connection
 	Behind         uint64            `json:"behind"`          // reads that a replica could not answer because it had not replayed enough WAL

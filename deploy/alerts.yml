@@ -1,4 +1,4 @@
-# Alert rules for clusters of helios. docs/telemetry.md says how to load them, and docs/runbook.md what
+# Alert rules for clusters of helios. docs/driver/telemetry.md says how to load them, and docs/runbook.md what
 # to do after each alert.
 groups:
   - name: helios-companion # from the companions' /metrics

@@ -1,5 +1,5 @@
 # Three nodes with TLS on one machine, for development and tests. No port is published: programs
-# join the network of this project. See docs/kubernetes.md.
+# join the network of this project. See docs/cluster/kubernetes.md.
 name: helios
 
 x-container: &container

@@ -1,4 +1,4 @@
-# Three nodes with TLS. The secret helios-tls and the image must exist: see docs/kubernetes.md.
+# Three nodes with TLS. The secret helios-tls and the image must exist: see docs/cluster/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:

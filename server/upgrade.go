@@ -182,7 +182,7 @@ func (s *Server) checkUpgrade(ctx context.Context, state *failover.State, to int
 		}
 	}
 	if slices.Sort(problems); len(problems) > 0 {
-		return nil, refused("nothing was changed; docs/upgrade.md lists the checks", "%s", strings.Join(problems, "; "))
+		return nil, refused("nothing was changed; docs/cluster/upgrade.md lists the checks", "%s", strings.Join(problems, "; "))
 	}
 	return answers, nil
 }

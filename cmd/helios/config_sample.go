@@ -10,7 +10,7 @@ import (
 
 // sampleHead begins the sample of helios.conf.
 const sampleHead = `# Configuration of helios server, in the syntax of postgresql.conf.
-# The manual begins with docs/setup.md; packages have it in /usr/share/doc/helios.
+# The manual begins with docs/cluster/setup.md; packages have it in /usr/share/doc/helios.
 #
 # A node of a cluster on three machines needs these lines, with its own names:
 #

@@ -46,7 +46,7 @@ companion would refuse the server. helios leave returns it to its previous confi
 SIGTERM and Ctrl-C stop the companion and leave PostgreSQL running. SIGHUP reloads log_level from
 the file and the environment. Certificates are reloaded automatically. SIGUSR2 stops the whole node:
 a primary hands over its role, and PostgreSQL is shut down.
-See docs/companion.md for the operation of a cluster.`,
+See docs/cluster/overview.md for the operation of a cluster.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			r := &serverRun{loader: config.Register(fs)}
 			fs.BoolVar(&r.check, "check", false, "print what the companion would change at the PostgreSQL server in --pgdata, and what prevents that; change nothing")

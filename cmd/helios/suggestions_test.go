@@ -26,7 +26,7 @@ func TestATypingErrorSuggestsNoOrder(t *testing.T) {
 }
 
 func TestHelpHasTheGroupsOfTheManual(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/commands.md")
+	manual, err := os.ReadFile("../../docs/reference/commands.md")
 	must.OK(t, err)
 	var want, got []string
 	_, table, _ := strings.Cut(string(manual), "|---|---|\n")

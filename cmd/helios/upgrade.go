@@ -23,7 +23,7 @@ func upgradeCommand() cli.Command {
 		Name:    "upgrade",
 		Args:    "COMMAND",
 		Summary: "change all nodes to another major version of PostgreSQL",
-		About:   "See docs/upgrade.md for the steps.",
+		About:   "See docs/cluster/upgrade.md for the steps.",
 		Parts:   []cli.Command{upgradeStartCommand(), upgradeStatusCommand(), upgradeFinishCommand(), upgradeRollbackCommand()},
 	}
 }

@@ -1,5 +1,5 @@
 // Package consensus replicates the log of [failover.Command]s to all companions of a cluster and
-// elects its leader. It uses hashicorp/raft with a store on disk; docs/design.md gives the reasons.
+// elects its leader. It uses hashicorp/raft with a store on disk; docs/internals/design.md gives the reasons.
 //
 // This package is for helios itself, not for applications.
 //

@@ -117,7 +117,7 @@ func TestDocsBackup(t *testing.T) {
 	if secure, _ := pgtest.TLSWanted(); secure {
 		t.Skip("the operator of this test has no certificate")
 	}
-	page := examplesOf(t, "backup.md")
+	page := examplesOf(t, "cluster/backup.md")
 	s := newBackupSite(t, page.example("ini"))
 	flags := []string{"--lease=4s", "--allow_parameters=" + strings.Split(page.example("ini"), "'")[1]}
 	c := &archivingCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: flags, Place: s.install})}
@@ -147,14 +147,14 @@ func TestDocsBackup(t *testing.T) {
 
 	// The old primary has lost its disk, and returns from the backup.
 	pgtest.OK(t, first.EmptyDisk())
-	log := restartLogging(t, first, s.environment(first), cloneCommandOf(examplesOf(t, "clones.md")), "--clone_command_only", "--join="+second.Companion)
+	log := restartLogging(t, first, s.environment(first), cloneCommandOf(examplesOf(t, "cluster/clones.md")), "--clone_command_only", "--join="+second.Companion)
 	c.awaitHealthy()
 	c.awaitReplay(second, first)
 	if rows := valueOn(t, first, "SELECT count(*)::text FROM t"); rows != fmt.Sprint(c.rows) || !strings.Contains(log.String(), "clone_command has made the copy") {
 		t.Errorf("%s has %s rows, want %d from the backup", first.Name, rows, c.rows)
 	}
 
-	page = examplesOf(t, "restore.md")
+	page = examplesOf(t, "cluster/restore.md")
 	toEnd, toTime := strings.TrimSpace(page.example("sh")), page.example("sh")
 	source := valueOn(t, second, systemIDSQL)
 	onEach(t, c.Nodes, (*companions.Node).Kill) // this saves processor time

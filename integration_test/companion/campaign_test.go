@@ -50,7 +50,7 @@ func campaignFaults() []campaignFault {
 }
 
 // TestCampaign repeats each kind of fault in a new cluster under load, and prints the table of
-// docs/benchmarks.md. make campaign runs it, and shows the lines that contain CAMPAIGN.
+// docs/internals/benchmarks.md. make campaign runs it, and shows the lines that contain CAMPAIGN.
 //
 //   - HELIOS_CAMPAIGN is the number of rounds. If it is not set, there is only one switchover.
 //   - HELIOS_CAMPAIGN_FAULTS lists names of faults or of systems. The default is all.

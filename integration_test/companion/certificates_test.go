@@ -31,7 +31,7 @@ func TestPostgreSQLUsesRenewedCertificates(t *testing.T) {
 	harness.Await(t, n.Name+" to use the certificate that was renewed while its companion was down", func() bool { return servedCertificate(t, n) != before })
 }
 
-// renewCertificate renews the certificate of a node, as docs/maintenance.md says.
+// renewCertificate renews the certificate of a node, as docs/cluster/maintenance.md says.
 func renewCertificate(t testing.TB, n *companions.Node) {
 	t.Helper()
 	home := certificateDir(t, n)

@@ -37,8 +37,8 @@ func TestDocsCompanion(t *testing.T) {
 	harness.PostgresPrograms(t)
 	programs := t.TempDir()
 	harness.BuildGo(t, filepath.Join(programs, "helios"), harness.ModulePath+"/cmd/helios")
-	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs, "companion.md")) })
-	t.Run("three machines", func(t *testing.T) { followThreeMachines(newOperatorOfDocs(t, programs, "setup.md")) })
+	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs, "cluster/overview.md")) })
+	t.Run("three machines", func(t *testing.T) { followThreeMachines(newOperatorOfDocs(t, programs, "cluster/setup.md")) })
 }
 
 func newOperatorOfDocs(t *testing.T, programs, file string) *operatorOfDocs {

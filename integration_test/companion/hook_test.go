@@ -38,7 +38,7 @@ type hookFiles struct {
 func newHookFiles(t *testing.T) hookFiles {
 	t.Helper()
 	dir := harness.TempDirOfServers(t)
-	page := examplesOf(t, "hooks.md")
+	page := examplesOf(t, "cluster/hooks.md")
 	page.find("## Example: PgBouncer")
 	h := hookFiles{t, dir}
 	h.write("hook", recordingHook)

@@ -31,7 +31,7 @@ func newerPostgres(t *testing.T) (older, newer pgctl.Binaries) {
 	return older, newer
 }
 
-// An upgradeOperator runs the commands of docs/upgrade.md.
+// An upgradeOperator runs the commands of docs/cluster/upgrade.md.
 type upgradeOperator struct {
 	*countedCluster
 

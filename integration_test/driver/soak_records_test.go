@@ -188,7 +188,7 @@ func idsOf(t testing.TB, n *pgtest.Node) map[int64]int {
 }
 
 // allowed are the errors that programs may receive while nodes crash and connections break,
-// according to the table of errors in docs/failover.md.
+// according to the table of errors in docs/driver/failover.md.
 var allowed = []string{
 	"write: outcome unknown", "write: not committed", "write: session lost",
 	"read: connection lost, sent true", // the connection broke within the answer

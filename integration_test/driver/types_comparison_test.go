@@ -33,7 +33,7 @@ import (
 //	custom        types and codecs that the program registers, before and after a reset
 //	random        numbers, texts, bytes, times, JSON, arrays and ranges
 //	settings      timezone, datestyle, bytea_output, client_encoding and others in the DSN
-//	differences   the differences that docs/values.md lists, and no others
+//	differences   the differences that docs/reference/values.md lists, and no others
 
 // execModes are all query execution modes of pgx.
 var execModes = []pgx.QueryExecMode{

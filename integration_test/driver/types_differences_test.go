@@ -71,7 +71,7 @@ func fetched(ctx context.Context, db *sql.DB) (v any, err error) {
 	return v, err
 }
 
-// The drivers differ exactly as docs/values.md says. The test also fails if a difference on that
+// The drivers differ exactly as docs/reference/values.md says. The test also fails if a difference on that
 // page does not exist.
 func TestDifferencesFromStdlibAreAsDocumented(t *testing.T) {
 	c := pgtest.New(t, pgtest.Options{})

@@ -14,7 +14,7 @@ import (
 )
 
 func TestDocsNameEveryRouteCodeAndMetric(t *testing.T) {
-	docs := string(must.ReadFile(t, "../../docs/api.md"))
+	docs := string(must.ReadFile(t, "../../docs/reference/api.md"))
 	var names []string
 	for _, route := range api.Routes() {
 		_, path, _ := strings.Cut(route, " ")
@@ -38,17 +38,17 @@ func TestDocsNameEveryRouteCodeAndMetric(t *testing.T) {
 	}
 	for _, name := range names {
 		if !strings.Contains(docs, name) {
-			t.Errorf("docs/api.md does not mention %s", name)
+			t.Errorf("docs/reference/api.md does not mention %s", name)
 		}
 	}
 }
 
-// The checks that docs/api.md shows for HAProxy succeed, with and without certificates.
+// The checks that docs/reference/api.md shows for HAProxy succeed, with and without certificates.
 func TestHAProxyExampleSucceeds(t *testing.T) {
-	docs := must.ReadFile(t, "../../docs/api.md")
+	docs := must.ReadFile(t, "../../docs/reference/api.md")
 	check := regexp.MustCompile(`(?m)^    option httpchk (\w+) (\S+)\n    http-check expect status 200$`).FindStringSubmatch(string(docs))
 	if check == nil {
-		t.Fatal("docs/api.md has no example for HAProxy")
+		t.Fatal("docs/reference/api.md has no example for HAProxy")
 	}
 	h := api.New(api.Config{Cluster: apifake.New("n2")})
 	plain, secure := httptest.NewServer(h), httptest.NewTLSServer(h)
@@ -70,9 +70,9 @@ func TestHAProxyExampleSucceeds(t *testing.T) {
 	}
 }
 
-// docs/security.md says who may use each route, and names every file with a credential.
+// docs/cluster/security.md says who may use each route, and names every file with a credential.
 func TestSecurityPageNamesEveryRouteAndCredential(t *testing.T) {
-	docs := must.ReadFile(t, "../../docs/security.md")
+	docs := must.ReadFile(t, "../../docs/cluster/security.md")
 	names := []string{"token_file", "read_token_file", "ca.key", "node.key", "client.key", "pgpass", "/peer/…"}
 	for _, route := range api.Routes() {
 		_, path, _ := strings.Cut(route, " ")
@@ -85,7 +85,7 @@ func TestSecurityPageNamesEveryRouteAndCredential(t *testing.T) {
 	}
 	for _, name := range names {
 		if !strings.Contains(string(docs), "`"+name+"`") {
-			t.Errorf("docs/security.md does not mention %s", name)
+			t.Errorf("docs/cluster/security.md does not mention %s", name)
 		}
 	}
 }

@@ -4,7 +4,7 @@
 //
 // Each setting is declared once, in [Config.keys], with its field, its default and its
 // help text. The flags, the HELIOS_* environment variables, the configuration file, the
-// output of `helios config` and the tables in docs/configuration.md are all derived from that
+// output of `helios config` and the tables in docs/reference/configuration.md are all derived from that
 // declaration. The file has the syntax of postgresql.conf.
 //
 // # Invariants

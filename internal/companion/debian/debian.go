@@ -35,7 +35,7 @@ func Check(dataDir string) (problems []topology.Problem) {
 			problems = append(problems, topology.Problem{
 				Code: ProblemCode,
 				What: fmt.Sprintf("its data of PostgreSQL %d is registered as the cluster %s/%s: pg_dropcluster %[2]s %[3]s and apt purge postgresql-%[2]s would delete it", major, version, name),
-				Fix:  fmt.Sprintf("after helios upgrade finish, register it as %d/%s; docs/upgrade.md has the steps", major, name),
+				Fix:  fmt.Sprintf("after helios upgrade finish, register it as %d/%s; docs/cluster/upgrade.md has the steps", major, name),
 			})
 		}
 	}

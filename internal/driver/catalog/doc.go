@@ -12,5 +12,5 @@
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to
 //
-// See "The catalog" in docs/design.md.
+// See "The catalog" in docs/internals/design.md.
 package catalog

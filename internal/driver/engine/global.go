@@ -12,7 +12,7 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// This file has the choice of a node for reads with consistency=global. See "Global reads" in docs/design.md.
+// This file has the choice of a node for reads with consistency=global. See "Global reads" in docs/internals/design.md.
 
 var (
 	// errMustAsk means that the primary must tell its position before a replica can be chosen.

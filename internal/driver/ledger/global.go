@@ -11,7 +11,7 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// global finds the position that reads with consistency=global must see. See "Global reads" in docs/design.md.
+// global finds the position that reads with consistency=global must see. See "Global reads" in docs/internals/design.md.
 type global struct {
 	question  nodes.SharedQuestion[commits]
 	unflushed atomic.Bool // whether this process may have made a commit without its flush since the last question

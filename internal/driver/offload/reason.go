@@ -3,7 +3,7 @@ package offload
 // A Reason says why a read runs on the primary. Its name is a key in helios.Stats and the label of a metric.
 type Reason uint8
 
-// The reasons. docs/routing.md lists them for users.
+// The reasons. docs/driver/routing.md lists them for users.
 const (
 	None         Reason = iota // nothing requires the primary
 	Requested                  // a hint, a named node, target_session_attrs, or consistency=strong

@@ -4,5 +4,5 @@
 // after the commit has waited for synchronous standbys (CommitTransaction in xact.c: first
 // RecordTransactionCommit waits, then ProcArrayEndTransaction makes the commit visible). WAL
 // positions do not show this difference, but transaction IDs do. See "Monotonic reads" in
-// docs/design.md.
+// docs/internals/design.md.
 package snapshot

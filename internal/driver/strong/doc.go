@@ -2,5 +2,5 @@
 //
 // Before the read, the replica must have replayed the primary's position. After it, the primary must
 // show all commits that the replica shows. Reads that run at the same time share these questions. If a
-// check fails, the primary executes the read. See "Strong reads on replicas" in docs/design.md.
+// check fails, the primary executes the read. See "Strong reads on replicas" in docs/internals/design.md.
 package strong

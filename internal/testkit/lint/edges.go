@@ -101,7 +101,7 @@ func Edges() []Edge { //nolint:funlen // a table
 		{
 			From:  append([]string{"./heliosotel", "./httpsession"}, driver...),
 			Never: []string{"github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib"},
-			Why:   "the driver has its own pools and its own loop over the protocol (docs/design.md)",
+			Why:   "the driver has its own pools and its own loop over the protocol (docs/internals/design.md)",
 		},
 		{
 			From: []string{"./..."}, Except: []string{"./integration_test/internal/container"},
@@ -118,7 +118,7 @@ func Edges() []Edge { //nolint:funlen // a table
 			From: []string{"./..."}, Except: []string{"./failover/consensus"},
 			Direct: true,
 			Never:  []string{"github.com/hashicorp/...", "go.etcd.io/..."},
-			Why:    "only failover/consensus may use the consensus library (docs/design.md)",
+			Why:    "only failover/consensus may use the consensus library (docs/internals/design.md)",
 		},
 		{
 			From:  []string{"./heliosotel", "./heliospq", "./heliosprom"},

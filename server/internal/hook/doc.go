@@ -1,4 +1,4 @@
-// Package hook tells a program of the operator about the role of a node. docs/hooks.md describes what
+// Package hook tells a program of the operator about the role of a node. docs/cluster/hooks.md describes what
 // the program gets.
 //
 // # Invariants

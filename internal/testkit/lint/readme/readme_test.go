@@ -13,5 +13,5 @@ func TestConnectionStringPageListsEveryKey(t *testing.T) {
 	for _, k := range helios.Keys() {
 		keys = append(keys, lint.Key(k))
 	}
-	readme.Compare(t, "../../../../docs/dsn.md", "keys", keys)
+	readme.Compare(t, "../../../../docs/reference/dsn.md", "keys", keys)
 }
