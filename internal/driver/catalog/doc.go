@@ -12,5 +12,11 @@
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to
 //
+// The query follows the OIDs in stored definitions. Functions such as pg_get_viewdef would lock every table
+// below a view, and could fill the server's lock table. A check compares the xmin of the catalog's rows.
+//
+// A name may mean several functions or operators, because the types of the arguments choose. The least
+// safe one counts.
+//
 // See "The catalog" in docs/internals/design.md.
 package catalog
