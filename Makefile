@@ -134,8 +134,8 @@ fmt: ## format the sources with gofumpt and goimports (PKG=)
 	@"$$(scripts/tools)/golangci-lint" fmt $(filter-out work,$(PKG:%/...=%))
 
 .PHONY: docs
-docs: ## update the tables in the documentation that come from the code
-	go test -count=1 ./internal/testkit/lint/readme ./server/config -run=ListsEveryKey -rewrite
+docs: ## update the tables and lists in the documentation that come from the code
+	go test -count=1 ./internal/testkit/lint/readme ./server/config ./cmd/helios -run='ListsEvery(Key|Command)$$' -rewrite
 
 .PHONY: api
 api: ## add new names, flags, routes, JSON fields and the like to the lists of released interfaces in api/

@@ -14,8 +14,7 @@ import (
 )
 
 func TestDocsNameEveryRouteCodeAndMetric(t *testing.T) {
-	docs := string(must.ReadFile(t, "../../docs/reference/api.md"))
-	var names []string
+	var names, metrics []string
 	for _, route := range api.Routes() {
 		_, path, _ := strings.Cut(route, " ")
 		names = append(names, strings.Replace(path, "{name}", "n3", 1))
@@ -33,22 +32,25 @@ func TestDocsNameEveryRouteCodeAndMetric(t *testing.T) {
 			name = strings.TrimSuffix(name, suffix)
 		}
 		if strings.HasPrefix(name, "helios_") {
-			names = append(names, "`"+name)
+			metrics = append(metrics, "`"+name)
 		}
 	}
-	for _, name := range names {
-		if !strings.Contains(docs, name) {
-			t.Errorf("docs/reference/api.md does not mention %s", name)
+	for page, wanted := range map[string][]string{"docs/reference/api.md": names, "docs/reference/metrics.md": metrics} {
+		docs := string(must.ReadFile(t, "../../"+page))
+		for _, name := range wanted {
+			if !strings.Contains(docs, name) {
+				t.Errorf("%s does not mention %s", page, name)
+			}
 		}
 	}
 }
 
-// The checks that docs/reference/api.md shows for HAProxy succeed, with and without certificates.
+// The checks that docs/cluster/monitoring.md shows for HAProxy succeed, with and without certificates.
 func TestHAProxyExampleSucceeds(t *testing.T) {
-	docs := must.ReadFile(t, "../../docs/reference/api.md")
+	docs := must.ReadFile(t, "../../docs/cluster/monitoring.md")
 	check := regexp.MustCompile(`(?m)^    option httpchk (\w+) (\S+)\n    http-check expect status 200$`).FindStringSubmatch(string(docs))
 	if check == nil {
-		t.Fatal("docs/reference/api.md has no example for HAProxy")
+		t.Fatal("docs/cluster/monitoring.md has no example for HAProxy")
 	}
 	h := api.New(api.Config{Cluster: apifake.New("n2")})
 	plain, secure := httptest.NewServer(h), httptest.NewTLSServer(h)

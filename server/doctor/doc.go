@@ -14,7 +14,7 @@
 //  2. Write a func(*picture) []Finding in the findings file of its subject, such as findings_postgres.go
 //     or findings_machine.go, and add it to the list in picture.findings (findings.go).
 //  3. Add a row to TestEveryProblemIsFoundWithItsRemedy (findings_test.go), and the finding's code to
-//     "Findings of helios doctor" in docs/runbook.md.
+//     "Findings of helios doctor" in docs/reference/messages.md.
 //
 // picture.diagnose (diagnosis.go) is the one function that judges a cluster. It gives the findings their
 // levels (outage.go), folds effects below their causes, and merges equal findings. helios status, the web

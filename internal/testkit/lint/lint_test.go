@@ -46,7 +46,7 @@ func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 		"goroutines": GoroutinesHaveAnOwner,
 		"sleeps":     TestsDoNotSleep,
 		"documented": PackagesSayWhatTheyAreFor,
-		"runbook":    TheRunbookExplainsWarnings,
+		"messages":   TheManualExplainsWarnings,
 		"conditions": ConditionsCanBeReadAloud,
 		"removals":   OnlyDatadirDeletes,
 	} {

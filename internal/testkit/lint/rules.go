@@ -17,7 +17,7 @@ func Rules() []Rule {
 		{"goroutines have an owner", GoroutinesHaveAnOwner},
 		{"tests do not sleep", TestsDoNotSleep},
 		{"packages say what they are for", PackagesSayWhatTheyAreFor},
-		{"the runbook explains warnings", TheRunbookExplainsWarnings},
+		{"the manual explains warnings", TheManualExplainsWarnings},
 		{"types are small", TypesAreSmall},
 		{"conditions can be read aloud", ConditionsCanBeReadAloud},
 		{"internal shows the parts", InternalShowsTheParts},

@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// Runbook is the page that explains log messages to operators.
-const Runbook = "docs/runbook.md"
+// MessagesPage is the page that explains log messages to operators.
+const MessagesPage = "docs/reference/messages.md"
 
-// TheRunbookExplainsWarnings compares the messages that the product logs at WARN and ERROR with the
-// messages in the runbook. The runbook has one table row for each message. The row begins with the
+// TheManualExplainsWarnings compares the messages that the product logs at WARN and ERROR with the
+// messages in [MessagesPage]. That page has one table row for each message. The row begins with the
 // message.
-func TheRunbookExplainsWarnings(t *Tree) []Finding {
+func TheManualExplainsWarnings(t *Tree) []Finding {
 	listed := t.listedMessages()
 	logged := map[string]bool{}
 	var findings []Finding
@@ -28,23 +28,23 @@ func TheRunbookExplainsWarnings(t *Tree) []Finding {
 			for call, message := range warnings(decl) {
 				logged[message] = true
 				if listed[message] == 0 {
-					findings = append(findings, f.find(call, strconv.Quote(message)+" is missing in "+Runbook+": add a row that says what it means and what to do"))
+					findings = append(findings, f.find(call, strconv.Quote(message)+" is missing in "+MessagesPage+": add a row that says what it means and what to do"))
 				}
 			}
 		}
 	}
 	for message, line := range listed {
 		if !logged[message] {
-			findings = append(findings, Finding{Runbook, line, strconv.Quote(message) + " is not logged at WARN or ERROR: quote the message as it is in the code, or remove the row"})
+			findings = append(findings, Finding{MessagesPage, line, strconv.Quote(message) + " is not logged at WARN or ERROR: quote the message as it is in the code, or remove the row"})
 		}
 	}
 	return sorted(findings)
 }
 
-// listedMessages returns the messages in the runbook's tables, with their lines.
+// listedMessages returns the messages in the tables of [MessagesPage], with their lines.
 func (t *Tree) listedMessages() map[string]int {
 	listed := map[string]int{}
-	i := slices.IndexFunc(t.Files, func(f *File) bool { return f.Path == Runbook })
+	i := slices.IndexFunc(t.Files, func(f *File) bool { return f.Path == MessagesPage })
 	if i < 0 {
 		return listed
 	}
