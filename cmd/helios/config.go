@@ -98,7 +98,7 @@ func printableLine(s *config.Setting) string {
 		return s.Line()
 	}
 	var line strings.Builder
-	for _, char := range strings.Split(s.Name+" = "+confline.Quote(s.Value), "") {
+	for char := range strings.SplitSeq(s.Name+" = "+confline.Quote(s.Value), "") {
 		if cli.Printable(char) == char {
 			line.WriteString(char)
 			continue

@@ -171,8 +171,8 @@ func answerOf(status helios.Status, password string) answer {
 // The codes are those of auth_failed in auth.c and of InitPostgres in postinit.c. PgBouncer has only texts.
 var loginRefusals = []struct{ sign, what, hint string }{
 	{"SQLSTATE 28P01", "the password is wrong or missing", hintPassword},
-	{"authentication failed", "authentication failed", hintPassword},
 	{"SQLSTATE 28000", "the user may not log in", "check the user in the DSN, sslmode, and the rules of pg_hba.conf"},
+	{"authentication failed", "authentication failed", hintPassword},
 	{"SQLSTATE 3D000", "the database does not exist", "check the database in the DSN"},
 	{"SQLSTATE 42501", "the user lacks a privilege", "see the reasons of the nodes, and grant it"},
 }

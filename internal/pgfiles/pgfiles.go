@@ -154,8 +154,8 @@ func (f *files) read(key string) ([]byte, error) {
 
 // readSmall returns the content of a regular file, or nil. It refuses what pgx might read without end.
 func readSmall(name string) ([]byte, error) {
-	switch info, err := os.Stat(name); {
-	case err != nil:
+	switch info, _ := os.Stat(name); { // pgx knows whether a missing file is an error
+	case info == nil:
 	case info.Mode()&os.ModeDevice != 0:
 		if null, err := os.Stat(os.DevNull); err != nil || !os.SameFile(info, null) {
 			return nil, errors.New("is a device, not a file")
