@@ -179,6 +179,7 @@ n1      db1:5432         primary  up       3   0/5000  -     -       -     4    
 n2      db2:5432         replica  up       3   0/4000  0     4096 B  12ms  -      -      priority 5; zone eu1a
 w1      companion-of-w1  witness  up       -   -       -     -       -     -      -
 n9      db9:5432         unknown  unknown  -   -       -     -       -     -      -      no vote; no report yet
+web UI: http://` + f.addr + `/ui/
 `
 	if out = f.named(out); code != cli.ExitOK || out != want {
 		t.Errorf("status: exit code %d, %q, output\n%s\nwant\n%s", code, stderr, out, want)
@@ -209,8 +210,8 @@ func TestExitCodesAndHintsOfCompanionCommands(t *testing.T) {
 		"no leader": {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Leader = nil, api.Leader{} }, "status", cli.ExitFailed, "outage: there is no leader"},
 		"just started": {func(f *fakeCompanion) {
 			f.overview = api.Overview{Companion: "n3"}
-		}, "status", cli.ExitFailed, "n3 was started, and no other companion has answered it yet"},
-		"removed":    {func(f *fakeCompanion) { f.overview.Companion = "n4" }, "status", cli.ExitFailed, "n4 is not a member of the cluster"},
+		}, "status", cli.ExitFailed, "n3: its companion was started, and no other companion answers it"},
+		"removed":    {func(f *fakeCompanion) { f.overview.Companion = "n4" }, "status", cli.ExitFailed, "n4: its companion is not a member of the cluster"},
 		"a pause":    {func(f *fakeCompanion) { f.overview.Bulletin, f.overview.Paused = nil, true }, "status", cli.ExitFailed, "paused"},
 		"lag":        {nil, "lag --max 10ms", cli.ExitFailed, "n2 is 12ms behind, more than 10ms"},
 		"little lag": {nil, "lag --max 1s", cli.ExitOK, ""},

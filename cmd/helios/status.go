@@ -48,6 +48,7 @@ takes writes, or commits wait.`,
 				err = cli.WriteJSON(s.Out, statusAnswer{overview, seen, findings})
 			} else {
 				err = writeStatus(s.Out, overview, seen, findings)
+				c.writePageAddress(s.Out, overview)
 			}
 			if err != nil {
 				return err
@@ -55,6 +56,19 @@ takes writes, or commits wait.`,
 			return cmp.Or(second, outageError(findings))
 		}
 	})
+}
+
+// writePageAddress writes where the companion that has answered serves the web UI, if it is a member.
+func (c *companion) writePageAddress(w io.Writer, o *api.Overview) {
+	scheme := "http"
+	if c.options.TLS != nil {
+		scheme = "https"
+	}
+	for _, m := range o.Members {
+		if m.Name == o.Companion {
+			fmt.Fprintf(w, "web UI: %s://%s/ui/\n", scheme, cli.Printable(m.Companion))
+		}
+	}
 }
 
 // statusAnswer is the output with --json.

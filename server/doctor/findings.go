@@ -79,7 +79,7 @@ func withAddress(err error, addr string) string {
 
 // quorum finds a missing leader, and a companion that was removed from the cluster.
 func quorum(p *picture) []Finding {
-	if p.Overview == nil || p.Overview.Leader.Name != "" {
+	if p.Overview == nil || (p.Overview.Leader.Name != "" && !p.Overview.IsStranger()) {
 		return nil
 	}
 	if len(p.Overview.Members) == 0 {

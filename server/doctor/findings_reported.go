@@ -79,7 +79,7 @@ func explains(n topology.Reported) bool {
 // warnings returns the leader's warnings, and finds a cluster without a primary.
 func warnings(p *picture) []Finding {
 	b := p.bulletin()
-	if b.Phase == "" || p.Overview.Leader.Name == "" { // without a leader they are outdated, and quorum() reports that
+	if p.Overview == nil || p.Overview.Leader.Name == "" { // without a leader they are outdated, and quorum() reports that
 		return nil
 	}
 	var found []Finding

@@ -124,6 +124,8 @@ func (p *picture) noPrimary() Finding {
 		f.What, f.Fix = "a major upgrade is under way", "wait: helios upgrade status shows its progress"
 	case o.Switchover != nil && o.Switchover.To == o.Primary && o.Restart.Running():
 		f.What = o.Primary + " restarts"
+	case o.Paused && o.Switchover == nil:
+		f.What, f.Fix = "the cluster is paused", "if this lasts, run helios resume, or helios promote NODE"
 	case o.Phase == failover.PhaseElected:
 		f.What = "a " + change + " is under way, and " + o.Primary + " is becoming the primary"
 	default:
