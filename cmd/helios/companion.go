@@ -38,7 +38,7 @@ type companion struct {
 func (c *companion) flags(fs *flag.FlagSet) {
 	fs.StringVar(&c.addrs, "companion", "", "`ADDRS` of companions, host:port,host:port; by default HELIOS_COMPANION, or those on this machine")
 	fs.StringVar(&c.tls, "tls", "", "`DIR` with ca.crt and the certificate of a node or a client; by default HELIOS_TLS")
-	fs.StringVar(&c.tokenFile, "token_file", "", "`FILE` with the token for orders; by default HELIOS_TOKEN_FILE")
+	fs.StringVar(&c.tokenFile, "token_file", "", "`FILE` with the token for commands; by default HELIOS_TOKEN_FILE")
 	fs.DurationVar(&c.timeout, "timeout", 5*time.Second, "longest `DURATION` to wait for a companion")
 	fs.BoolVar(&c.asJSON, "json", false, "print JSON")
 }

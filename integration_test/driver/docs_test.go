@@ -147,6 +147,34 @@ func TestDocsLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
+// The index leads to every page, and the manual stays short.
+func TestDocsHaveAnIndexAndALimit(t *testing.T) {
+	const maxTop, maxBytes = 6, 345_000
+	pages := documentation(t)
+	listed := map[string]bool{"docs/README.md": true}
+	for _, l := range pages["docs/README.md"].links {
+		listed["docs/"+l.target] = true
+	}
+	top, size := 0, int64(0)
+	for path := range pages {
+		if !strings.HasPrefix(path, "docs/") {
+			continue
+		}
+		if !listed[path] {
+			t.Errorf("docs/README.md has no link to %s", path)
+		}
+		if strings.Count(path, "/") == 1 {
+			top++
+		}
+		info, err := os.Stat(filepath.Join("../..", path))
+		pgtest.OK(t, err)
+		size += info.Size()
+	}
+	if top > maxTop || size > maxBytes {
+		t.Errorf("docs has %d pages at its top and %d bytes, want at most %d and %d", top, size, maxTop, maxBytes)
+	}
+}
+
 // importedByExamples are the packages that Go fragments in the documentation may use.
 const importedByExamples = `bytes context database/sql encoding/json errors fmt io log log/slog net net/http os strings time
 	github.com/jackc/pgx/v5 github.com/jackc/pgx/v5/pgconn github.com/jackc/pgx/v5/pgtype github.com/jackc/pgx/v5/pgxpool

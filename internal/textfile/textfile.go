@@ -110,7 +110,8 @@ func (l *lineLimit) Read(p []byte) (n int, err error) {
 	if first < 0 || len(bytes.TrimLeft(p[:n], "\x00")) == 0 { // endless zeros are no endless list of empty lines
 		first = n
 	}
-	if l.length += first; l.length > maxLine {
+	l.length += first
+	if l.length > maxLine {
 		return 0, fmt.Errorf("line %d has more than %d MB; divide or remove it", l.ended+1, maxLine>>20)
 	}
 	if first < n {

@@ -270,7 +270,12 @@ func (a *Agent) removeGate(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Second, errors.New("no answer within 2s"))
 	defer cancel()
-	if err := a.settings.clearStandbyNames(ctx); err != nil {
+	err := a.lockServer(ctx) // a step that is still under way may write the gate again
+	if err == nil {
+		err = a.settings.clearStandbyNames(ctx)
+		a.unlockServer()
+	}
+	if err != nil {
 		a.log.ErrorContext(ctx, "could not remove the commit gate: commits wait until the companion is back", "error", err)
 		return
 	}

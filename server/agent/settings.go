@@ -58,8 +58,8 @@ func (k *settingsKeeper) ensureSettings(ctx context.Context) error {
 	if k.pg.Conf().ChangedByOthers() { // the guard did so, while this process was frozen or had no lease
 		same = false
 	}
-	if same && gated {
-		return nil
+	if (same && gated) || ctx.Err() != nil { // an agent that ends may have removed the gate
+		return context.Cause(ctx)
 	}
 	if err := k.pg.Configure(wanted); err != nil {
 		return err

@@ -65,6 +65,9 @@ var effects = []struct {
 }{
 	{"never_heard", []string{"unreachable_companion", "unreachable_postgres", "archive", "archive_mode"}},
 	{"unreachable_companion", []string{"unreachable_postgres"}},
+	{"astray", serverFails},
+	{"other_data", serverFails},
+	{"ahead", serverFails},
 	{"disk_missing", serverFails},
 	{"disk_space", append([]string{"archive"}, serverFails...)},
 	{"config_file", []string{"postgres_ended", "postgres_down"}},
@@ -144,8 +147,8 @@ func mergeTrees(trees []tree) []tree {
 }
 
 func isAlike(a, b Finding) bool {
-	return a.Code == b.Code && a.Level == b.Level && a.Node != "" && b.Node != "" &&
-		withoutName(a.What, a.Node) == withoutName(b.What, b.Node) && withoutName(a.Fix, a.Node) == withoutName(b.Fix, b.Node)
+	sameKind := a.Code == b.Code && a.Level == b.Level && a.Node != "" && b.Node != ""
+	return sameKind && withoutName(a.What, a.Node) == withoutName(b.What, b.Node) && withoutName(a.Fix, a.Node) == withoutName(b.Fix, b.Node)
 }
 
 // withoutName replaces the name of a node by NODE where it is a word of its own.

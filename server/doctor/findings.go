@@ -79,7 +79,7 @@ func withAddress(err error, addr string) string {
 
 // quorum finds a missing leader, and a companion that was removed from the cluster.
 func quorum(p *picture) []Finding {
-	if p.Overview == nil || p.Overview.Leader.Name != "" {
+	if p.Overview == nil || (p.Overview.Leader.Name != "" && !p.Overview.IsStranger()) {
 		return nil
 	}
 	if len(p.Overview.Members) == 0 {
@@ -376,11 +376,15 @@ func syncStandbys(p *picture) []Finding {
 		}
 	}
 	if least := max(o.Settings.MinReplicas, min(1, o.Settings.K)); able < o.Settings.K {
+		fix := fmt.Sprintf("helios settings set k=%d, or add a replica", able)
+		if able == 0 {
+			fix = "add a replica; to acknowledge commits that only the primary has, run helios settings set min_replicas=0"
+		}
 		return []Finding{{
 			Code: "too_few_standbys", Severity: Problem,
 			What: fmt.Sprintf("commits should wait for %d standbys, but the cluster has only %d that can be waited for", o.Settings.K, able),
 			Why:  fmt.Sprintf("with fewer than %d standbys, commits wait forever", least),
-			Fix:  fmt.Sprintf("helios settings set k=%d, or add a replica", max(1, able)),
+			Fix:  fix,
 		}}
 	}
 	return nil

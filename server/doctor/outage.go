@@ -82,6 +82,7 @@ func (p *picture) markStalled(trees []tree, primary topology.Reported) []tree {
 		for i := range trees {
 			if stopsStandby(trees[i]) {
 				trees[i].Why = "no write is acknowledged, because commits wait for a standby"
+				trees[i].Fix += "; to acknowledge commits that only the primary has, run helios settings set min_replicas=0"
 			}
 		}
 		return outage(trees, stopsStandby, hasCode("commits_wait"))
@@ -124,6 +125,8 @@ func (p *picture) noPrimary() Finding {
 		f.What, f.Fix = "a major upgrade is under way", "wait: helios upgrade status shows its progress"
 	case o.Switchover != nil && o.Switchover.To == o.Primary && o.Restart.Running():
 		f.What = o.Primary + " restarts"
+	case o.Paused && o.Switchover == nil:
+		f.What, f.Fix = "the cluster is paused", "if this lasts, run helios resume, or helios promote NODE"
 	case o.Phase == failover.PhaseElected:
 		f.What = "a " + change + " is under way, and " + o.Primary + " is becoming the primary"
 	default:

@@ -16,7 +16,7 @@ import (
 const dismissInterval = 200 * time.Millisecond
 
 // Dismiss ends the guards that protect a server after the end of its companion, and returns when they
-// have ended. The parameter presence is the Config.Presence of these guards.
+// have ended and the sessions that they had suspended continue. The parameter presence is the Config.Presence of these guards.
 func Dismiss(ctx context.Context, presence string) error {
 	f, err := os.OpenFile(presence, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -36,7 +36,7 @@ func Dismiss(ctx context.Context, presence string) error {
 	if err != nil {
 		return fmt.Errorf("guard: the process %s does not end: %w", childName, err)
 	}
-	return nil
+	return (&writers{file: presence + heldSuffix}).release() // a guard that finds the companion's lock taken leaves them to its successor
 }
 
 // A presence is the open file that a guard keeps locked as long as it runs. Several guards can share

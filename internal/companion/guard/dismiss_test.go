@@ -2,8 +2,11 @@ package guard
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -46,5 +49,20 @@ func TestDismissWithoutAGuardReturnsAtOnce(t *testing.T) {
 	defer cancel()
 	if err := Dismiss(ctx, filepath.Join(t.TempDir(), "guard.lock")); err != nil {
 		t.Errorf("Dismiss() = %v", err)
+	}
+}
+
+func TestDismissLetsTheSessionsOfAnEndedGuardContinue(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "guard.lock")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	session := exec.CommandContext(ctx, "cat")
+	input, err := session.StdinPipe()
+	must.OK(t, errors.Join(err, session.Start()))
+	must.OK(t, errors.Join(session.Process.Signal(syscall.SIGSTOP), input.Close()))
+	(&writers{file: path + heldSuffix}).store([]int{session.Process.Pid})
+	must.OK(t, Dismiss(ctx, path))
+	if err := session.Wait(); err != nil {
+		t.Errorf("the suspended process has not continued: %v", err)
 	}
 }

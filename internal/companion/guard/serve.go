@@ -42,7 +42,7 @@ func serve(in io.Reader) error {
 	}
 	defer here.file.Close() //nolint:errcheck // releases the lock
 	g := guardian{cfg: cfg, presence: here, log: log, server: &server{cfg: cfg.Server, refusal: cfg.Refusal, log: log}}
-	g.server.writers.file = cfg.Presence + ".held"
+	g.server.writers.file = cfg.Presence + heldSuffix
 	g.run(context.Background(), orders)
 	reading.Wait()
 	return nil

@@ -17,6 +17,9 @@ import (
 	"github.com/heliosdb/helios/internal/companion/disk"
 )
 
+// heldSuffix makes the name of the file with the suspended processes from Config.Presence.
+const heldSuffix = ".held"
+
 // writers stops the sessions that write on a primary that may have been replaced.
 //
 // A commit that waits for the commit gate must keep waiting. If its statement is cancelled, PostgreSQL

@@ -74,7 +74,8 @@ func (w *routeCounts) addLog(log io.Reader) error {
 			w.add(m.session, "", sql)
 		}
 	}
-	if w.audited = w.audited || audited; audited && w.statements == before {
+	w.audited = w.audited || audited
+	if audited && w.statements == before {
 		return errors.New("the statements are entries of pgaudit, which omits some statements and repeats others; set log_statement = 'all', or export pg_stat_statements")
 	}
 	return nil

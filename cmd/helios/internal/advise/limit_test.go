@@ -15,7 +15,8 @@ type longLine struct {
 }
 
 func (l *longLine) Read(p []byte) (int, error) {
-	if l.sent += len(p); l.sent > 100<<20 {
+	l.sent += len(p)
+	if l.sent > 100<<20 {
 		return 0, io.EOF
 	}
 	return copy(p, strings.Repeat(string(l.of), len(p))), nil

@@ -73,7 +73,7 @@ func (j *joiner) add(it logItem) error {
 		if j.lineAt > 0 {
 			j.lineAt++
 		}
-		if e := j.entries[l.source]; e != nil && ((e.csv && e.quotes%2 == 1) || (!e.csv && e.strays == "" && !beginsEntry(text))) {
+		if e := j.entries[l.source]; e != nil && e.continuesWith(text) {
 			e.addLine(text)
 		} else if err := j.line(logLine{text: text, source: l.source}); err != nil {
 			return err
@@ -291,4 +291,12 @@ func (j *joiner) closeOldest(n int) error {
 		}
 	}
 	return nil
+}
+
+// continuesWith reports whether a line without a prefix belongs to the entry.
+func (e *openEntry) continuesWith(text string) bool {
+	if e.csv {
+		return e.quotes%2 == 1
+	}
+	return e.strays == "" && !beginsEntry(text)
 }
