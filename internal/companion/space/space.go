@@ -54,6 +54,6 @@ func Check(what, dir string) (problems []topology.Problem, unusable bool) {
 	}
 	return []topology.Problem{{
 		Code: "disk_space", What: fmt.Sprintf("the disk of %s (%s) %s", what, dir, d.shortage()),
-		Fix: "enlarge or repair the volume, or remove old logs; helios doctor --dsn shows slots and archives that retain WAL; never delete files in pg_wal",
+		Fix: "enlarge or repair the volume, or remove old logs; helios doctor --dsn DSN shows slots and archives that retain WAL; never delete files in pg_wal",
 	}}, d.Full()
 }
