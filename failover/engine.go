@@ -42,6 +42,8 @@ type Report struct {
 	ReplayAge  time.Duration `json:"replay_age,omitempty"`  // age of the last commit that a standby has replayed, by its own clock
 	// TransactionRate is the number of transactions per second in the last seconds; nil if it is not known.
 	TransactionRate *float64 `json:"tps,omitempty"`
+	// Vitals are for operators. No decision depends on them.
+	Vitals topology.Vitals `json:"vitals,omitzero"`
 	// Problems are the faults that the companion has found on its node, for operators.
 	Problems []topology.Problem `json:"problems,omitempty"`
 	// Compared contains the values that should be equal on all nodes: limits such as max_connections

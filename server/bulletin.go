@@ -78,7 +78,8 @@ type bulletinWriter struct {
 	term    uint64 // the term in which this companion leads, or last led
 	seq     uint64 // number of the newest bulletin; a new leadership does not reset it
 	reports map[string]receivedReport
-	primary lag.History // WAL positions of the primary over time, by this companion's clock
+	earlier map[string]time.Time // when earlier leaders had the last report of each node
+	primary lag.History          // WAL positions of the primary over time, by this companion's clock
 }
 
 // receivedReport is a node's report and the time it arrived.
@@ -99,8 +100,9 @@ func (e *bulletinWriter) update(s *failover.State, warnings []string, in failove
 		// A former leader that runs the first release may put this companion's term into its
 		// bulletins. Continue after the number of the newest bulletin: the board drops
 		// bulletins with a lower number in the same term.
-		newest, _ := e.s.board.peek()
+		newest, at := e.s.board.read()
 		e.seq = max(e.seq, newest.Seq)
+		e.earlier = lastReports(newest, at)
 	case failover.Heard:
 		now := time.Now()
 		e.reports[in.Report.Node] = e.receive(s, in.Report, now)
@@ -118,6 +120,17 @@ func (e *bulletinWriter) update(s *failover.State, warnings []string, in failove
 	}
 	e.seq++
 	e.s.board.post(e.compose(s, warnings, time.Now()))
+}
+
+// lastReports returns when each node has last reported, by a bulletin that has arrived at the given time.
+func lastReports(b *topology.Bulletin, arrived time.Time) map[string]time.Time {
+	times := map[string]time.Time{}
+	for i := range b.Nodes {
+		if n := &b.Nodes[i]; n.State != "unknown" || n.Age > 0 {
+			times[n.Name] = arrived.Add(-n.Age)
+		}
+	}
+	return times
 }
 
 // receive returns the record of a report that has arrived at the time now.
@@ -177,17 +190,17 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 	}
 	r, ok := e.reports[m.Name]
 	if !ok {
-		n.Reason = "its companion has not reported yet"
+		n.Age, n.Reason = e.absenceOf(m.Name, now)
 		return n
 	}
 	n.Age = now.Sub(r.at)
-	n.Archive, n.ApplyDelay = r.Archive, r.ApplyDelay
+	n.Archive, n.ApplyDelay, n.Vitals = r.Archive, r.ApplyDelay, r.Vitals
 	n.State, n.Reason = string(r.Postgres), r.Reason
 	if m.Witness {
 		n.State = "up"
 	}
 	if n.Age > silentAfter {
-		n.State, n.Reason = "unknown", fmt.Sprintf("its companion has not reported for %v", n.Age.Round(time.Second))
+		n.State, n.Reason = "unknown", silentFor(n.Age)
 	} else {
 		n.Problems = e.problemsOf(s, r.Report)
 		n.PendingRestart = restart.Pending(r.Report, e.reports[s.Primary].Report)
@@ -234,6 +247,21 @@ func (e *bulletinWriter) describe(s *failover.State, m failover.Member, now time
 		n.Lag = max(r.ReplayAge, r.unplacedFor) + n.Age
 	}
 	return n
+}
+
+// absenceOf describes a node that has not reported to this leader. The age is 0 if no earlier report is known.
+func (e *bulletinWriter) absenceOf(node string, now time.Time) (age time.Duration, reason string) {
+	if at, ok := e.earlier[node]; ok {
+		age = now.Sub(at)
+	}
+	if age <= silentAfter {
+		return age, "its companion has not reported yet"
+	}
+	return age, silentFor(age)
+}
+
+func silentFor(age time.Duration) string {
+	return fmt.Sprintf("its companion has not reported for %v", age.Round(time.Second))
 }
 
 // placeWithin is how long a replica usually needs to reach the positions that a new leader has seen, or

@@ -63,6 +63,8 @@ type Reported struct {
 	// TransactionRate is the number of transactions per second in the last seconds, including the checks of
 	// the companion; nil if it is not known.
 	TransactionRate *float64 `json:"tps,omitempty"`
+	// Vitals are from the node's last report, which has the age Age.
+	Vitals Vitals `json:"vitals,omitzero"`
 
 	// Ahead means that the node has WAL or data that the primary lacks, and that may contain acknowledged
 	// commits. Reason says what to do.
@@ -77,6 +79,16 @@ type Reported struct {
 	PendingRestart []string `json:"pending_restart,omitempty"`
 	// Problems need an operator, even if the node serves at the moment.
 	Problems []Problem `json:"problems,omitempty"`
+}
+
+// Vitals describe a node for operators. They are coarse and some seconds old, because each change is sent
+// to all drivers. A value that is not known is zero.
+type Vitals struct {
+	Version        string `json:"version,omitempty"`     // of the running PostgreSQL, such as 17.2
+	Connections    int    `json:"connections,omitempty"` // of clients, including the companion
+	MaxConnections int    `json:"max_connections,omitempty"`
+	DiskMB         uint64 `json:"disk_mb,omitempty"`           // size of the data directory's disk, in millions of bytes
+	DiskUsed       int    `json:"disk_used_percent,omitempty"` // the part of that disk that PostgreSQL cannot take, rounded down
 }
 
 // ParseDelay returns the duration of a [Reported].ApplyDelay; 0 if the text is not valid. PostgreSQL shows a

@@ -32,6 +32,7 @@ type condition struct {
 func (c *condition) addTo(r *failover.Report, node nodeState, delay string, parameters []topology.Problem) {
 	answers := r.Postgres == failover.ServerUp
 	r.Problems = slices.Concat(c.disks.problems, c.restore, parameters)
+	r.Vitals.DiskMB, r.Vitals.DiskUsed = c.disks.sizeMB, c.disks.usedPercent
 	if c.failure != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "postgres_ended", What: "PostgreSQL has ended: " + c.failure,
@@ -64,7 +65,10 @@ func (c *condition) addTo(r *failover.Report, node nodeState, delay string, para
 func (c *condition) addAnswering(r *failover.Report, node nodeState, delay string) {
 	r.Problems, r.Compared = append(r.Problems, c.logins...), c.config.compared
 	r.NextStart = node.process.next
-	r.TransactionRate = c.activity.rate
+	r.TransactionRate, r.Vitals.Version = c.activity.rate, c.activity.version
+	if c.admission.denial == "" && c.admission.refusal == "" { // they are counted in a new session
+		r.Vitals.Connections, r.Vitals.MaxConnections = c.activity.connections, c.activity.maxConnections
+	}
 	if why := c.admission.denial; why != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "no_session", What: "PostgreSQL refuses new sessions of its companion: " + why,

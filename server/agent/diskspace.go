@@ -18,6 +18,16 @@ type diskCondition struct {
 	problems []topology.Problem
 	unusable string // the problem of a directory that is missing or full; "" if there is none
 	dataFull string // the problem of the data directory, if its disk is full
+
+	sizeMB      uint64 // of the data directory's disk; 0 if it is not known
+	usedPercent int
+}
+
+// measure records the size and the use of the data directory's disk.
+func (d *diskCondition) measure(dataDir string) {
+	if disk, err := space.Of(dataDir); err == nil && disk.Total > 0 {
+		d.sizeMB, d.usedPercent = disk.Total/1e6, int(100*(1-float64(disk.Free)/float64(disk.Total)))
+	}
 }
 
 // check adds the problem of a directory, and returns it if the directory is unusable.
@@ -49,6 +59,7 @@ func readDisks(dataDir, stateDir string) diskCondition {
 	var d diskCondition
 	if exists(dataDir) { // it is missing before the first clone
 		d.dataFull = d.check("the data directory", dataDir)
+		d.measure(dataDir)
 	}
 	if hasData(dataDir) {
 		d.checkLink("the WAL directory", dataDir, "pg_wal")
@@ -68,9 +79,7 @@ func (ck *checks) watchDisks(ctx context.Context) {
 		d := readDisks(ck.cfg.DataDir, ck.cfg.StateDir)
 		ck.change(func(c *condition) bool {
 			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems)
-			if news {
-				c.disks = d
-			}
+			c.disks = d
 			return news
 		})
 		if wait.For(ctx, wait.Next(checkupInterval)) != nil {
