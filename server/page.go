@@ -2,9 +2,11 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/internal/page"
 )
 
@@ -16,12 +18,27 @@ func newPage(s *Server) *page.Page {
 	return page.New(page.Config{API: s.api, Bulletin: s.board.read, SilentAfter: silentAfter, Silent: s.silentMembers})
 }
 
+// logPage logs the address of the page, unless it is switched off.
+func logPage(ctx context.Context, cfg config.Config, log *slog.Logger) {
+	scheme := "http://"
+	if cfg.TLS != "" {
+		scheme = "https://"
+	}
+	if cfg.UI {
+		log.InfoContext(ctx, "the page shows the cluster", "node", cfg.Name, "url", scheme+cfg.Advertise+page.Path)
+	}
+}
+
 // clientHandler returns the handler for operators and drivers: the API and the page.
 func (s *Server) clientHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", s.api)
 	if s.page != nil {
 		mux.Handle(page.Path, s.page)
+		mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "."+page.Path) // http.Redirect would drop the prefix of a reverse proxy
+			w.WriteHeader(http.StatusFound)
+		})
 	} else {
 		mux.HandleFunc(page.Path, func(w http.ResponseWriter, _ *http.Request) {
 			writeError(w, &api.Error{Code: api.CodeNotFound, Message: "the page is switched off", Hint: "set ui = on, and restart the companion"})

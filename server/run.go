@@ -57,6 +57,7 @@ func runOnce(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+	logPage(ctx, cfg, log)
 	defer c.server.startHook(ctx)() // after c.close: no failover waits for a companion whose port is closed
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(nil)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -46,7 +47,7 @@ func TestScreenshotsOfThreeNodes(t *testing.T) {
 		watched = othersThan(c, old)[1]
 	}
 	b.Open(pageOf(watched))
-	b.Await("#warnings", old.Name+": its companion does not answer")
+	b.Await("#warnings", old.Name+": it is down")
 	b.Screenshot(filepath.Join(dir, "one-down.png"))
 	b.Emulate(390, 800, false)
 	fillCharts(t, 2*time.Second)
@@ -59,9 +60,16 @@ func TestScreenshotsOfThreeNodes(t *testing.T) {
 	b.Screenshot(filepath.Join(dir, "dark.png"))
 	b.Emulate(1280, 800, false)
 	fillCharts(t, time.Second)
+	pointAtChart(b, 0.8)
 	b.Screenshot(filepath.Join(dir, "healthy.png"))
-	b.Click(orderButton("switchover", old))
-	b.Await("#order", "No commit is lost")
+	b.Open(pageOf(watched)) // without the cursor
+	b.Await("#nodes", old.Name)
+	openNode(b, old)
+	fillCharts(t, 2*time.Second)
+	b.Screenshot(filepath.Join(dir, "node.png"))
+	pressOn(b, "#back")
+	b.Click(orderButton("reinit", old))
+	b.Await("#order", "is replaced")
 	b.Screenshot(filepath.Join(dir, "order.png"))
 	b.Click("#order-close")
 
@@ -73,19 +81,60 @@ func TestScreenshotsOfThreeNodes(t *testing.T) {
 	pgtest.OK(t, err)
 	fillCharts(t, 2*time.Second)
 	pgtest.OK(t, primary.Freeze())
-	b.Await("#verdict", "No node takes writes")
+	b.Await("#verdict", "No write is acknowledged")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	orders.Failover(ctx, api.Failover{})
-	b.Await("#verdict", "Failover under way")
+	b.Await("#warnings", "a failover is under way")
 	b.Screenshot(filepath.Join(dir, "failover.png"))
 
 	pgtest.OK(t, old.Kill())
 	b.Await("#warnings", "start the companions of")
-	b.Screenshot(filepath.Join(dir, "no-leader.png"))
+	fillCharts(t, 10*time.Second)
+	b.Screenshot(filepath.Join(dir, "no-majority.png"))
 	pgtest.OK(t, watched.Kill())
 	b.Await("#outage", "does not answer")
 	b.Screenshot(filepath.Join(dir, "companion-gone.png"))
+}
+
+func TestScreenshotsOfThreeZones(t *testing.T) {
+	dir := screenshotDir(t)
+	b := startBrowser(t)
+	zones := map[string]string{"n1": "fra-a", "n2": "fra-b", "n3": "fra-c"}
+	c := startCompanions(t, companions.Options{Nodes: 3, Place: func(n *companions.Node) error {
+		n.Flags = append(n.Flags, "--zone="+zones[n.Name])
+		return nil
+	}})
+	startLedgerWriters(t, c, 1)
+	old := primaryOf(t, c)
+	watched := othersThan(c, old)[0]
+	b.Open(pageOf(watched))
+	fillCharts(t, 15*time.Second)
+	b.Screenshot(filepath.Join(dir, "three-zones.png"))
+	b.Emulate(390, 800, false)
+	fillCharts(t, 2*time.Second)
+	b.Screenshot(filepath.Join(dir, "three-zones-phone.png"))
+	b.Emulate(1280, 800, false)
+
+	orderOnPage(t, b, "", "pause", "{}")
+	pgtest.OK(t, old.Kill())
+	b.Await("#warnings", "and the cluster is paused")
+	fillCharts(t, 10*time.Second)
+	b.Screenshot(filepath.Join(dir, "paused.png"))
+	openNode(b, old)
+	fillCharts(t, 2*time.Second)
+	b.Screenshot(filepath.Join(dir, "node-away.png"))
+	pressOn(b, "#back")
+
+	orderOnPage(t, b, "", "resume", "{}")
+	primary := c.Node(awaitBulletin(t, c, "another node is the primary", companions.NewPrimary(old.Name)).Primary)
+	pgtest.OK(t, old.Start())
+	awaitBulletin(t, c, "the old primary is a replica", companions.Healthy(3))
+	replica := slices.DeleteFunc(othersThan(c, old), func(n *companions.Node) bool { return n == primary })[0]
+	b.Open(pageOf(primary))
+	pgtest.OK(t, replica.Kill())
+	b.Await("#warnings", replica.Name+": it is down")
+	b.Screenshot(filepath.Join(dir, "replica-down.png"))
 }
 
 func TestScreenshotsOfTwoZones(t *testing.T) {

@@ -118,6 +118,7 @@ func (p *Page) query(answer func(*http.Request) any) http.HandlerFunc {
 // A state is everything that the page shows about this moment.
 type state struct {
 	Now      time.Time        `json:"now"`
+	Name     name             `json:"name"`
 	Cluster  *api.Overview    `json:"cluster"`
 	Current  bool             `json:"current"` // false: the bulletin is old, because there is no leader
 	Silent   []string         `json:"silent"`  // members whose companions do not answer
@@ -128,7 +129,7 @@ type state struct {
 func (p *Page) state(now time.Time) state {
 	o := p.cfg.API.Overview()
 	_, at := p.cfg.Bulletin()
-	s := state{Now: now, Cluster: o, Current: o.Leader.Name != "" && o.Bulletin != nil && now.Sub(at) <= p.cfg.SilentAfter, Silent: []string{}}
+	s := state{Now: now, Name: nameOf(o), Cluster: o, Current: o.Leader.Name != "" && o.Bulletin != nil && now.Sub(at) <= p.cfg.SilentAfter, Silent: []string{}}
 	silent := unreported(o.Bulletin)
 	if !s.Current {
 		silent = p.absence.get()

@@ -75,9 +75,9 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 		{"commits wait", 3, func(o *api.Overview) { o.Bulletin.Nodes[0].Reason = "commits wait" }, "bad No write is acknowledged"},
 		{"failover", 3, func(o *api.Overview) { o.Phase, o.Bulletin.Primary = failover.PhaseFenced, "" }, "bad No write is acknowledged"},
 		{"upgrade", 3, func(o *api.Overview) { o.Upgrade.Stage, o.Bulletin.Primary = failover.UpgradeConverting, "" }, "bad No write is acknowledged"},
-		{"no leader", 3, func(o *api.Overview) { o.Leader = api.Leader{} }, "bad n2 reaches no leader: writes probably wait; bad No failover"},
-		{"a gap", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Missing: []string{"X"}}), "bad The archive has gaps"},
-		{"archiving fails", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Problem: "exit 1"}), "bad Archive complete up to 1:0/9"},
+		{"no leader", 3, func(o *api.Overview) { o.Leader = api.Leader{} }, "bad n2 reaches no leader: writes probably wait; warning No failover"},
+		{"a gap", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Missing: []string{"X"}}), "warning The archive has gaps"},
+		{"archiving fails", 3, archived(wal.Archive{Complete: wal.Position{Timeline: 1, LSN: 9}, Problem: "exit 1"}), "warning Archive complete up to 1:0/9"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			o := healthy(tt.nodes)
@@ -91,6 +91,28 @@ func TestTheVerdictAnswersEachQuestion(t *testing.T) {
 				t.Errorf("judge = %q, want %q in it", got, tt.want)
 			}
 		})
+	}
+}
+
+func TestAClusterIsNamedByItsIdentifierAndItsHosts(t *testing.T) {
+	for _, tt := range []struct{ hosts, members, place string }{
+		{"127.0.0.1 127.0.0.1", "n1, n2", "127.0.0.1"},
+		{"a.staging.example.com b.staging.example.com", "n1, n2", "staging.example.com"},
+		{"db.fra.example.com db.iad.example.com", "n1, n2", "example.com"},
+		{"10.0.1.5 10.0.2.5 10.0.2.6", "n1, n2, n3", "10.0.1.5"},
+		{"10.0.1.5 10.1.1.5", "n1, n2", "10.0.1.5"},
+		{"[fd00::1] [fd00::2]", "n1, n2", "fd00::1"},
+		{"a.com b.com", "n1, n2", "a.com"},
+		{"a b c d e", "n1, n2, n3 and 2 more", "a"},
+		{"", "", ""},
+	} {
+		o := &api.Overview{SystemID: 7412345678901012345}
+		for i, host := range strings.Fields(tt.hosts) {
+			o.Members = append(o.Members, failover.Member{Name: fmt.Sprint("n", i+1), Companion: host + ":7101"})
+		}
+		if got, want := nameOf(o), (name{ID: "012345", Members: tt.members, Place: tt.place}); got != want {
+			t.Errorf("nameOf(%s) = %+v, want %+v", tt.hosts, got, want)
+		}
 	}
 }
 

@@ -36,7 +36,7 @@ const (
 	levelGood    level = "good"
 	levelNeutral level = "neutral" // the operator has chosen it, or it is not known
 	levelWarning level = "warning"
-	levelBad     level = "bad"
+	levelBad     level = "bad" // only for an outage
 )
 
 // A dater knows when the primary was at a position. *recorder implements it.
@@ -52,7 +52,7 @@ func judge(o *api.Overview, silent map[string]error, findings []doctor.Finding, 
 				Level: levelBad, Text: o.Companion + " reaches no leader: writes probably wait",
 				Detail: "Commits need more than half of the voting companions. If only " + o.Companion + " is cut off, the others continue: see their pages.",
 			},
-			Survives: judgment{Level: levelBad, Text: "No failover without a leader"},
+			Survives: judgment{Level: levelWarning, Text: "No failover without a leader"},
 			Loss:     loss(o),
 			Archive:  judgment{Level: levelNeutral, Text: "State of the archive unknown"},
 		}
@@ -146,9 +146,9 @@ func archive(b *topology.Bulletin, dates dater, now time.Time) judgment {
 	case a == nil || (a.Complete.Timeline == 0 && a.Problem == ""):
 		return judgment{Level: levelNeutral, Text: "State of the archive unknown"}
 	case len(a.Missing) > 0:
-		return judgment{Level: levelBad, Text: "The archive has gaps", Detail: "It lacks " + strings.Join(a.Missing, ", ") + "."}
+		return judgment{Level: levelWarning, Text: "The archive has gaps", Detail: "It lacks " + strings.Join(a.Missing, ", ") + "."}
 	case a.Complete.Timeline == 0:
-		return judgment{Level: levelBad, Text: "Archiving fails", Detail: a.Problem}
+		return judgment{Level: levelWarning, Text: "Archiving fails", Detail: a.Problem}
 	}
 	j := judgment{Level: levelGood, Text: "Archive complete up to", Detail: "WAL position " + a.Complete.String() + "."}
 	if age, ok := dates.ageOf(a.Complete.LSN, now); ok {
@@ -157,7 +157,7 @@ func archive(b *topology.Bulletin, dates dater, now time.Time) judgment {
 		j.Text, j.Detail = j.Text+" "+a.Complete.String(), "This companion has not seen when that was written."
 	}
 	if a.Problem != "" {
-		j.Level, j.Detail = levelBad, "Archiving fails. "+j.Detail
+		j.Level, j.Detail = levelWarning, "Archiving fails. "+j.Detail
 	}
 	return j
 }

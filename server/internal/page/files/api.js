@@ -1,6 +1,6 @@
 // Requests to the companion that has served the page. The token is only in memory and in headers.
 
-/** @import {Refusal} from "./types.js" */
+/** @import {Refusal, State, Transition} from "./types.js" */
 
 /** A companion that sends nothing for this long counts as gone. The stream has a line each second. */
 const silenceMS = 3000;
@@ -36,6 +36,22 @@ async function request(path, init, bearer = token) {
  */
 export async function get(path) {
   return (await request(path, { signal: AbortSignal.timeout(silenceMS) })).json();
+}
+
+/** @type {Transition[]} */
+let history = [];
+let historyOf = "";
+
+/** Returns the state of the cluster. It asks for the history only after a change of epoch or phase. */
+export async function getState() {
+  /** @type {State} */
+  const s = await get("state.json");
+  const epoch = `${s.cluster.system_id} ${s.cluster.epoch} ${s.cluster.phase}`;
+  if (epoch !== historyOf) {
+    history = (await get("../v1/history?limit=20")).transitions;
+    historyOf = epoch;
+  }
+  return { ...s, history };
 }
 
 /**

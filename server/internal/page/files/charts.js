@@ -29,6 +29,8 @@ class Chart {
   #unit;
   #place;
   #caption;
+  /** @type {(at: number | undefined) => void} shows the legend with the values at an index; undefined for the newest */
+  #showLegend = () => {};
 
   /**
    * @param {string} id of its figure
@@ -62,6 +64,7 @@ class Chart {
    * @param {(name: string, values: number[]) => (number | undefined)[]} figures values of these columns
    */
   show(times, lines, style, titles, figures) {
+    this.#showLegend = (at = times.length - 1) => this.#legend(time((times[at] ?? 0) * 1000).slice(-8), at, lines, style, titles, figures);
     const styles = [...lines.keys()].map(style);
     if (!this.#plot || styles.join() !== this.#shape) {
       this.#plot?.destroy();
@@ -69,6 +72,18 @@ class Chart {
       this.#plot = new uPlot(this.#options(styles), [], this.#place);
     }
     this.#plot.setData([times, ...lines.values()]);
+    this.#showLegend(indexAtCursor(this.#plot));
+  }
+
+  /**
+   * @param {string} moment title of the first column
+   * @param {number} at index of its values
+   * @param {Lines} lines
+   * @param {(name: string) => number} style
+   * @param {string[]} titles
+   * @param {(name: string, values: number[]) => (number | undefined)[]} figures
+   */
+  #legend(moment, at, lines, style, titles, figures) {
     const rows = [...lines].map(([name, values]) => {
       const cells = figures(
         name,
@@ -79,14 +94,14 @@ class Chart {
         "tr",
         {},
         h("th", { scope: "row" }, swatch, name),
-        cells.map((v) => h("td", {}, typeof v === "number" ? this.#unit(v) : "–")),
+        [values.at(at), ...cells].map((v) => h("td", {}, typeof v === "number" ? this.#unit(v) : "–")),
       );
     });
     const head = h(
       "tr",
       {},
       h("td"),
-      titles.map((title) => h("th", { scope: "col" }, title)),
+      [moment, ...titles].map((title) => h("th", { scope: "col" }, title)),
     );
     show(this.#caption, rows.length > 0 ? h("table", {}, h("thead", {}, head), h("tbody", {}, rows)) : h("p", { class: "detail" }, "No values yet."));
   }
@@ -101,7 +116,7 @@ class Chart {
       ...this.#size(),
       padding: [18, 26, 0, 0],
       legend: { show: false },
-      cursor: { show: false },
+      cursor: { y: false, drag: { x: false, y: false }, points: { size: 7 }, sync: { key: "charts" } },
       focus: { alpha: 0.15 },
       scales: { y: { range: (_, __, most) => [0, Math.max(most * 1.1, 1)] } },
       axes: [
@@ -127,9 +142,17 @@ class Chart {
           points: { show: false },
         })),
       ],
-      hooks: { draw: [markChanges] },
+      hooks: { draw: [markChanges], setCursor: [(plot) => this.#showLegend(indexAtCursor(plot))] },
     };
   }
+}
+
+/**
+ * Returns undefined if the cursor is hidden; uPlot may then keep its last index.
+ * @param {import("uplot")} plot
+ */
+function indexAtCursor({ cursor }) {
+  return (cursor.left ?? -1) < 0 ? undefined : (cursor.idx ?? undefined);
 }
 
 /**
@@ -185,9 +208,10 @@ export function newestStep() {
  * @param {LagReport} lag
  * @param {Transition[]} transitions
  * @param {string[]} members
+ * @param {string} only the member whose lines are wanted; "" for all
  * @param {number} now Unix time of the companion in seconds
  */
-export function showCharts(fresh, lag, transitions, members, now) {
+export function showCharts(fresh, lag, transitions, members, only, now) {
   const last = now - (now % stepSeconds);
   steps = [...steps, ...fresh].filter((s) => s.end > last - 3600 && s.end <= last);
   changes = transitions;
@@ -203,19 +227,20 @@ export function showCharts(fresh, lag, transitions, members, now) {
    * @returns {Lines}
    */
   const linesOf = (key) => {
-    const present = names.filter((name) => steps.some((s) => Object.hasOwn(s[key], name)));
+    const present = names.filter((name) => (!only || name === only) && steps.some((s) => Object.hasOwn(s[key], name)));
     /** @type {(name: string, values?: Record<string, number>) => number | null} */
     const of = (name, values) => (values && Object.hasOwn(values, name) ? (values[name] ?? null) : null);
     return new Map(present.map((name) => [name, times.map((t) => of(name, byEnd.get(t)?.[key]))]));
   };
   /** @param {string} name */
   const style = (name) => Math.max(0, names.indexOf(name));
-  /** @type {(name: string, values: number[]) => number[]} */
-  const meanAndPeak = (_, v) => (v.length > 0 ? [v.reduce((a, b) => a + b) / v.length, Math.max(...v)] : []);
+  /** @type {(name: string, values: number[]) => (number | undefined)[]} */
+  const meanAndPeak = (_, v) => (v.length > 0 ? [v.reduce((a, b) => a + b) / v.length, Math.max(...v)] : [undefined, undefined]);
 
-  lagChart.show(times, linesOf("lag"), style, ["p50", "p95", "p99"], (name) => {
+  lagChart.show(times, linesOf("lag"), style, ["p50", "p95", "p99", "peak"], (name, values) => {
     const q = lag.replicas?.find((r) => r.name === name)?.["1h"];
-    return q?.samples ? [q.p50_ms, q.p95_ms, q.p99_ms] : [undefined, undefined, undefined];
+    if (!q?.samples) return [undefined, undefined, undefined, meanAndPeak(name, values)[1]];
+    return [q.p50_ms, q.p95_ms, q.p99_ms, Math.max(q.p99_ms, ...values)]; // the quantiles have other samples than the line
   });
   walChart.show(times, new Map([["primary", times.map((t) => byEnd.get(t)?.wal ?? null)]]), () => 0, ["mean", "peak"], meanAndPeak);
   tpsChart.show(times, linesOf("tps"), style, ["mean", "peak"], meanAndPeak);

@@ -12,6 +12,17 @@ export function duration(ms) {
   return ms < 7_200_000 ? `${number(ms / 60_000)} min` : `${number(ms / 3_600_000)} h`;
 }
 
+/**
+ * Returns a time span in whole units.
+ * @param {number} ms
+ */
+export function age(ms) {
+  const s = Math.max(0, Math.floor(ms / 1000));
+  if (s < 120) return `${s} s`;
+  if (s < 7200) return `${Math.floor(s / 60)} min`;
+  return s < 172_800 ? `${Math.floor(s / 3600)} h` : `${Math.floor(s / 86_400)} days`;
+}
+
 /** @param {number} n */
 export function bytes(n) {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(n, 1)) / 3));
@@ -31,4 +42,9 @@ export function time(at) {
 /** @param {string} text */
 export function capital(text) {
   return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** @param {import("./types.js").State} s */
+export function clusterName({ name }) {
+  return [name.id, name.place].filter(Boolean).join(" at ");
 }

@@ -45,9 +45,10 @@ function row(t, longest) {
   );
   const planned = t.upgrade ? "Major upgrade" : t.in_place ? "Restart" : t.to === t.from ? "Planned stop" : "Switchover";
   const kind = t.planned ? planned : t.forced ? "Forced failover" : "Failover";
-  let outcome = t.timeline ? duration(total) : "under way";
+  let outcome = t.timeline ? `${duration(total)} without writes` : "under way";
   if (t.aborted) outcome = `aborted: ${t.aborted}`;
   else if (t.timeline && t.lossless) outcome += ", no commit lost";
+  else if (t.timeline && !t.planned) outcome += ", commits may have been lost";
   const times = parts.filter(({ ms }) => ms > 0).map(({ name, ms }) => `${name} ${duration(ms)}`);
   return h(
     "li",

@@ -1,6 +1,6 @@
 // What the picture, the table and the orders say about each node.
 
-import { bytes, duration } from "./format.js";
+import { age, bytes, duration, time } from "./format.js";
 
 /** @import {Level, Member, Reported, State} from "./types.js" */
 
@@ -8,6 +8,8 @@ import { bytes, duration } from "./format.js";
  * @typedef {object} NodeView
  * @property {Member} member
  * @property {Reported | undefined} report undefined if there is no current one
+ * @property {Reported | undefined} last the last report, even if it is old
+ * @property {number | undefined} age milliseconds since the last report; undefined if there is a current one, or none
  * @property {string} role
  * @property {string} state
  * @property {Level} level
@@ -27,23 +29,28 @@ export const byName = order.compare;
  * @returns {NodeView[]}
  */
 export function nodesOf(s) {
-  const reports = new Map(s.current ? s.cluster.bulletin?.nodes.map((n) => [n.name, n]) : []);
+  const reports = new Map(s.cluster.bulletin?.nodes.map((n) => [n.name, n]));
   const primary = s.cluster.bulletin?.primary ?? "";
+  const outage = s.verdict.writes.level === "bad";
   return s.cluster.members
     .toSorted((a, b) => byName(a.name, b.name))
     .map((member) => {
-      const report = s.silent.includes(member.name) ? undefined : reports.get(member.name);
+      const last = reports.get(member.name);
+      const report = s.current && !s.silent.includes(member.name) ? last : undefined;
+      const age = !report && last?.age_ns ? last.age_ns / 1e6 : undefined;
       const [state, level] = stateOf(s, member, report);
       const replica = report?.role === "replica" && ["up", "maintenance"].includes(report.state);
       return {
         member,
         report,
+        last,
+        age,
         state,
-        level,
-        role: roleOf(s, member, report),
+        level: level === "bad" && !outage ? "warning" : level,
+        role: roleOf(s, member, last),
         source: replica && report.streaming && primary ? report.via || primary : "",
-        lag: !replica || !primary ? "" : report.lag_ns < 0 ? "unknown" : duration(report.lag_ns / 1e6),
-        notes: notesOf(s, member, report),
+        lag: !replica || !primary || s.silent.includes(primary) ? "" : report.lag_ns < 0 ? "unknown" : duration(report.lag_ns / 1e6),
+        notes: notesOf(s, member, report, age),
       };
     });
 }
@@ -51,7 +58,7 @@ export function nodesOf(s) {
 /**
  * @param {State} s
  * @param {Member} m
- * @param {Reported | undefined} r
+ * @param {Reported | undefined} r the last report
  */
 function roleOf(s, m, r) {
   if (m.witness) return "witness";
@@ -59,7 +66,23 @@ function roleOf(s, m, r) {
     if (!s.current) return "last primary";
     return { ready: "primary", elected: "next primary" }[s.cluster.phase] ?? "old primary";
   }
-  return r?.role === "primary" ? "old primary" : "replica";
+  if (r?.role === "replica") return "replica";
+  // A node that is down reports no role. A replaced primary stays one until it has reached the next timeline.
+  const changes = s.history.filter((t) => t.to && t.to !== t.from);
+  const replaced = changes.findLast((t) => t.from === m.name);
+  const stayed = replaced && (r?.timeline ? r.timeline < (replaced.timeline ?? Number.POSITIVE_INFINITY) : !reportedAfter(s, r, replaced.at));
+  return r?.role === "primary" || stayed ? "old primary" : "replica";
+}
+
+/**
+ * Reports whether a node is known to have reported after a time.
+ * @param {State} s
+ * @param {Reported | undefined} r
+ * @param {string} at
+ */
+function reportedAfter(s, r, at) {
+  const slackMS = 5000; // for the clocks of two machines, and the age of the bulletin
+  return r?.state === "unknown" && r.age_ns > 0 && Date.parse(s.now) - r.age_ns / 1e6 > Date.parse(at) + slackMS;
 }
 
 /**
@@ -78,6 +101,7 @@ function stateOf(s, m, r) {
     return s.cluster.phase === "elected" ? ["being promoted", "warning"] : ["being replaced", "bad"];
   }
   if (r.role === "replica" && !r.streaming) return ["gets no WAL", "warning"];
+  if (m.name === s.cluster.primary && r.reason && s.verdict.writes.level === "bad") return ["takes no writes", "bad"];
   return r.reason ? ["impaired", "warning"] : ["up", "good"];
 }
 
@@ -85,9 +109,11 @@ function stateOf(s, m, r) {
  * @param {State} s
  * @param {Member} m
  * @param {Reported | undefined} r
+ * @param {number | undefined} old milliseconds since the last report, unless that is current
  */
-function notesOf(s, m, r) {
+function notesOf(s, m, r, old) {
   return [
+    old !== undefined && `last report ${age(old)} ago, at ${time(Date.parse(s.now) - old).replace(/:\d\d$/, "")}`,
     r?.reason,
     r?.role === "replica" && r.behind >= 1e6 && `${bytes(r.behind)} behind`,
     r?.apply_delay && `delayed by ${r.apply_delay}`,

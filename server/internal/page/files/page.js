@@ -1,25 +1,24 @@
 // Keeps the page current, or says that it is not.
 
-import { access, get, Refused, useToken, watch } from "./api.js";
+import { access, get, getState, Refused, useToken, watch } from "./api.js";
 import { newestStep, showCharts } from "./charts.js";
+import { chosenNode, showDetails } from "./details.js";
 import { byId, h, show, sign } from "./dom.js";
+import { showFindings } from "./findings.js";
 import { capital, time } from "./format.js";
 import { showHistory } from "./history.js";
 import { nodesOf } from "./nodes.js";
 import { followOrders } from "./orders.js";
 import { showPicture } from "./picture.js";
-import { showVerdict, showWarnings } from "./summary.js";
+import { showName, showRecent, showVerdict } from "./summary.js";
 import { showTable } from "./table.js";
 
-/** @import {State, Transition} from "./types.js" */
+/** @import {State} from "./types.js" */
 
 const cluster = byId("cluster", HTMLElement);
 
 /** @type {State | undefined} the last state that was shown */
 let last;
-/** @type {Transition[]} */
-let transitions = [];
-let transitionsOf = "";
 let chartsDue = 0;
 
 /** @param {number} ms */
@@ -28,38 +27,40 @@ function pause(ms) {
 }
 
 async function refresh() {
-  /** @type {State} */
-  const s = await get("state.json");
+  const s = await getState();
   const nodes = nodesOf(s);
   last = s;
   cluster.hidden = cluster.inert = false;
   show("outage");
   show("source", `Live from the companion of ${s.cluster.companion}, ${time(s.now)}`);
-  document.title = `${s.verdict.writes.text} · helios`;
-  showVerdict(s);
-  showWarnings(s);
+  showName(s, s.verdict.writes.text);
+  showVerdict(s, showFindings(s));
+  showRecent(s);
+  showDetails(s, nodes);
   showPicture(nodes);
   showTable(s, nodes);
+  showHistory(s.history);
   followOrders(s);
-  await refreshPast(s);
+  await refreshCharts(s);
   await pause(100); // limits the requests while the cluster changes quickly
 }
 
 /** @param {State} s */
-async function refreshPast(s) {
-  const epoch = `${s.cluster.epoch} ${s.cluster.phase}`;
-  if (epoch !== transitionsOf) {
-    transitions = (await get("../v1/history?limit=20")).transitions;
-    transitionsOf = epoch;
-    showHistory(transitions);
-  }
-  if (performance.now() >= chartsDue) {
-    const [steps, lag] = await Promise.all([get(`charts.json?after=${newestStep()}`), get("../v1/lag").catch(() => ({}))]);
-    chartsDue = performance.now() + 5000;
-    const members = s.cluster.members.map((m) => m.name);
-    showCharts(steps, lag, transitions, members, Math.floor(Date.parse(s.now) / 1000));
-  }
+async function refreshCharts(s) {
+  if (performance.now() < chartsDue) return;
+  const [steps, lag] = await Promise.all([get(`charts.json?after=${newestStep()}`), get("../v1/lag").catch(() => ({}))]);
+  chartsDue = performance.now() + 5000;
+  const members = s.cluster.members.map((m) => m.name);
+  showCharts(steps, lag, s.history, members, chosenNode(), Math.floor(Date.parse(s.now) / 1000));
 }
+
+addEventListener("hashchange", ({ oldURL }) => {
+  if (!last) return;
+  showDetails(last, nodesOf(last));
+  chartsDue = 0;
+  const origin = [...byId("nodes", HTMLElement).querySelectorAll("a")].find((link) => link.href === oldURL);
+  (chosenNode() ? byId("node-title", HTMLElement) : origin)?.focus();
+});
 
 /**
  * Marks everything as old, and offers the pages of other companions.
@@ -70,7 +71,7 @@ function showOutage(error) {
   const links = others.map((m) => h("a", { href: `${location.protocol}//${m.companion}/ui/` }, m.name));
   const who = last ? `The companion of ${last.cluster.companion}` : "The companion";
   cluster.inert = true;
-  document.title = "No connection · helios";
+  showName(last, "No connection");
   show("source", "Not connected");
   show("verdict");
   show("warnings");
@@ -79,6 +80,8 @@ function showOutage(error) {
     "outage",
     h("p", {}, sign("bad"), h("strong", {}, error instanceof Refused ? `${who} refuses: ${error.message}` : `${who} does not answer`)),
     h("p", {}, "The state of the cluster is unknown. ", last && `What you see below is from ${time(last.now)}. `, "The page tries again each second."),
+    !(error instanceof Refused) &&
+      h("p", {}, "On its machine, ", h("span", { class: "command" }, h("code", {}, "systemctl status helios")), " shows whether it runs."),
     links.length > 0 && h("p", { class: "links" }, "Open the page of another companion:", links),
   );
 }
@@ -111,7 +114,7 @@ for (;;) {
   try {
     if (document.hidden) {
       cluster.inert = true;
-      document.title = "helios";
+      showName(last, "");
       await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
     }
     if ((await access()).queries) await logIn();

@@ -1,6 +1,9 @@
 // The cluster as a picture: a box for each zone, and in it a tree of the nodes that stream from each other.
+// The style sheet draws the arrows inside a zone. Wires lead from a source to its trees in other zones.
 
-import { h, show, sign } from "./dom.js";
+import { nodeLink } from "./details.js";
+import { byId, h, show, sign } from "./dom.js";
+import { age } from "./format.js";
 import { byName } from "./nodes.js";
 
 /** @import {NodeView} from "./nodes.js" */
@@ -12,16 +15,39 @@ const branchWidth = 200;
 export function showPicture(nodes) {
   const zones = [...new Set(nodes.map(zoneOf))].sort(byName);
   show(
-    "picture",
+    "zones",
     zones.map((zone) =>
       h(
         "div",
-        { class: "zone" },
+        { class: nodes.filter((n) => zoneOf(n) === zone).length > 2 ? "zone wide" : "zone" },
         zones.some(Boolean) && h("h3", {}, zone ? ["Zone ", h("bdi", {}, zone)] : "No zone"),
         h("div", { class: "trees" }, trees(nodes, zone)),
       ),
     ),
   );
+  drawWires();
+}
+
+const picture = byId("picture", HTMLElement);
+new ResizeObserver(drawWires).observe(picture);
+
+/** A wire runs above the zones, and changes to another row of zones at the left edge. */
+function drawWires() {
+  const frame = picture.getBoundingClientRect();
+  const cards = [...picture.querySelectorAll(".card")];
+  /** @param {Element} e */
+  const endAt = (e) => {
+    const box = e.getBoundingClientRect();
+    const lane = (e.closest(".zone") ?? e).getBoundingClientRect().top - 9;
+    return { x: Math.round(box.left + box.width / 2) - frame.left, y: box.top - frame.top, lane: lane - frame.top };
+  };
+  const wires = [...picture.querySelectorAll(".remote")].map((remote) => {
+    const source = cards.find((card) => card.getAttribute("data-node") === remote.getAttribute("data-source"));
+    if (!source) return "";
+    const [from, to] = [endAt(source), endAt(remote)];
+    return `M${from.x} ${from.y}V${from.lane}${from.lane === to.lane ? "" : `H-6V${to.lane}`}H${to.x}V${to.y}`;
+  });
+  picture.querySelector("#wires")?.setAttribute("d", wires.join(""));
 }
 
 /** @param {NodeView} n */
@@ -61,7 +87,7 @@ function trees(all, zone) {
     if (n.role === "primary" && left.delete(n)) {
       drawn.unshift(tree(card(n), name));
     } else if (zoneOf(n) !== zone && [...left].some((other) => other.source === name)) {
-      drawn.push(tree(h("div", { class: "remote" }, `from ${name}`, zoneOf(n) && [" in zone ", h("bdi", {}, zoneOf(n))]), name));
+      drawn.push(tree(h("div", { class: "remote", "data-source": name }), name));
     }
   }
   if (left.size > 0) {
@@ -76,7 +102,8 @@ function card(n) {
   return h(
     "div",
     { class: `card ${n.level} ${n.role === "primary" ? "primary" : ""}`, "data-node": n.member.name },
-    h("p", {}, h("strong", {}, n.member.name), " ", h("span", { class: "role" }, n.role)),
+    h("p", {}, h("strong", {}, nodeLink(n.member.name)), " ", h("span", { class: "role" }, n.role)),
     h("p", {}, h("span", { class: "state" }, sign(n.level), n.state), " ", n.lag && h("span", { class: "lag" }, `lag ${n.lag}`)),
+    n.age !== undefined && h("p", { class: "lag" }, `last report ${age(n.age)} ago`),
   );
 }

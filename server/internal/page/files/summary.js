@@ -1,12 +1,27 @@
-// The verdict and the warnings.
+// The top of the page: the name of the cluster, the verdict, and recent failovers.
 
 import { h, show, sign } from "./dom.js";
-import { capital, time } from "./format.js";
+import { headline } from "./findings.js";
+import { age, clusterName, duration, time } from "./format.js";
 
-/** @import {Finding, State} from "./types.js" */
+/** @import {Finding, State, Transition} from "./types.js" */
 
-/** @param {State} s */
-export function showVerdict({ verdict: v }) {
+/**
+ * Names the cluster in the header and in the tab.
+ * @param {State | undefined} s
+ * @param {string} status for the tab
+ */
+export function showName(s, status) {
+  document.title = [s && clusterName(s), status, "helios"].filter(Boolean).join(" · ");
+  if (!s) return;
+  show("name", h("strong", { title: `System identifier ${s.cluster.system_id}` }, `Cluster ${clusterName(s)}`), " ", h("small", {}, s.name.members));
+}
+
+/**
+ * @param {State} s
+ * @param {Finding[]} shown the findings below the verdict, which it does not repeat
+ */
+export function showVerdict({ verdict: v }, shown) {
   show(
     "verdict",
     [v.writes, v.survives, v.loss, v.archive].map((j) =>
@@ -14,55 +29,42 @@ export function showVerdict({ verdict: v }) {
         "div",
         { class: `judgment ${j.level}` },
         h("p", {}, sign(j.level), h("strong", {}, j.text, j.at && ` ${time(j.at)}`)),
-        j.detail && h("p", { class: "detail" }, j.detail),
+        j.detail && !shown.some((f) => headline(f) === j.detail) && h("p", { class: "detail" }, j.detail),
       ),
     ),
   );
 }
 
-/** A finding is shown when it has lasted this long. Each change of the primary causes some that end by themselves. */
-const steadyMS = 2000;
+const recentMS = 3_600_000;
 
-/** @type {Map<string, number> | undefined} when each finding was first seen */
-let seen;
-
-/** @param {State} s */
-export function showWarnings(s) {
-  const now = Date.now();
-  /** @param {Finding} f */
-  const key = (f) => `${f.code} ${f.node}`;
-  const since = new Map(s.findings.map((f) => [key(f), seen ? (seen.get(key(f)) ?? now) : 0]));
-  seen = since;
-  /** @type {Map<string, Finding[]>} */
-  const kinds = new Map();
-  for (const f of s.findings) {
-    if (now - (since.get(key(f)) ?? now) < steadyMS) continue;
-    const kind = f.node ? f.code : f.what;
-    kinds.set(kind, [...(kinds.get(kind) ?? []), f]);
-  }
+/**
+ * Shows the last failover of the last hour, and the last one that may have lost commits.
+ * @param {State} s
+ */
+export function showRecent(s) {
+  /** @param {Transition} t */
+  const ago = (t) => Date.parse(s.now) - Date.parse(t.at);
+  const all = s.history.filter((t) => t.from && t.timeline && !t.planned && !t.aborted && ago(t) < recentMS);
+  const lossy = all.findLast((t) => !t.lossless);
+  const shown = all.filter((t) => t === all.at(-1) || t === lossy).reverse();
   show(
-    "warnings",
-    [...kinds.values()].flatMap((all) =>
-      all.length <= 3
-        ? all.map(warning)
-        : h("div", {}, all.slice(0, 1).map(warning), h("details", {}, h("summary", {}, `${all.length - 1} more of this kind`), all.slice(1).map(warning))),
-    ),
-  );
-}
-
-/** @param {Finding} f */
-function warning(f) {
-  const level = f.severity === "problem" ? "bad" : "neutral";
-  return h(
-    "div",
-    { class: `warning-item ${level}` },
-    sign(level),
-    h(
-      "div",
-      {},
-      h("p", {}, h("strong", {}, f.node ? `${f.node}: ${f.what}` : capital(f.what))),
-      h("p", { class: "detail" }, `${capital(f.why)}.`),
-      h("p", {}, h("span", { class: "label" }, "What to do"), " ", f.fix),
-    ),
+    "recent",
+    shown.map((t) => {
+      const level = t.lossless ? "neutral" : "warning";
+      const change = t.to === t.from ? `${t.to} is the primary again` : `${t.to} replaced ${t.from} as the primary`;
+      const loss = t.lossless ? "No commit was lost." : `The last commits of ${t.from} may have been lost.`;
+      const count = t === shown[0] && all.length > 1 && ` · ${all.length} failovers in the last hour`;
+      return h(
+        "div",
+        { class: `finding ${level}` },
+        sign(level),
+        h(
+          "div",
+          {},
+          h("p", {}, h("strong", {}, `Failover ${age(ago(t))} ago: ${change}.`), ` No writes for ${duration(t.timing.total_ms ?? 0)}. ${loss}`),
+          h("p", { class: "detail" }, `${time(t.at)} · ${t.reason}`, count),
+        ),
+      );
+    }),
   );
 }

@@ -1,8 +1,9 @@
 // The table of nodes, with the buttons for orders.
 
+import { nodeLink } from "./details.js";
 import { h, show, sign } from "./dom.js";
 import { number } from "./format.js";
-import { ordersFor } from "./orders.js";
+import { nodeOrders, orderButton, whyNoOrders } from "./orders.js";
 
 /** @import {NodeView} from "./nodes.js" */
 /** @import {State} from "./types.js" */
@@ -21,7 +22,7 @@ export function showTable(s, nodes) {
     ["Lag", "number", (n) => [n.lag]],
     ["Tx/s", "number", (n) => [n.report?.tps !== undefined && number(n.report.tps)]],
     ["Notes", "notes", (n) => [n.notes.join("; ")]],
-    ["Orders", "orders", (n) => buttons(s, n)],
+    ["Orders", "orders", (n) => nodeOrders(n).map((kind) => orderButton(s, kind, n))],
   ];
   const columns = all.filter(([title]) => title !== "Zone" || nodes.some((n) => n.member.zone));
   const head = columns.map(([title, kind]) => h("th", { scope: "col", class: kind }, title));
@@ -29,20 +30,10 @@ export function showTable(s, nodes) {
     h(
       "tr",
       { "data-node": n.member.name },
-      h("th", { scope: "row" }, n.member.name),
+      h("th", { scope: "row" }, nodeLink(n.member.name)),
       columns.map(([title, kind, content]) => h("td", { class: kind, "data-title": title }, content(n))),
     ),
   );
+  show("no-orders", whyNoOrders(s));
   show("nodes", h("table", {}, h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Node"), head)), h("tbody", {}, rows)));
-}
-
-/**
- * @param {State} s
- * @param {NodeView} n
- */
-function buttons(s, n) {
-  const name = n.member.name;
-  return ordersFor(s, n).map(({ kind, label, possible }) =>
-    h("button", { type: "button", "data-order": kind, "data-node": name, "aria-label": `${label}: ${name}`, disabled: !possible }, label),
-  );
 }

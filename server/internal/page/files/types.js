@@ -21,6 +21,12 @@
  * @property {number} [timeline]
  * @property {boolean} [streaming]
  * @property {string} [via]
+ * @property {boolean} [ahead]
+ * @property {string} [current_lsn]
+ * @property {string} [receive_lsn]
+ * @property {string} [replay_lsn]
+ * @property {number} age_ns
+ * @property {{version?: string, connections?: number, max_connections?: number, disk_mb?: number, disk_used_percent?: number}} [vitals]
  * @property {number} lag_ns
  * @property {number} behind
  * @property {number} [tps]
@@ -42,6 +48,10 @@
  * @property {string} companion
  * @property {{name: string}} leader
  * @property {number} epoch
+ * @property {string} system_id
+ * @property {number} timeline
+ * @property {boolean} paused
+ * @property {{auto_failover: boolean}} settings
  * @property {string} phase
  * @property {string} primary
  * @property {Member[]} members
@@ -51,12 +61,26 @@
 
 /** @typedef {"good" | "neutral" | "warning" | "bad"} Level */
 /** @typedef {{level: Level, text: string, detail?: string, at?: string}} Judgment */
-/** @typedef {{code: string, severity: string, node?: string, what: string, why: string, fix: string}} Finding */
+
+/**
+ * @typedef {object} Finding
+ * @property {string} code
+ * @property {"outage" | "risk" | "note"} level
+ * @property {string} [cause] set if it only follows from the last finding without a cause
+ * @property {string} [node]
+ * @property {string[]} [nodes]
+ * @property {string} what
+ * @property {string} why
+ * @property {string} fix
+ * @property {string[]} [commands] those in fix
+ */
 
 /**
  * @typedef {object} State
  * @property {string} now
+ * @property {{id: string, members: string, place: string}} name
  * @property {Overview} cluster
+ * @property {Transition[]} history the oldest first; from /v1/history
  * @property {boolean} current
  * @property {string[]} silent
  * @property {{writes: Judgment, survives: Judgment, loss: Judgment, archive: Judgment}} verdict
