@@ -61,6 +61,7 @@ func TestScreenshotsOfThreeNodes(t *testing.T) {
 	b.Emulate(1280, 800, false)
 	fillCharts(t, time.Second)
 	pointAtChart(b, 0.8)
+	fillCharts(t, 6*time.Second)
 	b.Screenshot(filepath.Join(dir, "healthy.png"))
 	b.Open(pageOf(watched)) // without the cursor
 	b.Await("#nodes", old.Name)
@@ -69,7 +70,7 @@ func TestScreenshotsOfThreeNodes(t *testing.T) {
 	b.Screenshot(filepath.Join(dir, "node.png"))
 	pressOn(b, "#back")
 	b.Click(orderButton("reinit", old))
-	b.Await("#order", "is replaced")
+	b.Await("#order", "is given up")
 	b.Screenshot(filepath.Join(dir, "order.png"))
 	b.Click("#order-close")
 

@@ -42,7 +42,8 @@ class Chart {
     this.#place = place;
     this.#caption = caption;
     this.#unit = unit;
-    new ResizeObserver(() => this.#plot?.setSize(this.#size())).observe(place);
+    // A plot that is narrower than its axes, even for a moment, loses its cursor.
+    new ResizeObserver(() => place.clientWidth > 100 && this.#plot?.setSize(this.#size())).observe(place);
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.#plot?.redraw(false, true));
     for (const type of ["pointerover", "pointerleave"]) {
       caption.addEventListener(type, ({ target }) => {

@@ -168,7 +168,7 @@ const kinds = {
       whyNoOrders(s) ||
       (before.role === "primary" && `${node} is the primary, from which the data is copied.`) ||
       (!before.report && `The companion of ${node} does not answer.`),
-    danger: `All data on ${node} is replaced.`,
+    danger: `The present data of ${node} is given up.`,
     title: `Replace the data of ${node}`,
     effects: [
       `${node} gets a new copy of the cluster's data. That can take long, and needs space for both copies.`,
