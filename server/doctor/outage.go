@@ -103,9 +103,9 @@ func (p *picture) primaryDown(n topology.Reported) Finding {
 	}
 	switch {
 	case p.Overview.Paused:
-		f.What, f.Fix = f.What+", and the cluster is paused", "run helios resume, which permits the failover; or start "+n.Name+" again"
+		f.What, f.Fix = f.What+", and the cluster is paused", "run helios resume, which permits the failover; or start "+n.Name+" again with systemctl start helios"
 	case !p.Overview.Settings.AutoFailover:
-		f.What, f.Fix = f.What+", and failover is not automatic", "run helios failover; or start "+n.Name+" again"
+		f.What, f.Fix = f.What+", and failover is not automatic", "run helios failover; or start "+n.Name+" again with systemctl start helios"
 	}
 	return f
 }
