@@ -11,6 +11,7 @@ import (
 // Settings gives the values with which the server would start.
 type Settings interface {
 	Configured(ctx context.Context, name string) (string, error)
+	RestoreCommand() (string, error) // the operator's own
 }
 
 // A Dir is pg_wal of one server. All its state is on disk.

@@ -13,8 +13,8 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// restoreLimit is the time limit for all calls of restore_command before a start.
-const restoreLimit = 10 * time.Second
+// restoreLimit is the time limit for all calls of restore_command before a start. A failover may wait for that start.
+const restoreLimit = 3 * time.Second
 
 // NewestTimeline returns the timeline that PostgreSQL would choose as the latest if it began its
 // search at from. The switch point is set if the timeline is newer than from. The result known is
@@ -22,7 +22,8 @@ const restoreLimit = 10 * time.Second
 func (w *Dir) NewestTimeline(ctx context.Context, from wal.Timeline) (newest wal.Switch, known bool) {
 	ctx, cancel := context.WithTimeout(ctx, restoreLimit)
 	defer cancel()
-	command, _ := w.conf.Configured(ctx, "restore_command") // with an error in its configuration, the server will not start
+	// The wrapped command would report an archive that does not answer as one without the file.
+	command, _ := w.conf.RestoreCommand() // with an error in its configuration, the server will not start
 	for newest.Timeline = from; ; {
 		next := newest.Timeline + 1
 		file, err := w.findHistory(ctx, command, next)

@@ -10,6 +10,7 @@ fetch() {
 
 # Waits for 2 seconds, and for up to 20 while only the archive has the standby's next WAL.
 timer() {
+  exec 2>/dev/null
   sleep 2
   waited=2
   while [ $waited -lt 20 ] && [ -f pgsql_tmp.restore.needed ] && kill -0 $$; do
@@ -37,7 +38,7 @@ fi
 rm -f "$copy"
 result=$({
   fetch "$@" &
-  timer 2>/dev/null &
+  timer &
 } | { read -r first && echo "$first"; })
 case $result in
 0)
