@@ -169,6 +169,10 @@ func TestStatusShowsEveryMember(t *testing.T) {
 	f.overview.Bulletin.Warnings = []string{"n2 runs as a primary, and so does n1"}
 	code, out, stderr := runHelios(t.Context(), "", "status")
 	want := `cluster 7301, epoch 4 ready, async, lease 2s, led by n2
+risk  n2: its companion does not answer at companion-of-n2: EOF
+    do:   on n2: run systemctl status helios; check that firewalls permit companion-of-n2 between all nodes
+risk  w1: its companion does not answer at companion-of-w1: EOF
+    do:   on w1: run systemctl status helios; check that firewalls permit companion-of-w1 between all nodes
 risk  the leader warns: n2 runs as a primary, and so does n1
     do:   correct the problem that the warning names; helios watch shows when it is over
 risk  n9: it is down or cut off: the leader gets no reports from it

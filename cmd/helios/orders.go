@@ -81,6 +81,9 @@ func writeDone(w io.Writer, d *api.Done, took time.Duration) error {
 	if d.Paused {
 		text += "; the cluster is paused"
 	}
+	if d.Order == "resume" {
+		text += "; if it has failed, a failover follows"
+	}
 	if d.Order == reinitOrder {
 		_, err := fmt.Fprintf(cli.PlainText(w), "reinit has begun: epoch %d, %s; helios status shows the node as starting until the copy is complete\n", d.Epoch, text)
 		return err

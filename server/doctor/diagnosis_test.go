@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/topology"
@@ -66,6 +67,9 @@ func TestTheCauseComesFirst(t *testing.T) {
 		{"healthy", func(*picture) {}, "", ""},
 		{"a dead replica", func(p *picture) { p.kill(2) }, "risk never_heard n3 (unreachable_companion unreachable_postgres)", "systemctl start helios"},
 		{"a replica that is cut off", func(p *picture) { p.Overview.Bulletin.Nodes[2].State = stateUnknown }, "risk never_heard n3", "systemctl start helios"},
+		{"a new leader waits for a first report", func(p *picture) {
+			p.Overview.Bulletin.Nodes[2].State, p.Overview.Bulletin.Nodes[2].Age = stateUnknown, time.Second
+		}, "", ""},
 		{
 			"no majority", func(p *picture) { p.killPrimary(); p.kill(2); p.Overview.Leader.Name = "" },
 			"outage no_quorum (unreachable_companion unreachable_postgres not_streaming)", "systemctl start helios",

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pglog"
@@ -217,7 +218,8 @@ func members(p *picture) []Finding {
 		at := slices.IndexFunc(p.Overview.Bulletin.Nodes, nodeNamed(m.Name))
 		switch {
 		case at < 0 || p.Overview.Bulletin.Nodes[at].State == stateUnknown:
-			if p.Overview.Leader.Name != "" { // otherwise quorum() reports the cause
+			age := p.node(m.Name).Age
+			if p.Overview.Leader.Name != "" && (age == 0 || age > reportsWithin) { // without a leader, quorum() reports the cause
 				found = append(found, Finding{
 					Code: "never_heard", Severity: Problem, Node: m.Name,
 					What: "it is down or cut off: the leader gets no reports from it",
@@ -234,6 +236,9 @@ func members(p *picture) []Finding {
 	}
 	return found
 }
+
+// reportsWithin is how long a node may need for its first report to a new leader.
+const reportsWithin = 3 * time.Second
 
 // stateUnknown is the state of a node without recent reports.
 const stateUnknown = "unknown"
@@ -415,7 +420,8 @@ func disabled(p *picture) []Finding {
 		}
 	}
 	if p.Servers == nil && len(postgres) > 0 {
-		note("not_asked", "", "the PostgreSQL servers were not checked", "slots, most settings and the logins of applications are visible only there", "helios doctor --dsn helios://postgres@"+strings.Join(postgres, ",")+"/postgres")
+		note("not_asked", "", "the PostgreSQL servers were not checked", "slots, most settings and the logins of applications are visible only there", "helios doctor --dsn helios://postgres@"+strings.Join(postgres, ",")+"/postgres"+
+			"; on a node, PGPASSFILE=STATE/pgpass gives it the password that the companions have made")
 	}
 	return found
 }

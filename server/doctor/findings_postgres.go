@@ -58,7 +58,7 @@ func credentials(p *picture) []Finding {
 			Code: "wrong_credentials", Severity: Problem, Node: s.Node,
 			What: "PostgreSQL at " + s.Addr + " refuses the login: " + s.Err.Error(),
 			Why:  "applications and companions with the same password or certificate are refused too",
-			Fix:  "correct user and password in --dsn, PGPASSWORD or ~/.pgpass; or correct pg_hba.conf there, and run SELECT pg_reload_conf()",
+			Fix:  "correct user and password in --dsn, PGPASSWORD or ~/.pgpass (a generated password is in the file pgpass of a state directory); or correct pg_hba.conf there, and run SELECT pg_reload_conf()",
 		})
 	}
 	return found

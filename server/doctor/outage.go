@@ -82,7 +82,7 @@ func (p *picture) markStalled(trees []tree, primary topology.Reported) []tree {
 		for i := range trees {
 			if stopsStandby(trees[i]) {
 				trees[i].Why = "no write is acknowledged, because commits wait for a standby"
-				trees[i].Fix += "; to acknowledge commits that only the primary has, run helios settings set min_replicas=0"
+				trees[i].Fix += "; if a failover may lose commits meanwhile, run helios settings set min_replicas=0"
 			}
 		}
 		return outage(trees, stopsStandby, hasCode("commits_wait"))

@@ -19,10 +19,7 @@ func Review(o *api.Overview, silent map[string]error, now time.Time) []Finding {
 func Judge(o *api.Overview, health map[string]api.Health, silent map[string]error, now time.Time) []Finding {
 	p := &picture{Now: now, Overview: o}
 	for _, m := range o.Members {
-		c := companionAnswer{Member: m}
-		if o.Leader.Name == "" || p.node(m.Name).State == stateUnknown { // otherwise only the caller cannot reach it
-			c.Err = silent[m.Name]
-		}
+		c := companionAnswer{Member: m, Err: silent[m.Name]}
 		if h, ok := health[m.Name]; ok {
 			c.Sight = &client.Sight{Health: h}
 		}

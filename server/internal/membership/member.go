@@ -70,7 +70,7 @@ func (k *Keeper) enter(ctx context.Context) error {
 		}
 		if err != nil && err.Error() != said {
 			said = err.Error()
-			k.logger.InfoContext(ctx, "this companion is not a member of the cluster yet", "error", err)
+			k.logger.InfoContext(ctx, "this companion waits until the cluster confirms its membership", "error", err)
 		}
 		select {
 		case <-changed:
