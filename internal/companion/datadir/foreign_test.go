@@ -199,6 +199,21 @@ func TestACopyWithTheLinksOfItsSourceIsRecognised(t *testing.T) {
 	}
 }
 
+func TestACopyMustNotUseTheWALOfItsRunningSource(t *testing.T) {
+	source, copied, wal := newDir(t, "n1"), newDir(t, "n2"), t.TempDir()
+	for _, d := range []*Dir{source, copied} {
+		put(t, d.Path(), VersionFile, "postmaster.pid")
+		ok(t, os.WriteFile(filepath.Join(d.Path(), OptsFile), []byte(`postgres "-D" "`+source.Path()+`"`), 0o600))
+		ok(t, os.Symlink(wal, filepath.Join(d.Path(), WALLink)))
+	}
+	if err := copied.CheckOwnWAL(); err == nil || !strings.Contains(err.Error(), source.Path()) {
+		t.Errorf("CheckOwnWAL of the copy = %v, want it to name the source", err)
+	}
+	ok(t, source.CheckOwnWAL())
+	ok(t, os.Remove(filepath.Join(source.Path(), "postmaster.pid"))) // so the data was moved by a copy
+	ok(t, copied.CheckOwnWAL())
+}
+
 func TestABackupThatLeadsToOtherDirectoriesOfItsSourceIsRecognised(t *testing.T) {
 	source := newServer(t, false).Path()
 	space, slots := disk.Resolved(source+"-space"), disk.Resolved(t.TempDir())

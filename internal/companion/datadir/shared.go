@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,6 +33,19 @@ func SharedPlace(dir string) (place, other string) {
 		}
 	}
 	return "", ""
+}
+
+// CheckOwnWAL returns an error if the data directory is a copy whose pg_wal still leads to the WAL of its source, and
+// the server of the source runs or has crashed. A start of the copy would overwrite that WAL.
+func (d *Dir) CheckOwnWAL() error {
+	place := LinksOf(d.path)[WALLink]
+	for _, source := range sourcesOf(d.path) {
+		isOther := disk.Resolved(source) != disk.Resolved(d.path)
+		if place != "" && isOther && LinksOf(source)[WALLink] == place && disk.HasEntry(source, "postmaster.pid") {
+			return fmt.Errorf("pg_wal of %s leads to %s, which belongs to the server in %s; copy that directory too, and change the link", d.path, place, source)
+		}
+	}
+	return nil
 }
 
 var (
