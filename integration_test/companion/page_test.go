@@ -175,8 +175,8 @@ func wantTheCauseFirst(t *testing.T, b *browser.Browser, primary *companions.Nod
 	}
 	pressOn(b, first+" summary")
 	b.Await(first+" details", "does not receive WAL")
-	if remedies := b.Text("#warnings code"); remedies != "helios resume" {
-		t.Errorf("the findings have the commands %q, want only that of the cause", remedies)
+	if remedies := b.Text("#warnings code"); remedies != "helios resume\nsystemctl start helios" {
+		t.Errorf("the findings have the commands %q, want only those of the cause", remedies)
 	}
 	b.Click(first + " .copy")
 	b.Await("#copied", "Copied: helios resume")
