@@ -20,16 +20,18 @@ func TestOnlyTheRootLeadsToThePage(t *testing.T) {
 		handler := newTestCluster(t, "n1").members["n1"].api
 		on, off := &Server{api: handler, page: page.New(page.Config{})}, &Server{api: handler}
 		for _, tt := range []struct {
-			server             *Server
-			method, path, want string
+			server                    *Server
+			method, path, agent, want string
 		}{
-			{on, http.MethodGet, "/", "./ui/"},
-			{on, http.MethodGet, "/other", ""},
-			{on, http.MethodOptions, "/", ""}, // the default check of HAProxy, which takes a redirect for health
-			{off, http.MethodGet, "/", ""},
+			{on, http.MethodGet, "/", "curl", "./ui/"},
+			{on, http.MethodGet, "/", "", ""}, // a check of HAProxy that was written for Patroni
+			{on, http.MethodGet, "/other", "curl", ""},
+			{on, http.MethodOptions, "/", "", ""}, // the default check of HAProxy, which takes a redirect for health
+			{off, http.MethodGet, "/", "curl", ""},
 		} {
-			w := httptest.NewRecorder()
-			tt.server.clientHandler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), tt.method, tt.path, nil))
+			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), tt.method, tt.path, nil)
+			r.Header.Set("User-Agent", tt.agent)
+			tt.server.clientHandler().ServeHTTP(w, r)
 			if got := w.Header().Get("Location"); got != tt.want || (w.Code == http.StatusNotFound) != (tt.want == "") {
 				t.Errorf("%s %s = %d to %q, want it to lead to %q", tt.method, tt.path, w.Code, got, tt.want)
 			}
