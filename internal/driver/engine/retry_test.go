@@ -9,7 +9,6 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/fault"
-	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -54,11 +53,10 @@ func TestReadSeesWhatATextHasCommittedBeforeItsError(t *testing.T) {
 				stage.Play(t, 2, stage.Rare+"&lsn="+lsn, func(s *stage.Stage) {
 					s.ReadNode(s.Context(), s.DB)
 					s.Node(2).StopReplay()
-					// This insert stands for the commit inside text. The two lines after it make
-					// the session forget the position of the insert.
-					s.Exec(s.Context(), s.DB, stage.Insert)
-					*s.Ledger().Shared() = session.State{}
-					s.Ledger().Shared().TrackTables()
+					s.CommitElsewhere() // stands for the commit inside text, whose position the driver does not learn
+					if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
+						s.Fatalf("the read before the text went to %s, want n2", got)
+					}
 					failing := text
 					if text[0] == 'I' {
 						failing = "SELECT broken"
