@@ -200,7 +200,6 @@ func arguments() []argument {
 		{"driver.Valuer by pointer as a value", byPointer{"v"}, "text int4 jsonb"},
 		{"nil driver.Valuer by pointer", (*byPointer)(nil), "text int4 jsonb"},
 		{"driver.Valuer of int kind", valuedInt(7), numbers},
-		{"[]driver.Valuer", []valuedInt{1, 2}, "int4[] text[] jsonb"},
 		{"fmt.Stringer of int kind", named(7), numbers + " json"},
 		{"fmt.Stringer", namedText{"text"}, texts},
 		{"encoding.TextMarshaler", marshaled{"text"}, texts},
@@ -222,6 +221,11 @@ func arguments() []argument {
 		{"no sql.Null[time.Time]", sql.Null[time.Time]{}, times},
 		{"pointer to sql.NullString", &sql.NullString{String: "text", Valid: true}, texts},
 
+		// These two come before all other slices that pgx encodes by reflection. A connection keeps one plan for all
+		// of those, and then refuses two dimensions (Map.planEncodeDepth in pgtype.go).
+		{"[][]int", [][]int{{1, 2}, {3, 4}}, "int4[] jsonb"},
+		{"[][]string", [][]string{{"a"}, {"b"}}, "text[] jsonb"},
+		{"[]driver.Valuer", []valuedInt{1, 2}, "int4[] text[] jsonb"},
 		{"[]string", []string{"a", "b,c", "", `"\`, "NULL"}, "text[] varchar jsonb json text mood[]"},
 		{"empty []string", []string{}, "text[] int4[] jsonb"},
 		{"[]*string", []*string{new("a"), nil}, "text[] jsonb"},
@@ -230,8 +234,6 @@ func arguments() []argument {
 		{"[]int32", []int32{1, 2}, "int4[] int8[] jsonb"},
 		{"[]float64", []float64{1.5, math.Inf(1)}, "float8[] numeric[]"},
 		{"[]bool", []bool{true, false}, "bool[] jsonb"},
-		{"[][]int", [][]int{{1, 2}, {3, 4}}, "int4[] jsonb"},
-		{"[][]string", [][]string{{"a"}, {"b"}}, "text[] jsonb"},
 		{"[][]byte", [][]byte{{1}, nil, {}}, "bytea[] jsonb"},
 		{"[]time.Time", []time.Time{moment, moment.In(time.FixedZone("", 3600))}, "timestamptz[] date[] jsonb"},
 		{"[]any", []any{1, "a", nil}, "text[] int4[] jsonb"},

@@ -147,6 +147,10 @@ var driverPrefix = regexp.MustCompile(`^(helios: )?(column \d+ \(.*?\): |convert
 // address matches a pointer in an error text.
 var address = regexp.MustCompile(`0x[0-9a-f]{8,}`)
 
+// wrongElement matches pgx's error for a slice with elements of the wrong type, if the connection has encoded a similar
+// slice before. Otherwise pgx finds no plan.
+var wrongElement = regexp.MustCompile(`(\(OID \d+\): )unable to encode [^:]*$`)
+
 // problem returns an error's text without the prefix of the driver, and "" for nil.
 func problem(err error) string {
 	if err == nil {
@@ -155,7 +159,8 @@ func problem(err error) string {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pgErr.Code + " " + pgErr.Message
 	}
-	return address.ReplaceAllString(driverPrefix.ReplaceAllString(err.Error(), ""), "somewhere")
+	text := wrongElement.ReplaceAllString(driverPrefix.ReplaceAllString(err.Error(), ""), "${1}cannot find encode plan")
+	return address.ReplaceAllString(text, "somewhere")
 }
 
 // same() reports whether two values look equal to a program. Here NaN equals itself, and equal
