@@ -15,7 +15,7 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// Whatever restore_command does, a standby is promoted and the others follow it.
+// Also if restore_command hangs or fails, a standby is promoted and the others follow it.
 func TestAFailoverDoesNotNeedTheArchive(t *testing.T) {
 	for _, tt := range []struct {
 		name, command string

@@ -207,7 +207,7 @@ var (
 
 // writeRules writes the cluster's rules to pg_hba.conf: all or none, because a rule may admit more
 // without those above it. If they are not safe here, the previous rules stay. Without the node's consent
-// only the rules with reject count, because they admit nobody.
+// only the rules with reject count, because they admit no client.
 func (k *Keeper) writeRules(p *plan, routine bool) (changed bool, err error) {
 	text, editedAt, err := k.cfg.Server.Conf().ReadHBA()
 	if err != nil {

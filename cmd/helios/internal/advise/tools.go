@@ -21,7 +21,7 @@ var toolText = regexp.MustCompile(`^(?:SET (?:TRANSACTION ISOLATION LEVEL READ C
 }, "|") + `)`)
 
 // toolParts are statements that the driver sends in one text with others. pg_stat_statements has a row
-// for each, which does not tell who has sent it.
+// for each, which does not tell which client has sent it.
 var toolParts = []string{
 	"RESET SESSION AUTHORIZATION", "RESET ROLE", "RESET ALL", "CLOSE ALL", "UNLISTEN *", "DISCARD TEMP", "SET ROLE NONE",
 	"SET LOCAL synchronous_commit = local", "SET LOCAL synchronous_commit = $1",
