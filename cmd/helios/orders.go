@@ -81,7 +81,7 @@ func writeDone(w io.Writer, d *api.Done, took time.Duration) error {
 	if d.Paused {
 		text += "; the cluster is paused"
 	}
-	if d.Order == "resume" {
+	if d.Order == "resume" && d.Phase == failover.PhaseReady {
 		text += "; if it has failed, a failover follows"
 	}
 	if d.Order == reinitOrder {
