@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -197,5 +198,20 @@ func (r *campaign) checkNoProblem() {
 	r.t.Helper()
 	if r.result.diagnoses {
 		onlooker{r.t, r.c.Nodes[0], r.program, r.wrap}.await("", "")
+	}
+}
+
+func TestAFailedStartNamesItsCauseAndTheLog(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 3})
+	primary := primaryOf(t, c)
+	o := newOnlooker(t, primary)
+	o.await("", "")
+	for _, n := range othersThan(c, primary) {
+		execOn(t, n, "ALTER SYSTEM SET shared_preload_libraries = 'misspelled'")
+		pgtest.OK(t, n.KillPostgres())
+	}
+	f := o.await(`on each, PostgreSQL has ended: could not access file "misspelled"`, "postgres_ended")
+	if log := filepath.Join(filepath.Dir(primary.Dir), "NODE.log"); !strings.Contains(f.Fix, log) {
+		t.Errorf("the remedy is %q, want it to name %s", f.Fix, log)
 	}
 }

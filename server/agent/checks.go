@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/pglog"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -61,9 +62,10 @@ func (ck *checks) noteStart(at time.Duration) {
 
 // noteFailure records why the server has ended or did not start.
 func (ck *checks) noteFailure(cause string) {
+	log := pglog.PathOf(ck.cfg.DataDir, ck.pg.Output())
 	ck.mu.Lock()
 	defer ck.mu.Unlock()
-	ck.condition.failure, ck.condition.upSince = cause, 0
+	ck.condition.failure, ck.condition.failureLog, ck.condition.upSince = cause, log, 0
 }
 
 // noteAnswering drops the last failure when the server has answered for long enough.

@@ -14,16 +14,17 @@ import (
 // A condition contains what the companion has observed about its node, besides role and WAL positions.
 // Its slices and maps are replaced and never changed, because reports share them.
 type condition struct {
-	admission admission
-	activity  activity
-	disks     diskCondition
-	logins    []topology.Problem
-	restore   []topology.Problem // of restore_command
-	config    configCondition
-	replay    replayWaitKind
-	stalled   string        // why commits wait for standbys; "" if they do not
-	failure   string        // why the server has ended or did not start; "" if it has run for failureMemory since
-	upSince   time.Duration // when the running server was first seen to answer after the failure; 0 before
+	admission  admission
+	activity   activity
+	disks      diskCondition
+	logins     []topology.Problem
+	restore    []topology.Problem // of restore_command
+	config     configCondition
+	replay     replayWaitKind
+	stalled    string        // why commits wait for standbys; "" if they do not
+	failure    string        // why the server has ended or did not start; "" if it has run for failureMemory since
+	failureLog string        // the file with the details of failure
+	upSince    time.Duration // when the running server was first seen to answer after the failure; 0 before
 }
 
 // addTo adds the condition of the node to a report that is otherwise complete.
@@ -36,7 +37,7 @@ func (c *condition) addTo(r *failover.Report, node nodeState, delay string, para
 	if c.failure != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "postgres_ended", What: "PostgreSQL has ended: " + c.failure,
-			Fix: "correct the cause; the companion starts PostgreSQL again, and PostgreSQL's log has the details",
+			Fix: "read " + c.failureLog + ", and correct the cause; the companion then starts PostgreSQL again",
 		})
 	}
 	if answers {

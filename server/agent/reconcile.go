@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -313,11 +314,15 @@ func (a *Agent) hardStop(ctx context.Context, as failover.Assignment) error {
 
 // noteStartFailureLocked records why the server did not start.
 func (a *Agent) noteStartFailureLocked() {
+	cause := pglog.QuotedCause(a.reason)
 	// The error of the start quotes only the server's output, and not the file of the logging collector.
 	if end := pglog.EndOf(a.cfg.DataDir, pglog.Output{}); strings.Contains(a.reason, "logging collector") && end.Cause != "" {
-		a.reason = "PostgreSQL could not be started: " + end.Cause
+		cause = end.Cause
 	}
-	a.checks.noteFailure(pglog.OneLine(a.reason))
+	if cause != "" {
+		a.reason = "PostgreSQL could not be started: " + cause
+	}
+	a.checks.noteFailure(cmp.Or(cause, pglog.OneLine(a.reason)))
 }
 
 // adoptRestarted adopts a server that another program, such as pg_ctl restart, has started.

@@ -151,7 +151,7 @@ func (cp *copier) planRejoin(ctx context.Context, as failover.Assignment, from p
 		mayReplace := order.CloneWanted && (order.CloneForced || !cp.host.Picture().Ahead)
 		primaryKnown := opt.Target != 0 && opt.SystemID != 0
 		if !mayReplace || !primaryKnown {
-			return opt, errors.New("agent: the data directory is left alone: " + plan.Reason)
+			return opt, errors.New("the data directory is left alone: " + plan.Reason)
 		}
 		// An operator asked for a new clone. The old data exists nowhere else, so it is kept beside
 		// the new directory.

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/internal/companion/space"
 )
 
 // diagnose judges the cluster. It returns the causes by level, each followed by the findings that only
@@ -30,6 +32,9 @@ func (p *picture) diagnose() []Finding {
 			f.Cause, f.Level = t.Code, t.Level
 			found = append(found, f.Finding)
 		}
+	}
+	if len(found) == 0 {
+		return nil
 	}
 	commands := p.commandPattern()
 	for i := range found {
@@ -85,7 +90,7 @@ func foldByNode(all []Finding) []tree {
 	}
 	for _, e := range effects {
 		for _, f := range all {
-			if f.Code == e.cause && f.Node != "" && !strings.Contains(f.What, "is nearly full") {
+			if f.Code == e.cause && f.Node != "" && !strings.Contains(f.What, space.NearlyFull) {
 				trees = fold(trees, func(t tree) bool { return t.Code == f.Code && t.Node == f.Node }, func(t tree) bool {
 					return t.Node == f.Node && slices.Contains(e.codes, t.Code)
 				})
@@ -151,9 +156,17 @@ func isAlike(a, b Finding) bool {
 	return sameKind && withoutName(a.What, a.Node) == withoutName(b.What, b.Node) && withoutName(a.Fix, a.Node) == withoutName(b.Fix, b.Node)
 }
 
-// withoutName replaces the name of a node by NODE where it is a word of its own.
+// word matches a word, or a part of a path. A host with its port is one word.
+var word = regexp.MustCompile(`[^\s,;/():]+(:\d+)?`)
+
+// withoutName replaces the name of a node by NODE where it is a word of its own, or the name of its log.
 func withoutName(text, node string) string {
-	return regexp.MustCompile(`(^| )`+regexp.QuoteMeta(node)+`($|[ ,;]|: )`).ReplaceAllString(text, "${1}NODE$2")
+	return word.ReplaceAllStringFunc(text, func(w string) string {
+		if w == node || w == node+".log" {
+			return "NODE" + w[len(node):]
+		}
+		return w
+	})
 }
 
 // discards reports whether a remedy may delete the data of a node.

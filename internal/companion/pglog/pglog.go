@@ -76,10 +76,13 @@ func (r *reader) add(level, text string) {
 	}
 }
 
-// EndOf returns why the server of a data directory has ended. The parameter output is its standard error.
+// PathOf returns the file with the last messages of the server of a data directory. The parameter output is its standard error.
 // With logging_collector, the file that current_logfiles names counts if it is newer.
+func PathOf(dataDir string, output Output) string { return newer(output.Path, collected(dataDir)) }
+
+// EndOf returns why the server of a data directory has ended, by the file of [PathOf].
 func EndOf(dataDir string, output Output) End {
-	path := newer(output.Path, collected(dataDir))
+	path := PathOf(dataDir, output)
 	text := tail(path)
 	end := read(text).end
 	if info, err := os.Stat(path); err == nil && path == output.Path && info.Size() < tailSize {
@@ -148,16 +151,28 @@ func OneLine(text string) string {
 	if !strings.Contains(text, "\n") {
 		return text
 	}
-	own, log, quotes := strings.Cut(text, "the server's log ends with:\n")
+	own, _, _ := strings.Cut(text, quoteBegins)
 	var lines []string
 	for line := range strings.Lines(own) {
 		if line = strings.TrimSpace(line); line != "" {
 			lines = append(lines, line)
 		}
 	}
-	if log = strings.TrimSpace(log); quotes && log != "" {
-		r := read(log)
-		lines = append(lines, cmp.Or(r.end.Cause, r.fatal, causeInOutput(log[strings.LastIndexByte(log, '\n')+1:])))
+	if cause := QuotedCause(text); cause != "" {
+		lines = append(lines, cause)
 	}
 	return strings.ReplaceAll(strings.Join(lines, "; "), ":; ", ": ")
+}
+
+// quoteBegins precedes the lines of a log in the text of an error.
+const quoteBegins = "the server's log ends with:\n"
+
+// QuotedCause returns the cause in the log that the text of an error quotes; "" if it quotes none.
+func QuotedCause(text string) string {
+	_, log, _ := strings.Cut(text, quoteBegins)
+	if log = strings.TrimSpace(log); log == "" {
+		return ""
+	}
+	r := read(log)
+	return cmp.Or(r.end.Cause, r.fatal, causeInOutput(log[strings.LastIndexByte(log, '\n')+1:]))
 }

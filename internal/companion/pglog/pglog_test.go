@@ -86,6 +86,7 @@ func write(t *testing.T, path, text string) {
 func TestOneLineKeepsTheCause(t *testing.T) {
 	const failed = "pgctl: n2: is not running\nthe server's log ends with:\n"
 	for text, want := range map[string]string{
+		failed + logOf(`FATAL:  could not access file "pg_stat_statement": No such file or directory`): `pgctl: n2: is not running; could not access file "pg_stat_statement": No such file or directory`,
 		"one line":                        "one line",
 		"failed to connect:\n\ta\n\tb":    "failed to connect: a; b",
 		failed + "postgres: wrong option": "pgctl: n2: is not running; postgres: wrong option",

@@ -21,6 +21,10 @@ func (d Disk) Full() bool {
 	return d.ReadOnly || noBytes || noInodes
 }
 
+// NearlyFull is part of the text of a problem if writes to the disk still succeed. The code of that problem
+// is the same as for a full disk.
+const NearlyFull = "is nearly full"
+
 // shortage returns what the disk lacks; "" if it has room. A disk needs a twentieth of its size, and
 // a small one a fifth, up to 1 GB. The text has few digits, because each change of it is sent to all drivers.
 func (d Disk) shortage() string {
@@ -32,7 +36,7 @@ func (d Disk) shortage() string {
 	case d.Full():
 		return "is full"
 	case d.Free < max(d.Total/20, min(d.Total/5, 1<<30)):
-		return fmt.Sprintf("is nearly full: %d%% of %d MB are free", d.Free*100/d.Total, d.Total>>20)
+		return fmt.Sprintf("%s: %d%% of %d MB are free", NearlyFull, d.Free*100/d.Total, d.Total>>20)
 	}
 	return ""
 }
