@@ -39,7 +39,8 @@ func parameters(p *picture) []Finding {
 		found = append(found, Finding{
 			Code: "parameter_differs", Severity: Note, What: d.Name + " is " + strings.Join(values, ", "),
 			Why: "a failover changes the value for applications",
-			Fix: "unless that is intended, run helios parameters set " + d.Name + "=VALUE, and remove values of ALTER SYSTEM",
+			Fix: "unless that is intended, make it equal in postgresql.conf and postgresql.auto.conf of these nodes; " +
+				"or run helios parameters set " + d.Name + "=VALUE, which may need allow_parameters",
 		})
 	}
 	return found
