@@ -1,6 +1,7 @@
 package companion_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -9,7 +10,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
@@ -287,5 +290,37 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 	}
 	if b := awaitBulletin(t, source, "there is a primary", companions.NewPrimary("")); len(b.Nodes) != 2 || !harness.FileExists(filepath.Join(cfg.PGData, "backup_label")) {
 		t.Errorf("the source has %d members, or the backup was started", len(b.Nodes))
+	}
+}
+
+// The backup lies one directory too deep. No peer may create an empty cluster before an operator has corrected that.
+func TestAMisplacedBackupIsNotPassedOver(t *testing.T) {
+	source := startCompanions(t, companions.Options{Nodes: 1})
+	execOn(t, source.Nodes[0], "CREATE TABLE kept AS SELECT 1 AS n")
+	var correcting sync.WaitGroup
+	t.Cleanup(correcting.Wait)
+	c := startCompanions(t, companions.Options{Nodes: 2, Peers: true, Flags: []string{"--lease=4s"}, Place: func(n *companions.Node) error {
+		if n.Name != "n2" {
+			return nil
+		}
+		pgtest.OK(t, pgctl.MakeDir(n.Dir))
+		baseBackup(t, source.Nodes[0], filepath.Join(n.Dir, "main"))
+		log := &harness.LogText{}
+		n.Wrap(func(cmd *exec.Cmd) { cmd.Stderr = io.MultiWriter(cmd.Stderr, log) })
+		correcting.Go(func() {
+			err := harness.Poll(harness.Within(t, time.Minute), 100*time.Millisecond, func() error {
+				if !strings.Contains(log.String(), "pgdata of n2 is not empty") {
+					return errors.New("n2 has not logged that its data directory is not empty")
+				}
+				return nil
+			})
+			if err = errors.Join(err, n.StopCompanion(), os.Rename(n.Dir, n.Dir+".outer"), os.Rename(n.Dir+".outer/main", n.Dir), n.Start()); err != nil {
+				t.Error(err)
+			}
+		})
+		return nil
+	}})
+	if rows := valueOn(t, primaryOf(t, c), "SELECT count(*)::text FROM kept"); rows != "1" {
+		t.Errorf("the primary has %s rows of the backup, want 1", rows)
 	}
 }

@@ -99,7 +99,7 @@ func CheckEmpty(dir string) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	return fmt.Errorf("%s contains no server, but other files, such as %q; empty it, or use another directory", dir, names[0])
+	return fmt.Errorf("%s contains no server, but other files, such as %q; move them away, or use another directory", dir, names[0])
 }
 
 // clearLostFound removes an empty lost+found that the server may not read, because base backups and

@@ -74,6 +74,9 @@ func lacksGateFile(dir string) bool {
 // CheckJoinable returns an error if a data directory is a backup that is meant for a new cluster. As a
 // member of an existing one, it would get all changes that its recovery is to leave out.
 func CheckJoinable(dir, companionState string) error {
+	if _, err := datadir.Entries(dir); err != nil {
+		return fmt.Errorf("%w; give the directory to the user of PostgreSQL", err)
+	}
 	what := "has begun to become a new cluster"
 	if target := wantedTarget(dir); target != "" {
 		what = "is to be recovered up to " + target

@@ -117,7 +117,7 @@ func (f *founding) back(b backing) error {
 // chooseFounder returns the peer that should create the cluster, or why none may. All peers must
 // answer, because the last one may have the data. A server that exists is never passed over for a new one.
 func chooseFounder(self Answer, others []Answer) (Answer, error) {
-	var present, withData, candidates []Answer
+	var present, withData, occupied, candidates []Answer
 	var missing []string
 	for _, a := range append([]Answer{self}, others...) {
 		refusal, refuses := errors.AsType[*api.Error](a.Err)
@@ -133,6 +133,8 @@ func chooseFounder(self Answer, others []Answer) (Answer, error) {
 			return Answer{}, fmt.Errorf("two peers have the name %s; give every companion a different name, and list it once", a.Self.Name)
 		case a.HasData:
 			withData = append(withData, a)
+		case a.Occupied:
+			occupied = append(occupied, a)
 		case a.Peers && !a.Self.Witness && !a.Self.NonVoter:
 			candidates = append(candidates, a)
 		}
@@ -143,6 +145,9 @@ func chooseFounder(self Answer, others []Answer) (Answer, error) {
 		return Answer{}, fmt.Errorf("a new cluster needs all peers, since any of them may have data; start them, or list only the others in peers: %s", strings.Join(missing, "; "))
 	case len(withData) > 0:
 		return onlyPrimary(withData)
+	case len(occupied) > 0:
+		return Answer{}, fmt.Errorf("pgdata of %s is not empty, but no server can be read there; if it is a backup, put PG_VERSION directly "+
+			"into pgdata and give all files to the user of PostgreSQL; otherwise move the files away", namesOf(occupied))
 	case len(candidates) == 0:
 		return Answer{}, errors.New("no peer that answers can have the first primary; start a companion with pgdata and peers, and without nonvoter")
 	}

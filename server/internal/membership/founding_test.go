@@ -19,6 +19,7 @@ func peerLike(name, what string) Answer {
 	a := Answer{Addr: name + ":7101", Hello: Hello{
 		Self: failover.Member{Name: name, Witness: is("witness"), NoCandidate: is("nocandidate")}, Run: uint64(name[1]),
 		HasData: is("primary") || is("replica"), Replica: is("replica"), Peers: !is("join") && !is("alone"), Alone: is("alone"),
+		Occupied: is("files"),
 	}}
 	switch {
 	case is("priority"):
@@ -42,6 +43,8 @@ func TestTheFounderIsChosenByWhatThePeersHave(t *testing.T) {
 		"nocandidate is last":            {[]string{"nocandidate", "", ""}, "n2"},
 		"by priority":                    {[]string{"", "", "priority"}, "n3"},
 		"the backup may be late":         {[]string{"away", "", ""}, "needs all peers"},
+		"the backup may be misplaced":    {[]string{"", "files", ""}, "pgdata of n2 is not empty"},
+		"a server beside other files":    {[]string{"", "files", "primary"}, "n3"},
 		"a minority":                     {[]string{"", "away", "away"}, "needs all peers"},
 		"half of the peers":              {[]string{"", "", "away", "away"}, "needs all peers"},
 		"an existing server":             {[]string{"", "", "primary"}, "n3"},

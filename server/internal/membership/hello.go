@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/failover/consensus"
+	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/peer"
 )
@@ -23,6 +24,8 @@ type Hello struct {
 	HasData bool `json:"has_data"`
 	Replica bool `json:"replica"` // the data is that of a replica
 	Backup  bool `json:"backup"`  // the data is a restored backup
+	// Occupied says that it has no server, but its data directory has other files or cannot be read.
+	Occupied bool `json:"occupied,omitempty"`
 
 	Alone  bool   `json:"alone"`  // it has neither peers nor join, so it creates a cluster by itself
 	Peers  bool   `json:"peers"`  // it has peers, so it takes part in the choice of a founder
@@ -79,6 +82,7 @@ func (k *Keeper) Describe() Hello {
 		Self: k.cfg.Self, Run: k.cfg.Run, Cluster: k.clusterID(), HasData: !k.cfg.Self.Witness && k.node.HasData(), Replica: IsReplica(k.cfg.DataDir),
 		Alone: len(k.cfg.Join)+len(k.cfg.Peers) == 0, Peers: len(k.cfg.Peers) > 0, Backup: MayBecomeCluster(k.cfg.DataDir),
 	}
+	h.Occupied = !h.HasData && k.cfg.DataDir != "" && datadir.CheckEmpty(k.cfg.DataDir) != nil
 	h.Format, h.AllowHBA = failover.CurrentFormat, k.cfg.AllowHBA
 	h.Ballot, h.Backs = k.founding.ballots()
 	return h
