@@ -127,7 +127,9 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		restoreModes(cfg, w.log)
 	}
 	listeners := NewListeners(c.port, w.serve, w.log)
-	c.log, err = w.consensus(listeners.Raft(), timings)
+	if c.log, err = w.consensus(listeners.Raft(), timings); err == nil {
+		err = w.stops.storeIn(cfg.State)
+	}
 	if err != nil {
 		return nil, errors.Join(err, c.close())
 	}

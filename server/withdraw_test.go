@@ -12,7 +12,7 @@ import (
 	"github.com/heliosdb/helios/server/internal/peer"
 )
 
-// Only a refused connection shows that a companion does not run, and so cannot elect another primary.
+// A companion that does not refuse the connection may run, and elect another primary.
 func TestAPrimaryMayLeaveOnlyIfNoOtherCompanionRuns(t *testing.T) {
 	dial := func(_ context.Context, _, addr string) (net.Conn, error) {
 		switch addr {

@@ -81,23 +81,28 @@ A primary can leave only if no other companion runs that could replace it. If th
 without this node, run helios replicas remove there.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			loader := config.Register(fs)
+			force := fs.Bool("force", false, "also on a primary if the other companions have not announced their stop")
 			return func(ctx context.Context, s cli.Streams, args []string) error {
 				if len(args) > 0 {
 					return cli.UsageError(fmt.Sprintf("leave: unexpected argument %q", args[0]), "helios help leave")
 				}
-				return leave(ctx, s, loader)
+				return leave(ctx, s, loader, *force)
 			}
 		},
 	}
 }
 
-func leave(ctx context.Context, s cli.Streams, loader *config.Loader) error {
+func leave(ctx context.Context, s cli.Streams, loader *config.Loader, force bool) error {
 	effective, err := loader.Load(os.Environ())
 	if err != nil {
 		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("leave: %w", err), Hint: "use the flags or the --config of helios server"}
 	}
 	cfg := effective.Config
-	err = server.Withdraw(ctx, cfg, slog.New(slog.DiscardHandler))
+	withdraw := server.Withdraw
+	if force {
+		withdraw = server.ForceWithdraw
+	}
+	err = withdraw(ctx, cfg, slog.New(slog.DiscardHandler))
 	switch {
 	case errors.Is(err, server.ErrRunning):
 		return cli.Failed(fmt.Errorf("leave: the companion of %s is running: %w", cfg.Name, err), "stop it first")

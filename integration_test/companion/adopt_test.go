@@ -276,3 +276,33 @@ func TestAHandMadeClusterIsAdoptedAndLeaves(t *testing.T) {
 	primary.exec("INSERT INTO t VALUES (-1)") // this commit must not wait for a companion
 	harness.Await(t, "the replica to follow the primary without companions", func() bool { return replica.rows() == primary.rows() })
 }
+
+// A closed port may be a firewall, behind which the others elect a second primary.
+func TestAPrimaryLeavesOnlyIfTheOthersHaveAnnouncedTheirStop(t *testing.T) {
+	for name, tt := range map[string]struct {
+		end     func(*companions.Node) error
+		refused bool
+	}{
+		"stopped": {(*companions.Node).StopCompanion, false},
+		"killed":  {(*companions.Node).KillCompanion, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--lease=4s"}})
+			n := primaryOf(t, c)
+			_, err := operator(t, c.Nodes...).Pause(pgtest.Context(t))
+			pgtest.OK(t, err)
+			for _, other := range othersThan(c, n) {
+				pgtest.OK(t, tt.end(other))
+			}
+			pgtest.OK(t, n.StopCompanion())
+			o := newOnlooker(t, n)
+			leave := []string{"leave", "--name=" + n.Name, "--listen=" + n.Companion, "--state=" + n.State, "--pgdata=" + n.Dir, "--postgres=" + n.Postgres}
+			if _, code := o.helios(leave...); (code != 0) != tt.refused {
+				t.Fatalf("helios leave exits with %d, want a refusal: %v", code, tt.refused)
+			}
+			if _, code := o.helios(append(leave, "--force")...); code != 0 {
+				t.Errorf("helios leave --force exits with %d", code)
+			}
+		})
+	}
+}
