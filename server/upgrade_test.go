@@ -82,15 +82,15 @@ func TestARollbackBeforeTheTrialNeedsNoOldDataButRefusesDamagedData(t *testing.T
 
 func TestOnlyPgBackRestItselfNeedsNoSeparateArchive(t *testing.T) {
 	for command, want := range map[string]bool{
-		"pgbackrest --stanza=main archive-push %p":                        true,
-		`/usr/bin/pgbackrest --stanza=main archive-get %f "%p"`:           true,
-		restorecmd.Wrap("pgbackrest --stanza=main archive-get %f %p"):     true,
-		"cp %p /mnt/pgbackrest/wal/%f":                                    false,
-		"/opt/pgbackrest/copy %p":                                         false,
-		"pgbackrest-copy %p":                                              false,
-		"pgbackrest --stanza=main archive-push %p && cp %p /archive/%f":   false,
-		"pgbackrest --stanza=main archive-get %f %p || cp /archive/%f %p": false,
-		"pgbackrest --stanza=main archive-push %p $(cp %p /archive/%f)":   false,
+		"pgbackrest --stanza=main archive-push %p":                                        true,
+		`/usr/bin/pgbackrest --stanza=main archive-get %f "%p"`:                           true,
+		restorecmd.Wrap(restorecmd.Setting, "pgbackrest --stanza=main archive-get %f %p"): true,
+		"cp %p /mnt/pgbackrest/wal/%f":                                                    false,
+		"/opt/pgbackrest/copy %p":                                                         false,
+		"pgbackrest-copy %p":                                                              false,
+		"pgbackrest --stanza=main archive-push %p && cp %p /archive/%f":                   false,
+		"pgbackrest --stanza=main archive-get %f %p || cp /archive/%f %p":                 false,
+		"pgbackrest --stanza=main archive-push %p $(cp %p /archive/%f)":                   false,
 	} {
 		s := &Server{node: fullNode{upgrader: archiveUser(command)}}
 		if a, err := s.handleCheckUpgrade(t.Context(), upgradeCall{To: 17}); err != nil || a.PgBackRest != want || a.OtherArchive == want {

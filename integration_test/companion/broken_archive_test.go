@@ -15,30 +15,33 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// Also if restore_command hangs or fails, a standby is promoted and the others follow it.
+// Also if a command for the archive hangs or fails, a standby is promoted and the others follow it.
 func TestAFailoverDoesNotNeedTheArchive(t *testing.T) {
+	const hang = "while [ -e PG_VERSION ] && [ -e postmaster.pid ]; do sleep 1; done; exit 1"
 	for _, tt := range []struct {
-		name, command string
-		inFile        bool   // the command is in postgresql.conf, and not set by ALTER SYSTEM
-		reported      string // within seconds
+		name, setting, command string
+		inFile                 bool   // the command is in postgresql.conf, and not set by ALTER SYSTEM
+		reported               string // within seconds
 	}{
-		{"no such program", "pgbackrst archive-get %f %p", true, "does not exist or cannot be run"},
-		{"hangs", "while [ -e PG_VERSION ] && [ -e postmaster.pid ]; do sleep 1; done; exit 1", false, ""},
+		{"no such program", "restore_command", "pgbackrst archive-get %f %p", true, "does not exist or cannot be run"},
+		{"hangs", "restore_command", hang, false, ""},
+		{"the cleanup hangs", "recovery_end_command", hang, true, ""},
+		{"no program for the cleanup", "recovery_end_command", "pg_archivecleanp /archive %r", false, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{semisyncFlag}})
 			k := startLedgerWriters(t, c, 1)
 			for _, n := range c.Nodes {
 				if tt.inFile {
-					appendConf(t, n, "restore_command = '"+tt.command+"'")
+					appendConf(t, n, tt.setting+" = '"+tt.command+"'")
 				} else {
-					execOn(t, n, "ALTER SYSTEM SET restore_command = '"+tt.command+"'")
+					execOn(t, n, "ALTER SYSTEM SET "+tt.setting+" = '"+tt.command+"'")
 				}
 				execOn(t, n, "SELECT pg_reload_conf()")
 			}
 			if companions.Program() == "" {
 				for _, n := range c.Nodes {
-					harness.Await(t, n.Name+" to wrap the command", func() bool { return valueOn(t, n, "SHOW restore_command") == restorecmd.Wrap(tt.command) })
+					harness.Await(t, n.Name+" to wrap the command", func() bool { return valueOn(t, n, "SHOW "+tt.setting) == restorecmd.Wrap(tt.setting, tt.command) })
 				}
 			}
 			k.await(20)

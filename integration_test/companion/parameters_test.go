@@ -15,6 +15,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/server/api"
@@ -25,7 +26,7 @@ import (
 func awaitParameter(t testing.TB, name, want string, nodes ...*companions.Node) {
 	t.Helper()
 	for _, n := range nodes {
-		harness.Await(t, fmt.Sprintf("%s to be %s on %s", name, want, n.Name), func() bool { return valueOn(t, n, "SHOW "+name) == want })
+		harness.Await(t, fmt.Sprintf("%s to be %s on %s", name, want, n.Name), func() bool { return restorecmd.Unwrap(valueOn(t, n, "SHOW "+name)) == want })
 	}
 }
 

@@ -18,7 +18,7 @@ const heldSeparator = "helios.held=on"
 // heldArgsLocked returns the arguments that give the server its primary's limits where the settings
 // file cannot: postgresql.auto.conf and the command line take precedence over that file, and the last
 // argument wins. The operator's values stay where they are, and apply when the primary's are low enough.
-// A restore_command on the command line is wrapped in the same way.
+// The commands of a standby on the command line are wrapped in the same way.
 func (f *Files) heldArgsLocked() ([]string, error) {
 	above, err := f.aboveOursLocked()
 	if err != nil {
@@ -30,8 +30,10 @@ func (f *Files) heldArgsLocked() ([]string, error) {
 			held = append(held, "-c", name+"="+f.required[name])
 		}
 	}
-	if command := parseArgs(f.args).set[restorecmd.Setting]; command != "" {
-		held = append(held, "-c", restorecmd.Setting+"="+restorecmd.Wrap(command))
+	for _, name := range restorecmd.Settings {
+		if command := parseArgs(f.args).set[name]; command != "" {
+			held = append(held, "-c", name+"="+restorecmd.Wrap(name, command))
+		}
 	}
 	if len(held) == 0 {
 		return nil, nil

@@ -85,12 +85,12 @@ func (r *Reader) Read(path string, depth int) {
 			for _, file := range FilesIn(target) {
 				r.Read(file, depth-1)
 			}
-		case restorecmd.Setting:
-			if filepath.Base(path) != datadir.GateFile { // that value is derived from another line
+		default:
+			if !slices.Contains(restorecmd.Settings, name) {
+				r.Lines = append(r.Lines, Setting{path, name, value})
+			} else if filepath.Base(path) != datadir.GateFile { // that value is derived from another line
 				r.Lines = append(r.Lines, Setting{path, name, restorecmd.Unwrap(value)})
 			}
-		default:
-			r.Lines = append(r.Lines, Setting{path, name, value})
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
-// The restore_command of a detached server is wrapped, see package restorecmd. The wrapped value goes
+// The restore_command and similar commands of a detached server are wrapped, see package restorecmd. A wrapped value goes
 // where it takes precedence over the operator's: into GateFile, into postgresql.auto.conf in place of
 // the value there, or at the end of the command line.
 
@@ -21,35 +21,56 @@ var restoreFiles = []string{restorecmd.ScriptFile, restorecmd.NeededFile, restor
 func (f *Files) RestoreCommand() (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	command, err := f.restoreCommandLocked()
-	return command, f.failed(err)
+	commands, err := f.commandsLocked()
+	return commands[restorecmd.Setting], f.failed(err)
 }
 
-func (f *Files) restoreCommandLocked() (string, error) {
-	if command, ours := f.settings[restorecmd.Setting]; ours {
-		return command, nil
-	}
+// commandsLocked returns the operator's values of those [restorecmd.Settings] that are not empty.
+func (f *Files) commandsLocked() (map[string]string, error) {
 	elsewhere, err := f.elsewhereLocked()
-	return elsewhere[restorecmd.Setting], err
+	commands := map[string]string{}
+	for _, name := range restorecmd.Settings {
+		command, ours := f.settings[name]
+		if !ours {
+			command = elsewhere[name]
+		}
+		if command != "" {
+			commands[name] = command
+		}
+	}
+	return commands, err
 }
 
-// AutoRestoreCommand returns the value of restore_command in postgresql.auto.conf, as it is written there.
-func (f *Files) AutoRestoreCommand() string {
+// BareCommands returns wrapped values for the commands in postgresql.auto.conf that are not wrapped yet.
+func (f *Files) BareCommands() map[string]string {
+	if !f.cfg.Detached {
+		return nil
+	}
+	return f.changedCommands(restorecmd.Wrap)
+}
+
+// WrappedCommands returns the operator's values for the commands in postgresql.auto.conf that are wrapped.
+func (f *Files) WrappedCommands() map[string]string {
+	return f.changedCommands(func(_, value string) string { return restorecmd.Unwrap(value) })
+}
+
+// changedCommands returns the results of change for the commands in postgresql.auto.conf that it changes.
+func (f *Files) changedCommands(change func(name, value string) string) map[string]string {
 	text, _ := os.ReadFile(filepath.Join(f.data.Path(), AutoConf)) // the server reports a file that cannot be read
-	return Parse(string(text))[restorecmd.Setting]
+	values, changed := Parse(string(text)), map[string]string{}
+	for _, name := range restorecmd.Settings {
+		if value := change(name, values[name]); value != values[name] {
+			changed[name] = value
+		}
+	}
+	return changed
 }
 
-// hasBareRestoreCommand reports whether postgresql.auto.conf has a command that must be wrapped.
-func (f *Files) hasBareRestoreCommand() bool {
-	value := f.AutoRestoreCommand()
-	return f.cfg.Detached && value != restorecmd.Wrap(value)
-}
-
-// prepareRestoreCommand is for a server that is about to start. It wraps the command in
+// prepareRestoreCommand is for a server that is about to start. It wraps the commands in
 // postgresql.auto.conf, and removes what the calls of earlier servers have left.
 func (f *Files) prepareRestoreCommand() (err error) {
-	if f.hasBareRestoreCommand() {
-		err = f.ReplaceInAutoConf(map[string]string{restorecmd.Setting: restorecmd.Wrap(f.AutoRestoreCommand())})
+	if bare := f.BareCommands(); len(bare) > 0 {
+		err = f.ReplaceInAutoConf(bare)
 	}
 	copies, _ := fs.Glob(os.DirFS(f.data.Path()), restorecmd.CopyPattern) // the pattern is well-formed
 	return errors.Join(err, f.removeData(copies...))

@@ -112,7 +112,9 @@ func (f *Files) loadSettingsLocked() error {
 	}
 	saved := Parse(body)
 	maps.Copy(saved, Parse(string(gate)))
-	delete(saved, restorecmd.Setting) // it is derived from the operator's
+	for _, name := range restorecmd.Settings {
+		delete(saved, name) // it is derived from the operator's
+	}
 	maps.Copy(saved, f.settings)
 	f.settings = saved
 	return nil
@@ -185,11 +187,11 @@ func (f *Files) settingsTextLocked() (map[string]string, error) {
 		text += requiredTitle + Text(required)
 	}
 	files := map[string]string{datadir.SettingsFile: text + "include_if_exists '" + datadir.GateFile + "'\n"}
-	command, err := f.restoreCommandLocked()
-	if command != "" {
-		gate[restorecmd.Setting] = restorecmd.Wrap(command)
+	commands, err := f.commandsLocked()
+	for name, command := range commands {
+		gate[name] = restorecmd.Wrap(name, command)
 	}
-	if command != "" || disk.HasEntry(f.data.Path(), restorecmd.ScriptFile) {
+	if command := commands[restorecmd.Setting]; command != "" || disk.HasEntry(f.data.Path(), restorecmd.ScriptFile) {
 		files[restorecmd.ScriptFile] = restorecmd.Script(cmp.Or(command, "exit 1"))
 	}
 	files[datadir.GateFile] = gateTitle + Text(gate)
@@ -220,7 +222,7 @@ func (f *Files) Outdated() (bool, error) {
 			return true, f.failed(err)
 		}
 	}
-	return f.hasBareRestoreCommand(), f.failed(err)
+	return len(f.BareCommands()) > 0, f.failed(err)
 }
 
 // noteFileLocked remembers the settings file, to notice when another process replaces it.

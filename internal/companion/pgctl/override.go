@@ -7,15 +7,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/companion/pgconf"
-	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // ClearOverrides removes the settings that [pgconf.Files.Overridden] finds in
 // postgresql.auto.conf, and returns them. For a running server it uses ALTER SYSTEM
-// RESET, because the server may write the file itself. It also wraps a restore_command in that
+// RESET, because the server may write the file itself. It also wraps the commands of a standby in that
 // file. Call [Instance.Reload] afterwards.
 func (i *Instance) ClearOverrides(ctx context.Context) ([]pgconf.Override, error) {
-	if err := i.changeAutoRestoreCommand(ctx, restorecmd.Wrap); err != nil {
+	if err := i.changeAutoConf(ctx, i.conf.BareCommands()); err != nil {
 		return nil, i.failed(err)
 	}
 	found, err := i.conf.Overridden()
@@ -35,15 +34,13 @@ func (i *Instance) ClearOverrides(ctx context.Context) ([]pgconf.Override, error
 	return found, i.failed(i.conf.DropFromAutoConf(found))
 }
 
-// changeAutoRestoreCommand changes the restore_command in postgresql.auto.conf. It writes the file itself
+// changeAutoConf sets settings in postgresql.auto.conf. It writes the file itself
 // if the server does not: a standby may accept no connection yet, and allow_alter_system may be off.
-func (i *Instance) changeAutoRestoreCommand(ctx context.Context, change func(string) string) error {
-	value := i.conf.AutoRestoreCommand()
-	changed := map[string]string{restorecmd.Setting: change(value)}
-	if change(value) == value || i.alterSystem(ctx, changed) == nil {
+func (i *Instance) changeAutoConf(ctx context.Context, settings map[string]string) error {
+	if i.alterSystem(ctx, settings) == nil {
 		return nil
 	}
-	return i.conf.ReplaceInAutoConf(changed)
+	return i.conf.ReplaceInAutoConf(settings)
 }
 
 // resetSettings has the server remove settings from postgresql.auto.conf.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgconf"
-	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // Withdraw returns an adopted server to the configuration that it had before
@@ -31,7 +30,7 @@ func (i *Instance) Withdraw(ctx context.Context) error {
 			return i.failed(err)
 		}
 	}
-	if err := i.changeAutoRestoreCommand(ctx, restorecmd.Unwrap); err != nil {
+	if err := i.changeAutoConf(ctx, i.conf.WrappedCommands()); err != nil {
 		return i.failed(err)
 	}
 	if err := i.conf.DropOurSettings(adopted); err != nil {

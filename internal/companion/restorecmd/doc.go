@@ -6,6 +6,9 @@
 // ([Wrap]), which runs a script in the data directory instead ([Script]). The script reports each of
 // these cases as a missing file, and the standby takes its WAL from another node.
 //
+// A promotion waits for recovery_end_command in the same way, and the checkpointer for archive_cleanup_command
+// (ExecuteRecoveryCommand in xlogarchive.c). [Wrap] limits these waits too.
+//
 // # Invariants
 //
 //   - A wrapped command is the operator's own wherever the script is missing, and in a point-in-time

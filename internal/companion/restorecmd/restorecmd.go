@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Setting is the name of the parameter.
+// Setting is the name of the parameter that the script replaces.
 const Setting = "restore_command"
 
 // Files in the data directory. PostgreSQL leaves names with this prefix out of base backups.
@@ -23,17 +23,37 @@ const (
 // prefix is stored in postgresql.auto.conf, so it must not change.
 const prefix = "[ -f " + ScriptFile + " ] && [ ! -f recovery.signal ] && exec sh " + ScriptFile + " %f %p %r; "
 
-// Wrap returns the value of the parameter that runs the script in place of command. It returns ""
+// Settings are the parameters with commands that a standby runs on the archive.
+var Settings = []string{Setting, "archive_cleanup_command", "recovery_end_command"}
+
+// The commands that clean the archive have no result. So they stand between these two texts, which wait up to two
+// seconds for them and then succeed. These are stored too.
+const (
+	cleanupPrefix = "{ { sh -c '"
+	cleanupSuffix = "' >&2; echo; } & { sleep 2; echo; } & } | read -r helios; exit 0"
+)
+
+// Wrap returns the value that one of [Settings] gets in place of command. It returns ""
 // for "", and does not change a value that is already wrapped.
-func Wrap(command string) string {
-	if command = Unwrap(command); command == "" {
+func Wrap(setting, command string) string {
+	switch command = Unwrap(command); {
+	case command == "":
 		return ""
+	case setting == Setting:
+		return prefix + command
 	}
-	return prefix + command
+	return cleanupPrefix + strings.ReplaceAll(command, "'", `'\''`) + cleanupSuffix
 }
 
-// Unwrap returns the operator's command in a value of the parameter.
-func Unwrap(value string) string { return strings.TrimPrefix(value, prefix) }
+// Unwrap returns the operator's command in a value of one of [Settings].
+func Unwrap(value string) string {
+	if rest, begins := strings.CutPrefix(value, cleanupPrefix); begins {
+		if quoted, ends := strings.CutSuffix(rest, cleanupSuffix); ends {
+			return strings.ReplaceAll(quoted, `'\''`, "'")
+		}
+	}
+	return strings.TrimPrefix(value, prefix)
+}
 
 //go:embed restore.sh
 var script string

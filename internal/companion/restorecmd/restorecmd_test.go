@@ -8,8 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
+
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 const (
@@ -54,7 +57,7 @@ func (s standby) has(name string) bool {
 
 // restore asks for a file as PostgreSQL does, and returns the exit code.
 func (s standby) restore(name string) int {
-	cmd := exec.Command("sh", "-c", strings.NewReplacer("%f", name, "%p", "pg_wal/RECOVERYXLOG", "%r", "oldest", "%%", "%").Replace(Wrap(s.command)))
+	cmd := exec.Command("sh", "-c", strings.NewReplacer("%f", name, "%p", "pg_wal/RECOVERYXLOG", "%r", "oldest", "%%", "%").Replace(Wrap(Setting, s.command)))
 	cmd.Dir = s.dir
 	cmd.Run()
 	code := cmd.ProcessState.ExitCode()
@@ -131,9 +134,27 @@ func TestTheCommandRunsUnchangedOutsideAStandbyOfACompanion(t *testing.T) {
 }
 
 func TestWrapIsReversible(t *testing.T) {
-	for _, command := range []string{"", "cp %f %p"} {
-		if twice := Wrap(Wrap(command)); twice != Wrap(command) || Unwrap(twice) != command {
-			t.Errorf("Wrap(Wrap(%q)) = %q", command, twice)
+	for _, setting := range Settings {
+		for _, command := range []string{"", "cp %f %p", `echo 'it'\''s' # %r`} {
+			if twice := Wrap(setting, Wrap(setting, command)); twice != Wrap(setting, command) || Unwrap(twice) != command {
+				t.Errorf("%s: %q, wrapped twice, is %q", setting, command, twice)
+			}
+		}
+	}
+}
+
+func TestACleanupRunsButNeitherFailsNorHangs(t *testing.T) {
+	for _, rest := range []string{"true # comment", "no-such-program", "kill -9 $$", "while [ -e \"$PWD/ran\" ]; do sleep 1; done"} {
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", Wrap("recovery_end_command", "touch 'ran'; "+rest))
+		cmd.Dir = t.TempDir()
+		if err := cmd.Run(); err != nil {
+			t.Errorf("%q: %v, want success", rest, err)
+		}
+		if err := wait.Until(t.Context(), 10*time.Millisecond, func() (bool, error) {
+			_, err := os.Stat(filepath.Join(cmd.Dir, "ran"))
+			return err == nil, nil
+		}); err != nil {
+			t.Errorf("%q was not run: %v", rest, err)
 		}
 	}
 }

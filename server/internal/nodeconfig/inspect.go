@@ -121,7 +121,7 @@ func (k *Keeper) readSettings(ctx context.Context) (map[string]Setting, error) {
 	var name, value, written, file string
 	var commandLine bool
 	_, err = pgx.ForEachRow(rows, []any{&name, &value, &written, &file, &commandLine}, func() error {
-		if name == restorecmd.Setting {
+		if slices.Contains(restorecmd.Settings, name) {
 			value, written = restorecmd.Unwrap(value), restorecmd.Unwrap(written)
 		}
 		s := Setting{Value: Comparable(name, value), Written: Comparable(name, written)}
