@@ -87,11 +87,21 @@ func (cl *cloner) runCloneCommand(ctx context.Context, opt RejoinOptions, progra
 	if err != nil {
 		return err
 	}
-	if _, err = cl.tools.runTool(ctx, opt.Password, program, nil, args[1:]...); err != nil && ctx.Err() == nil {
-		return errors.New(pgconf.Override{Value: lastLines(err.Error(), 12)}.Shown())
+	said, err := cl.tools.runTool(ctx, opt.Password, program, nil, args[1:]...)
+	exit, failed := errors.AsType[*exec.ExitError](err)
+	if !failed {
+		return err
 	}
-	return err
+	// The error is published, and the output may have credentials for the repository.
+	log := filepath.Join(cl.data.State(), cloneLog)
+	if err := errors.Join(cl.data.MakeState(), cl.user.WriteFile(log, said+"\n")); err != nil {
+		return errors.Join(exit, err)
+	}
+	return fmt.Errorf("%w; its messages are in %s", exit, log)
 }
+
+// cloneLog is the file in the state directory with the standard error of the last clone command that has failed.
+const cloneLog = "clone_command.log"
 
 // labelStart matches the lines of backup_label that say where its recovery begins (build_backup_content in
 // xlogbackup.c). The name of the file begins with the timeline.

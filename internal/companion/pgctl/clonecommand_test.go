@@ -36,7 +36,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 	ok(t, err)
 	for want, args := range map[string][]string{
 		"executable file not found":     {"no-such-program", "%p"},
-		"exit status 3: password=…":     {"sh", "-c", "touch %p/half; echo password=secret >&2; exit 3"},
+		"exit status 3; its messages":   {"sh", "-c", "touch %p/half; echo Signature=secret >&2; exit 3"},
 		"has left no data directory":    {"true", "%p"},
 		"a link for its data":           {"sh", "-c", `cp -a "$0"/. %p && rmdir %p/pg_replslot && ln -s "$0/pg_replslot" %p`, early.Dir()},
 		"not a base backup":             copyOf(p.old),
@@ -45,12 +45,15 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 		"which the primary has removed": copyOf(early),
 	} {
 		opt.Command = &CloneCommand{Args: args, Accept: func(wal.Position) error { return errors.New("accepted") }, Fallback: func(error) bool { return false }}
-		if _, err := p.old.Rejoin(ctx, opt); err == nil || !strings.Contains(err.Error(), want) {
-			t.Fatalf("Rejoin with %q = %v, want an error with %q", args, err, want)
+		if _, err := p.old.Rejoin(ctx, opt); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Fatalf("Rejoin with %q = %v, want an error with %q and without the output", args, err, want)
 		}
 		if now, err := p.old.LocalData(ctx); err != nil || now.Position != before.Position || disk.Exists(p.old.Dir()+cloneSuffix) {
 			t.Fatalf("after %q the data is %+v, %v; want it unchanged, and no copy", args, now, err)
 		}
+	}
+	if log, err := os.ReadFile(filepath.Join(p.old.cfg.State, cloneLog)); err != nil || string(log) != "Signature=secret\n" {
+		t.Errorf("%s has %q, %v; want the messages of the command", cloneLog, log, err)
 	}
 	opt.Command.Fallback = func(error) bool { return true }
 	if done := p.rejoin(ctx, t, opt, Reclone); done.ByCommand {
