@@ -109,13 +109,18 @@ func (d *Dir) DropFormer() error {
 }
 
 // HasUnarchived reports whether a data directory has WAL that waits for the archiver (xlogarchive.c).
-func HasUnarchived(dir string) bool {
+func HasUnarchived(dir string) bool { return len(Unarchived(dir)) > 0 }
+
+// Unarchived returns the names of the WAL files that wait for the archiver.
+func Unarchived(dir string) (names []string) {
 	pgWAL := filepath.Join(dir, WALLink)
 	statuses, _ := Entries(filepath.Join(pgWAL, "archive_status")) // without it there is nothing to archive
-	return slices.ContainsFunc(statuses, func(status string) bool {
-		name, ready := strings.CutSuffix(status, ".ready")
-		return ready && disk.HasEntry(pgWAL, name)
-	})
+	for _, status := range statuses {
+		if name, ready := strings.CutSuffix(status, ".ready"); ready && disk.HasEntry(pgWAL, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // DropSlots deletes the replication slots in a restored backup or a new copy.

@@ -68,7 +68,10 @@ func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
 	if f, err := i.upgrader.askRunning(ctx); err != nil || len(f.Archive) != 2 {
 		t.Errorf("uses of an archive: %q, %v; want restore_command, and the archiving that begins at the next start", f.Archive, err)
 	}
-	ok(t, errors.Join(i.Configure(map[string]string{"archive_command": "false"}), i.Stop(ctx, Fast), i.Start(ctx)))
+	ok(t, errors.Join(WriteFile(filepath.Join(i.Dir(), "hang"), ""), i.Stop(ctx, Fast)))
+	ok(t, errors.Join(i.Configure(map[string]string{"archive_command": "while [ -e hang ]; do sleep 1; done; false"}), i.Start(ctx)))
+	refused("its WAL cannot be archived")
+	ok(t, os.Remove(filepath.Join(i.Dir(), "hang")))
 	run(ctx, t, i, "SELECT pg_logical_emit_message(true, '', ''); SELECT pg_switch_wal()")
 	await(ctx, t, i, "SELECT (failed_count > 0)::text FROM pg_stat_archiver", "true")
 	refused("its WAL cannot be archived")

@@ -10,10 +10,13 @@ import (
 	"io/fs"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // upgradeFacts are what an upgrade must know about a server, besides its pg_control.
@@ -32,6 +35,7 @@ type upgradeFacts struct {
 	Subscriptions string            `json:"subscriptions"`
 	HBA           string            `json:"hba"`      // path of pg_hba.conf
 	Archive       []string          `json:"archive"`  // the commands and libraries that write or read the archive; "off" if archiving begins at the next start
+	Archives      bool              `json:"archives"` // whether the archiver has a command or a library
 	ArchiveFails  bool              `json:"failing"`  // whether the archiver's last attempt has failed
 	Settings      map[string]string `json:"settings"` // that the new server needs while the schema is restored
 }
@@ -45,6 +49,7 @@ var upgradeFactsSQL = strings.ReplaceAll(`SELECT encode(convert_to(json_build_ob
  'archive', ARRAY(SELECT setting FROM pg_settings WHERE setting <> ''
    AND (name = 'restore_command' OR name IN ('archive_command', 'archive_library') AND current_setting('archive_mode') <> 'off')
    AND setting <> '(disabled)' OR name = 'archive_mode' AND setting = 'off' AND pending_restart),
+ 'archives', current_setting('archive_mode') <> 'off' AND current_setting('archive_command') || coalesce(current_setting('archive_library', true), '') <> '',
  'failing', (SELECT last_failed_time > coalesce(last_archived_time, '-infinity') FROM pg_stat_archiver),
  'settings', (SELECT json_object_agg(name, setting) FROM pg_settings
    WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_worker_processes'))
@@ -155,8 +160,10 @@ func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 	if !primary {
 		facts.Slots = "" // copies of the primary's slots are removed some time after them
 	}
-	if primary && facts.ArchiveFails && datadir.HasUnarchived(u.data.Path()) {
-		return o, errors.New("its WAL cannot be archived, and the new version would never archive it; repair archive_command first")
+	if primary {
+		if err := u.checkArchive(ctx, facts); err != nil {
+			return o, err
+		}
 	}
 	trial := filepath.Join(u.data.State(), "upgrade-check")
 	remove := func() error {
@@ -179,6 +186,36 @@ func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 		return o, nil
 	}
 	return o, u.runUpgrade(ctx, o.Programs, trial, "--check")
+}
+
+// archivePatience is how long an upgrade waits for the archive to get all WAL of the primary.
+const archivePatience = 30 * time.Second
+
+var errNotArchived = errors.New("its WAL cannot be archived, and the new version would never archive it; repair archive_command first, or let it catch up")
+
+// checkArchive returns an error unless the primary archives its present WAL in time. pg_stat_archiver does not
+// show a command that hangs. pg_upgrade would wait for it when it stops the old server, while no node takes writes.
+func (u *upgrader) checkArchive(ctx context.Context, facts upgradeFacts) error {
+	if facts.ArchiveFails && datadir.HasUnarchived(u.data.Path()) {
+		return errNotArchived
+	}
+	if !facts.Archives {
+		return nil
+	}
+	conn, err := u.host.ConnectSafely(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)                                               //nolint:errcheck // all answers have arrived
+	if _, err := conn.Exec(ctx, "SELECT pg_switch_wal()"); err != nil { // it marks the segment as ready (XLogWrite in xlog.c)
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, archivePatience, errNotArchived)
+	defer cancel()
+	waiting := datadir.Unarchived(u.data.Path())
+	return wait.Until(ctx, 100*time.Millisecond, func() (bool, error) {
+		return !slices.ContainsFunc(datadir.Unarchived(u.data.Path()), func(name string) bool { return slices.Contains(waiting, name) }), nil
+	})
 }
 
 // checkFilesFor returns the programs of another major version, if the server's files allow an upgrade to it.
