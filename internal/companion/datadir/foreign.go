@@ -39,7 +39,7 @@ var serverPath = regexp.MustCompile(`^(` + strings.Join([]string{
 	`pg_wal/(` + walNames + `|pgsql_tmp\.[^/]*|(archive_status|summaries)/([0-9A-F]{8}|temp\.summary)[^/]*|(\.wal-g|walg_data)/.*)`, // caches of WAL-G (GetDataFolderPath, getPrefetchLocations)
 	`pg_(commit_ts|multixact/members|multixact/offsets|notify|serial|subtrans|twophase|xact)/[0-9A-F]+`,
 	`pg_(dynshmem|logical|replslot|snapshots|stat|stat_tmp|upgrade_output\.d)/.*`,
-	`(pg_)?log/(postgres[^/]*|[^/]*\.(log|csv|json))`,
+	`(pg_)?log/postgres[^/]*\.(log|csv|json)`,
 	`pg_wal|pg_tblspc/\d+|pg_stat_tmp|(pg_)?log`, // as links
 	`PG_VERSION|postmaster\.(pid|opts)|(backup_label|tablespace_map)(\.old)?|backup_manifest|(standby|recovery)\.signal|recovery\.done`,
 	`(fallback_)?promote|logrotate|(current_logfiles|autoprewarm\.blocks)(\.tmp)?|\.s\.PGSQL\.\d+\.lock`,

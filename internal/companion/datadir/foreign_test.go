@@ -100,6 +100,7 @@ func TestFormerWALStaysUntilItIsArchived(t *testing.T) {
 // ofOperatorInside are foreign files by their paths in the data directory, through its links.
 var ofOperatorInside = []string{
 	"notes.txt", "dumps/monday.sql", "large.dump", segment, "base/dump.sql", "base/1/1259.saved", "global/pg_control.saved", "log/dump.sql",
+	"log/audit-2026.csv", "log/postgresql-Sun.log.gz",
 	"pg_xact/0000.saved", "lost+found/#12", "pgsql_tmp.old.n1-1/large.dump", "pg_wal/notes.txt", "pg_wal/saved/" + segment, "pg_wal/" + segment + ".saved",
 	"pg_wal/archive_status/notes.txt", "pg_tblspc/1/notes.txt", "pg_tblspc/1/" + segment, "pg_tblspc/1/PG_17_202406281/5/1",
 	"pg_tblspc/1/PG_15_202209061.saved/5/2", "pg_tblspc/1/PG_15_202209061/dump.sql", "pg_tblspc/1/pgsql_tmp.1.old.n1-1/PG_15_202209061/dump.sql",
