@@ -31,6 +31,9 @@ func (s *Server) handOver(ctx context.Context) {
 	if !handsOver(s.log.State(), self) {
 		return
 	}
+	if slots, unlogged := s.Local().BoundSlots, s.node.HasUnlogged(); unlogged || len(slots) > 0 {
+		s.logger.WarnContext(ctx, "the next primary will lack unlogged rows or replication slots", "unlogged", unlogged, "slots", slots)
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, handOverBudget, fmt.Errorf("not done within %v", handOverBudget))
 	defer cancel()
 	if err := s.Do(ctx, api.Order{By: self, Switchover: &api.Switchover{}, Halting: self}); err != nil {
