@@ -1,4 +1,4 @@
-// These tests run companions beside real PostgreSQL servers, and cause faults in both. Each file
+// Package companion_test runs companions beside real PostgreSQL servers, and causes faults in both. Each file
 // has one subject.
 package companion_test
 

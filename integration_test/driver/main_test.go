@@ -1,4 +1,4 @@
-// These tests check what a program sees through the driver while the nodes of real PostgreSQL
+// Package driver_test checks what a program sees through the driver while the nodes of real PostgreSQL
 // clusters lag, crash, hang, come back or are removed. Each file has one subject.
 package driver_test
 

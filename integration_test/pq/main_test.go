@@ -1,4 +1,4 @@
-// These tests check the driver helios-pq against real PostgreSQL clusters. Most of them let it and
+// Package pq_test checks the driver helios-pq against real PostgreSQL clusters. Most tests let it and
 // lib/pq execute the same steps, and compare all that a program can see.
 package pq_test
 

@@ -1,4 +1,4 @@
-// These tests run relays between real PostgreSQL servers, and decode the WAL of such servers. Each
+// Package relay_test runs relays between real PostgreSQL servers, and decodes the WAL of such servers. Each
 // file has one subject.
 package relay_test
 
