@@ -200,6 +200,21 @@ func TestACopyWithTheLinksOfItsSourceIsRecognised(t *testing.T) {
 	}
 }
 
+// The source has been upgraded. Its old data is the way back.
+func TestACopyWithTheLinksOfKeptDataIsRecognised(t *testing.T) {
+	for _, suffix := range []string{".pg15-1", "/" + InsidePrefix + "pg15-1"} {
+		source, copied, wal := newDir(t, "n1").Path(), filepath.Join(t.TempDir(), "r1"), disk.Resolved(t.TempDir())
+		for _, dir := range []string{source + suffix, copied} {
+			put(t, dir, VersionFile)
+			ok(t, os.WriteFile(filepath.Join(dir, OptsFile), []byte(`postgres "-D" "`+source+`"`), 0o600))
+			ok(t, os.Symlink(wal, filepath.Join(dir, WALLink)))
+		}
+		if place, other := SharedPlace(copied); place != wal || other != source+suffix {
+			t.Errorf("SharedPlace = %q, %q; want %q, %q", place, other, wal, source+suffix)
+		}
+	}
+}
+
 func TestACopyMustNotUseTheWALOfItsRunningSource(t *testing.T) {
 	source, copied, wal := newDir(t, "n1"), newDir(t, "n2"), t.TempDir()
 	for _, d := range []*Dir{source, copied} {

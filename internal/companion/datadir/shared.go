@@ -13,13 +13,18 @@ import (
 )
 
 // SharedPlace returns a directory outside the data directory dir to which its server would write, and another data directory
-// whose server writes there too. It looks at the directories beside dir, and at the one that dir is a copy of.
+// whose server writes there too. It looks beside dir, and beside and into the directory that dir is a copy of, where old data is kept.
 func SharedPlace(dir string) (place, other string) {
 	dir = disk.Resolved(dir)
-	others := sourcesOf(dir)
-	beside, _ := Entries(filepath.Dir(dir)) // what cannot be read is not known to be shared
-	for _, name := range beside {
-		others = append(others, filepath.Join(filepath.Dir(dir), name))
+	others, parents := sourcesOf(dir), []string{filepath.Dir(dir)}
+	for _, source := range others {
+		parents = append(parents, filepath.Dir(source), source)
+	}
+	for _, parent := range parents {
+		entries, _ := os.ReadDir(parent) // what cannot be read is not known to be shared
+		for _, e := range entries {
+			others = append(others, filepath.Join(parent, e.Name()))
+		}
 	}
 	own := slices.Concat(WrittenPlaces(dir), mappedPlaces(dir))
 	for _, other := range others {
