@@ -242,7 +242,8 @@ func reinitCommand() cli.Command {
 		Summary: "replace a replica's data directory by a new copy of the primary's",
 		About: `Use it for a replica that can no longer follow. The old data stays until the copy is complete,
 so the node needs space for both; without it the order is refused. If the copy fails or is
-cancelled, the replica runs with its old data again. The command returns when the copy has begun.`,
+cancelled, the replica runs with its old data again. The command returns when the copy has begun.
+Replication slots that you have created on the replica are lost.`,
 	}, func(fs *flag.FlagSet, c *companion) order {
 		force := fs.Bool("force", false, "also if the node may have acknowledged commits that the primary lacks")
 		cancel := fs.Bool("cancel", false, "end the clone of the node")

@@ -80,6 +80,28 @@ func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
 	}
 }
 
+func TestAnUpgradeKnowsTheLogicalSlotsOfAStandby(t *testing.T) {
+	ctx := testContext(t)
+	i, newer := withNewerVersion(t) // a standby has logical slots from PostgreSQL 16 on
+	primary, standby := i.cfg, newDetached(t, "standby").cfg
+	primary.Binaries, standby.Binaries = newer, newer
+	p := pair{old: detachedFrom(t, primary), now: detachedFrom(t, standby)}
+	logical := map[string]string{"wal_level": "logical"}
+	ok(t, errors.Join(p.old.Init(ctx), p.old.Configure(logical), p.old.Start(ctx)))
+	ok(t, errors.Join(p.now.Clone(ctx, p.old), p.now.SetStandby(p.old.ConnString()), p.now.Configure(logical), p.now.Start(ctx)))
+	conn, err := p.now.Connect(ctx)
+	ok(t, err)
+	defer conn.Close(ctx)
+	// The slot exists at once. The call returns only after the primary has logged a snapshot.
+	created := conn.PgConn().Exec(ctx, "SELECT pg_create_logical_replication_slot('feed', 'pgoutput')")
+	await(ctx, t, p.now, "SELECT count(restart_lsn)::text FROM pg_replication_slots", "1")
+	run(ctx, t, p.old, "SELECT pg_log_standby_snapshot(); CHECKPOINT")
+	ok(t, created.Close())
+	if f, err := p.now.upgrader.askRunning(ctx); err != nil || f.Slots != "feed" {
+		t.Errorf("the logical slots of the standby are %q, %v; want feed", f.Slots, err)
+	}
+}
+
 // The server has options that initdb does not have by default, a tablespace, pg_wal on another volume, and its
 // configuration elsewhere. It crashes before the upgrade.
 func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {

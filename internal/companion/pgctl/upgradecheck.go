@@ -31,7 +31,7 @@ type upgradeFacts struct {
 	} `json:"template"`
 	Encoding      string            `json:"encoding"`
 	Installer     string            `json:"installer"` // the role that initdb has created
-	Slots         string            `json:"slots"`     // names of the logical slots
+	Slots         string            `json:"slots"`     // names of the logical slots, without a standby's copies of its primary's
 	Subscriptions string            `json:"subscriptions"`
 	HBA           string            `json:"hba"`      // path of pg_hba.conf
 	Archive       []string          `json:"archive"`  // the commands and libraries that write or read the archive; "off" if archiving begins at the next start
@@ -44,7 +44,8 @@ type upgradeFacts struct {
 // in single-user mode, which reads one statement a line.
 var upgradeFactsSQL = strings.ReplaceAll(`SELECT encode(convert_to(json_build_object(
  'template', to_jsonb(d), 'encoding', pg_encoding_to_char(encoding), 'installer', pg_get_userbyid(10),
- 'slots', (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots WHERE slot_type = 'logical'),
+ 'slots', (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots s
+   WHERE slot_type = 'logical' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true')),
  'subscriptions', (SELECT string_agg(subname, ', ') FROM pg_subscription), 'hba', current_setting('hba_file'),
  'archive', ARRAY(SELECT setting FROM pg_settings WHERE setting <> ''
    AND (name = 'restore_command' OR name IN ('archive_command', 'archive_library') AND current_setting('archive_mode') <> 'off')
@@ -157,8 +158,8 @@ func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 	}
 	primary := !disk.HasEntry(u.data.Path(), "standby.signal")
 	o.Archive = facts.Archive
-	if !primary {
-		facts.Slots = "" // copies of the primary's slots are removed some time after them
+	if err := facts.check(u.superuser); err != nil {
+		return o, err
 	}
 	if primary {
 		if err := u.checkArchive(ctx, facts); err != nil {
@@ -169,7 +170,7 @@ func (u *upgrader) checkUpgrade(ctx context.Context, major int) (o UpgradeOutloo
 	remove := func() error {
 		return errors.Join(u.endServerIn(context.WithoutCancel(ctx), trial), u.data.DropScratch(trial))
 	}
-	if err := errors.Join(facts.check(u.superuser), u.data.MakeState(), remove()); err != nil {
+	if err := errors.Join(u.data.MakeState(), remove()); err != nil {
 		return o, err
 	}
 	defer func() { err = errors.Join(err, remove()) }()

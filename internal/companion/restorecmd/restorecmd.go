@@ -30,7 +30,7 @@ var Settings = []string{Setting, "archive_cleanup_command", "recovery_end_comman
 // seconds for them and then succeed. These are stored too.
 const (
 	cleanupPrefix = "{ { sh -c '"
-	cleanupSuffix = "' >&2; echo; } & { sleep 2; echo; } & } | read -r helios; exit 0"
+	cleanupSuffix = "' >&2 || echo helios: the cleanup of the archive has failed with status $? >&2; echo; } & { sleep 2; echo; } & } | read -r helios; exit 0"
 )
 
 // Wrap returns the value that one of [Settings] gets in place of command. It returns ""
