@@ -156,14 +156,17 @@ func isAlike(a, b Finding) bool {
 	return sameKind && withoutName(a.What, a.Node) == withoutName(b.What, b.Node) && withoutName(a.Fix, a.Node) == withoutName(b.Fix, b.Node)
 }
 
-// word matches a word, or a part of a path. A host with its port is one word.
-var word = regexp.MustCompile(`[^\s,;/():]+(:\d+)?`)
+// word matches a word. A path is one word, and so is a host with its port.
+var word = regexp.MustCompile(`[^\s,;:]+(:\d+)?`)
 
 // withoutName replaces the name of a node by NODE where it is a word of its own, or the name of its log.
 func withoutName(text, node string) string {
 	return word.ReplaceAllStringFunc(text, func(w string) string {
-		if w == node || w == node+".log" {
-			return "NODE" + w[len(node):]
+		if dir, isLog := strings.CutSuffix(w, "/"+node+".log"); isLog {
+			return dir + "/NODE.log"
+		}
+		if w == node {
+			return "NODE"
 		}
 		return w
 	})
