@@ -198,7 +198,8 @@ func (s *script) token(line string) (n int) {
 }
 
 // verbs are the words that begin the statements of an application.
-var verbs = slices.Concat(queryVerbs, strings.Fields(`WITH CREATE ALTER DROP TRUNCATE CALL BEGIN COMMIT ROLLBACK GRANT REVOKE COPY EXPLAIN VACUUM REFRESH`))
+var verbs = slices.Concat(queryVerbs, strings.Fields(`WITH CREATE ALTER DROP TRUNCATE CALL BEGIN COMMIT ROLLBACK GRANT REVOKE COPY EXPLAIN VACUUM REFRESH
+	DO LOCK NOTIFY LISTEN UNLISTEN REINDEX ANALYZE`))
 
 // queryVerbs are those that may follow the queries of a WITH.
 var queryVerbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "MERGE"}
@@ -286,7 +287,7 @@ func (st *scriptStatement) lacksSemicolon(token string) bool {
 	case "SELECT", "UPDATE", "DELETE", "MERGE", "VALUES", "TABLE", "SHOW", "CALL", "TRUNCATE", "DROP", "BEGIN", "START", "COMMIT", "ROLLBACK", "SET":
 		return true
 	case "INSERT":
-		return (token != "SELECT" && token != "WITH") || st.hasInput
+		return token != "DO" && ((token != "SELECT" && token != "WITH") || st.hasInput) // ON CONFLICT DO
 	case "CREATE", "ALTER":
 		isPart := st.verb == "ALTER" && (token == "ALTER" || token == "DROP")
 		return !isPart && !st.hasAs && slices.Contains([]string{"TABLE", "INDEX", "UNIQUE"}, st.object)
@@ -325,7 +326,9 @@ func (s *script) command(line string) (rest string, err error) {
 		rest = strings.TrimPrefix(args[len(arguments.FindString(args)):], `\\`)
 	}
 	switch strings.ToLower(name) {
-	case "g", "gx", "gset", "gexec", "gdesc", "watch", "crosstabview", "parse", "sendpipeline":
+	case "gexec":
+		err = errors.New(`\gexec runs statements that are not in the file; remove it, or give the server's log to --log`)
+	case "g", "gx", "gset", "gdesc", "watch", "crosstabview", "parse", "sendpipeline":
 		err = s.end(len(s.now.text))
 	case "r", "reset":
 		s.now = scriptStatement{}
