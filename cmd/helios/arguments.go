@@ -14,6 +14,8 @@ type argument struct {
 	text  string
 	index int // its number on the command line, or 0
 	line  int // its number in the input, or 0
+
+	continues bool // the line before it ends with a backslash
 }
 
 // place names the argument without its text, which may have a secret.
@@ -65,10 +67,12 @@ func (c *companion) inputLines(in io.Reader) (lines []argument, err error) {
 	case slices.Contains(text, 0):
 		return nil, textfile.Named("standard input", textfile.ErrBinary)
 	}
+	continues := false
 	for i, line := range strings.Split(string(text), "\n") {
 		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-			lines = append(lines, argument{text: line, line: i + 1})
+			lines = append(lines, argument{text: line, line: i + 1, continues: continues})
 		}
+		continues = strings.HasSuffix(line, `\`)
 	}
 	return lines, nil
 }

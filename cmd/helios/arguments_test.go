@@ -92,3 +92,11 @@ func TestHBAAddNamesTheRefusedLine(t *testing.T) {
 		}
 	}
 }
+
+func TestHBAAddActivatesNoRuleInAContinuedComment(t *testing.T) {
+	scriptedCompanion(t, func(api.HBAPatch) string { return "the rule was sent" })
+	code, _, stderr := runHelios(t.Context(), "# no longer: \\\nhost a b all md5\n", "hba", "add", "-")
+	if code != cli.ExitUsage || !strings.Contains(stderr, "line 2 continues") {
+		t.Errorf("exit code %d, %q, want a refusal of line 2", code, stderr)
+	}
+}

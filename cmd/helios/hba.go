@@ -70,6 +70,11 @@ func hbaOrder(base cli.Command, bind func(*flag.FlagSet) func([]string) api.HBAP
 			if err != nil {
 				return err
 			}
+			for _, rule := range rules {
+				if rule.continues { // also a comment (auth-pg-hba-conf.html)
+					return c.usage(rule.place() + " continues the line before it, which ends with a backslash; join the two lines, or remove the backslash")
+				}
+			}
 			if len(args) > 1 && !strings.ContainsAny(args[0], " \t") { // the words of one rule, without quotes around them
 				rules = []argument{{text: strings.Join(args, " "), index: 1}}
 			}

@@ -146,7 +146,8 @@ func ScrubRule(message, line string) string {
 
 // ChangeRules returns a copy of stored with some rules removed and others added, at the end or first.
 // A rule to remove may be given as [ShownRule] returns it. A rule that is already stored keeps its
-// place, unless first is set.
+// place, unless first is set. The first matching rule decides, so it is an error if that changes
+// the order of two rules in add with different methods.
 func ChangeRules(stored, add, remove []string, first bool) ([]string, error) {
 	next := slices.Clone(stored)
 	for _, line := range remove {
@@ -157,6 +158,7 @@ func ChangeRules(stored, add, remove []string, first bool) ([]string, error) {
 		next = slices.DeleteFunc(next, func(old string) bool { return old == r.String() || ShownRule(old) == r.String() })
 	}
 	var added []string
+	methods := map[string]string{} // of the rules in add so far
 	for _, line := range add {
 		r, err := ParseRule(line)
 		if err != nil {
@@ -168,9 +170,16 @@ func ChangeRules(stored, add, remove []string, first bool) ([]string, error) {
 		if first {
 			next = slices.DeleteFunc(next, func(old string) bool { return old == r.String() })
 		}
-		if !slices.Contains(next, r.String()) && !slices.Contains(added, r.String()) {
-			added = append(added, r.String())
+		if _, repeated := methods[r.String()]; repeated {
+			continue
 		}
+		decidesOtherwise := func(rule string) bool { return methods[rule] != "" && methods[rule] != r.method() }
+		if at := slices.Index(next, r.String()); at < 0 {
+			added = append(added, r.String())
+		} else if slices.ContainsFunc(slices.Concat(next[at:], added), decidesOtherwise) {
+			return nil, fmt.Errorf("the rule %q is already stored, and would stay above rules that are given before it; add --first, or remove it", ShownRule(line))
+		}
+		methods[r.String()] = r.method()
 	}
 	if len(next)+len(added) > MaxRules {
 		return nil, fmt.Errorf("a cluster stores at most %d rules", MaxRules)

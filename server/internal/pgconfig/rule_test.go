@@ -60,6 +60,18 @@ func TestSecretsOfRulesAreHidden(t *testing.T) {
 	}
 }
 
+func TestARejectionDoesNotEndUpBelowTheRuleThatItPrecedes(t *testing.T) {
+	reject, admit := "host all bad all reject", "host all +staff all md5"
+	for _, stored := range [][]string{{admit}, {admit, reject}} {
+		if rules, err := ChangeRules(stored, []string{reject, admit}, nil, false); err == nil {
+			t.Errorf("%q becomes %q, want a refusal", stored, rules)
+		}
+		if rules, err := ChangeRules(stored, []string{reject, admit}, nil, true); err != nil || !slices.Equal(rules, []string{reject, admit}) {
+			t.Errorf("with first, %q becomes %q, %v", stored, rules, err)
+		}
+	}
+}
+
 func TestChangesOfRulesCanBeRepeated(t *testing.T) {
 	a, b, c := "host a a all md5", "host b b all md5", "host c c all md5"
 	for name, tt := range map[string]struct {
