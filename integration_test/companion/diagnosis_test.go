@@ -2,6 +2,7 @@ package companion_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
@@ -214,4 +217,32 @@ func TestAFailedStartNamesItsCauseAndTheLog(t *testing.T) {
 	if log := filepath.Join(filepath.Dir(primary.Dir), "NODE.log"); !strings.Contains(f.Fix, log) {
 		t.Errorf("the remedy is %q, want it to name %s", f.Fix, log)
 	}
+}
+
+// The companion logs in as the superuser, for which some connections are reserved.
+func TestAServerWithoutConnectionsForApplicationsIsNamed(t *testing.T) {
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
+	primary := primaryOf(t, c)
+	o := newOnlooker(t, primary)
+	execOn(t, primary, "CREATE ROLE app LOGIN PASSWORD 'secret'")
+	var sessions []*pgx.Conn
+	closeAll := func() {
+		for _, conn := range sessions {
+			conn.Close(context.Background())
+		}
+	}
+	defer closeAll()
+	harness.Await(t, "the server to be full", func() bool { // a session of the companion may have made it seem so
+		for {
+			conn, err := pgx.Connect(pgtest.Context(t), "postgres://app:secret@"+primary.Postgres+"/postgres?sslmode=disable")
+			if err != nil {
+				f, _ := o.agreed()
+				return f.Code == "too_many_connections"
+			}
+			sessions = append(sessions, conn)
+		}
+	})
+	o.await(primary.Name+": PostgreSQL has no free connection", "too_many_connections")
+	closeAll()
+	o.await("", "")
 }

@@ -15,6 +15,12 @@ type activity struct {
 
 	version                     string // of the server, without the packager's suffix
 	connections, maxConnections int
+	reserved                    int // connections that ordinary roles cannot use
+}
+
+// isFull reports whether an ordinary role is refused (InitPostgres in postinit.c). The session that has counted is left out.
+func (m *activity) isFull() bool {
+	return m.maxConnections > 0 && m.connections-1 >= m.maxConnections-m.reserved
 }
 
 // activitySQL counts the transactions and connections of all databases. Before PostgreSQL 15 it waits for the
@@ -23,6 +29,7 @@ const activitySQL = `
 SELECT sum(pg_stat_get_db_xact_commit(oid) + pg_stat_get_db_xact_rollback(oid))::bigint,
        (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'),
        current_setting('max_connections')::int,
+       current_setting('superuser_reserved_connections')::int + coalesce(current_setting('reserved_connections', true)::int, 0),
        split_part(current_setting('server_version'), ' ', 1)
   FROM pg_database`
 
@@ -38,9 +45,9 @@ func (m *activity) add(count int64, at time.Duration) {
 // measureActivity reads the numbers of transactions and connections.
 func (ck *checks) measureActivity(ctx context.Context, conn *pgx.Conn) {
 	var count int64
-	var connections, maxConnections int
+	var connections, maxConnections, reserved int
 	var version string
-	err := conn.QueryRow(ctx, activitySQL).Scan(&count, &connections, &maxConnections, &version)
+	err := conn.QueryRow(ctx, activitySQL).Scan(&count, &connections, &maxConnections, &reserved, &version)
 	ck.mu.Lock()
 	defer ck.mu.Unlock()
 	if err != nil {
@@ -49,5 +56,5 @@ func (ck *checks) measureActivity(ctx context.Context, conn *pgx.Conn) {
 	}
 	m := &ck.condition.activity
 	m.add(count, ck.clock())
-	m.version, m.connections, m.maxConnections = version, connections, maxConnections
+	m.version, m.connections, m.maxConnections, m.reserved = version, connections, maxConnections, reserved
 }

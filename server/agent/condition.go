@@ -69,6 +69,12 @@ func (c *condition) addAnswering(r *failover.Report, node nodeState, delay strin
 	r.TransactionRate, r.Vitals.Version = c.activity.rate, c.activity.version
 	if c.admission.denial == "" && c.admission.refusal == "" { // they are counted in a new session
 		r.Vitals.Connections, r.Vitals.MaxConnections = c.activity.connections, c.activity.maxConnections
+		if c.activity.isFull() {
+			r.Problems = append(r.Problems, topology.Problem{
+				Code: "too_many_connections", What: "PostgreSQL has no free connection for applications",
+				Fix: "end idle sessions, lower the size of the applications' pools, or raise max_connections",
+			})
+		}
 	}
 	if why := c.admission.denial; why != "" {
 		r.Problems = append(r.Problems, topology.Problem{
@@ -105,7 +111,7 @@ func (c *condition) addWrites(r *failover.Report) {
 	if c.stalled != "" {
 		r.Problems = append(r.Problems, topology.Problem{
 			Code: "commits_wait", What: c.stalled,
-			Fix: "start or repair a standby; to acknowledge commits that only the primary has, run helios settings set min_replicas=0",
+			Fix: "start or restart the standbys that helios status shows as down or behind; to acknowledge commits that only the primary has, run helios settings set min_replicas=0",
 		})
 	}
 	if c.config.readOnly != "" {

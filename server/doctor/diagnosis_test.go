@@ -131,6 +131,14 @@ func TestTheCauseComesFirst(t *testing.T) {
 			"outage postgres_down n2, n3 (commits_wait)", "journalctl -u helios",
 		},
 		{
+			"commits wait for standbys in maintenance", func(p *picture) {
+				p.Overview.Settings.Mode, p.Overview.Settings.K = failover.Semisync, 1
+				p.report(0, "up", "commits_wait", "commits wait").Reason = "commits wait"
+				p.Overview.Members[1].Maintenance, p.Overview.Members[2].Maintenance = true, true
+			},
+			"outage too_few_standbys (commits_wait); note maintenance n2, n3", "helios maintenance off n2",
+		},
+		{
 			"a pending restart on all nodes, in a pause", func(p *picture) {
 				p.Overview.Paused = true
 				for i := range p.Servers {

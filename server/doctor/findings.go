@@ -373,10 +373,15 @@ func syncStandbys(p *picture) []Finding {
 	if o == nil || o.Settings.Mode != failover.Semisync {
 		return nil
 	}
-	able := 0
+	able, resting := 0, ""
 	for _, m := range o.Members {
 		delayed := slices.ContainsFunc(p.bulletin().Nodes, func(n topology.Reported) bool { return n.Name == m.Name && n.ApplyDelay != "" })
-		if m.CanSync() && m.Name != o.Primary && !delayed {
+		rests := m.Maintenance
+		switch m.Maintenance = false; {
+		case !m.CanSync() || m.Name == o.Primary || delayed:
+		case rests:
+			resting = cmp.Or(resting, m.Name)
+		default:
 			able++
 		}
 	}
@@ -384,6 +389,9 @@ func syncStandbys(p *picture) []Finding {
 		fix := fmt.Sprintf("helios settings set k=%d, or add a replica", able)
 		if able == 0 {
 			fix = "add a replica; to acknowledge commits that only the primary has, run helios settings set min_replicas=0"
+		}
+		if resting != "" {
+			fix = "when its maintenance is over, run helios maintenance off " + resting + "; otherwise " + fix
 		}
 		return []Finding{{
 			Code: "too_few_standbys", Severity: Problem,

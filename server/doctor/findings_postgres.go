@@ -81,11 +81,12 @@ func servers(p *picture) []Finding {
 		s := &p.Servers[i]
 		switch {
 		case s.Err != nil && (refusedLogin(s.Err) || p.isDown(s.Node)): // credentials() and members() report these
+		case isFull(s.Err) && slices.ContainsFunc(p.node(s.Node).Problems, func(r topology.Problem) bool { return r.Code == "too_many_connections" }):
 		case isFull(s.Err):
 			found = append(found, Finding{
 				Code: "too_many_connections", Severity: Problem, Node: s.Node,
 				What: "PostgreSQL at " + s.Addr + " accepts no further connection: " + s.Err.Error(),
-				Why:  "open sessions continue, but new clients are refused; a failover would not help",
+				Why:  whyFull,
 				Fix:  "end idle sessions, lower the size of the applications' pools, or raise max_connections",
 			})
 		case s.Err != nil:

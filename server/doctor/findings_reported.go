@@ -29,12 +29,14 @@ var consequences = map[string]string{
 	"replay_waits":           "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
 	"restore_command":        "a failover does not need it; but a replica that falls far behind must be cloned, and a restore with this command would fail",
 	"restored":               "after the loss of its machines, nothing that was written since the restore can be recovered",
+	"too_many_connections":   whyFull,
 	"wrong_password":         whyLogin,
 }
 
 const (
 	whyConfigFile = "PostgreSQL would not start again, and may ignore all changes of its settings until then"
 	whyDiskSpace  = "PostgreSQL refuses writes or stops if it cannot write, and a companion that cannot write its state takes no part in a failover"
+	whyFull       = "open sessions continue, but new clients are refused; a failover would not help"
 	whyLogin      = "open connections continue, but the node cannot be rewound or cloned, and may not come back after a change of the primary"
 )
 

@@ -86,6 +86,8 @@ func (p *picture) markStalled(trees []tree, primary topology.Reported) []tree {
 			}
 		}
 		return outage(trees, stopsStandby, hasCode("commits_wait"))
+	case waits && slices.ContainsFunc(trees, hasCode("too_few_standbys")):
+		return outage(trees, hasCode("too_few_standbys"), hasCode("commits_wait"))
 	case !slices.ContainsFunc(trees, isReason):
 		trees = append(trees, tree{Finding: impaired(primary)})
 	}
