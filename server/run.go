@@ -127,7 +127,8 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		restoreModes(cfg, w.log)
 	}
 	listeners := NewListeners(c.port, w.serve, w.log)
-	if c.log, err = w.consensus(listeners.Raft(), timings); err == nil {
+	c.log, err = w.consensus(listeners.Raft(), timings)
+	if err == nil {
 		err = w.stops.storeIn(cfg.State)
 	}
 	if err != nil {
