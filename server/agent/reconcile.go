@@ -140,8 +140,8 @@ func (a *Agent) view() view {
 		self: a.cfg.Name, promise: promised, assigned: a.assigned, assignment: as, data: data,
 		standby: signal, running: running, known: a.process.known, diverged: a.process.diverged, unproven: unproven, logBehind: behind,
 		cloneWanted: a.promises.get().CloneWanted, isolated: a.stepDown.mustStop != "", stoppedIsolated: a.stepDown.stopped != "",
-		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, leaderKnowsDown: as.Run == a.run && as.Seq > a.downSeq,
-		grace: a.cfg.HardStopGrace, lacking: a.standing.lacks != "", unchecked: !a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
+		stoppedInEpoch: a.stoppedEpoch != 0 && a.stoppedEpoch == as.Epoch, grace: a.cfg.HardStopGrace,
+		lacking: a.standing.lacks != "", unchecked: !a.standing.mayLead(as), pinned: pinned != 0 && pinned < as.Timeline,
 	}
 	v.upgrading = a.upgrade.holds(as.Upgrade)
 	now := a.clock()
@@ -155,8 +155,9 @@ func (a *Agent) view() view {
 		v.walRemoved = v.standby && !receives && long >= a.cfg.strandedFor
 	}
 	switch {
-	case !running && !a.process.known: // while a.process.known is still set, a.downSince belongs to an earlier server
+	case !running && !a.process.known: // while a.process.known is still set, a.downSince and a.downSeq belong to an earlier server
 		v.downFor = now - a.downSince
+		v.leaderKnowsDown = as.Run == a.run && as.Seq > a.downSeq
 	case running && !a.process.known:
 		v.startingFor = now - a.process.startedAt
 	}

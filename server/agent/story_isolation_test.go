@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // An isolatedNode is a node that gets a fixed answer when it asks the other companions.
@@ -52,6 +53,7 @@ func (i *isolatedNode) staysWhileAsking() {
 // the companions can be reached again, they have elected no other node. The server then continues
 // as the primary of the same epoch. It has never given up its role.
 func TestAPrimaryThatMayHaveBeenReplacedIsStoppedAndComesBack(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	i := m.isolatedNode(FencingStrict)
 	lease, cut := i.LeaseRemaining(), time.Now()
@@ -84,6 +86,7 @@ func TestAPrimaryThatMayHaveBeenReplacedIsStoppedAndComesBack(t *testing.T) {
 // There is no leader, but the other companions answer. So they will soon elect one, and the
 // primary is not stopped.
 func TestAPrimaryThatHearsTheOthersIsNotStopped(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	i := m.isolatedNode(FencingStrict)
 	i.cut(Around{Voters: 3, Silent: 1})
@@ -109,10 +112,26 @@ func TestAPrimaryThatHearsTheOthersIsNotStopped(t *testing.T) {
 // With fencing=relaxed a primary is not stopped because other companions are silent. It is stopped
 // when there is another primary.
 func TestARelaxedPrimaryIsStoppedWhenItHearsOfAnother(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	i := m.isolatedNode(FencingRelaxed)
 	i.cut(Around{Voters: 3, Silent: 2})
 	i.staysWhileAsking()
 	i.around.Store(&Around{Voters: 3, Silent: 1, Epoch: 2, Primary: "n2"})
 	await(t, "the server to be stopped", func() bool { return !i.pg.Running() })
+}
+
+// The step after the stop of an isolated primary may come before the agent has recorded the end of the
+// server. The last assignment is then from before the isolation. A start would show old rows, and
+// commits that were not confirmed.
+func TestAnIsolatedPrimaryIsNotStartedAgainByAnOldAssignment(t *testing.T) {
+	tier.CI(t)
+	i := newCluster(t).isolatedNode(FencingStrict)
+	i.halt() // so the end is never recorded
+	i.stepDown.stopped = "stopped until the cluster is reachable"
+	i.end()
+	await(t, "the server to be stopped", func() bool { return !i.pg.Running() })
+	if got := decide(i.view()); got != stepNone {
+		t.Errorf("the step after the stop is %q, want %q", got, stepNone)
+	}
 }
