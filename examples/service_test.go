@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -60,7 +61,7 @@ func TestServiceReportsAMissedOrder(t *testing.T) {
 // serve starts a process of the service and returns its URL. The process ends with the test.
 func serve(t *testing.T, program, dsn string) string {
 	t.Helper()
-	port, err := pgtest.TakePort(t.Context())
+	port, err := ports.Take()
 	pgtest.OK(t, err)
 	address := fmt.Sprintf("127.0.0.1:%d", port)
 	var output bytes.Buffer
@@ -73,7 +74,7 @@ func serve(t *testing.T, program, dsn string) string {
 		if err := cmd.Wait(); err != nil || t.Failed() {
 			t.Errorf("after an interrupt, the service at %s ended with %v\n%s", address, err, output.String())
 		}
-		pgtest.GivePort(port)
+		ports.Give(port)
 	})
 	pgtest.OK(t, wait.Until(pgtest.Context(t), 50*time.Millisecond, func() (bool, error) {
 		response, err := http.Get("http://" + address + "/health")

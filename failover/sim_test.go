@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"container/heap"
 	"flag"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 400, "how many clusters TestSim breaks")
+	seeds = flag.Int("seeds", 0, "how many clusters TestSim breaks; by default 2000, and 100 with -short")
 	seed  = flag.Uint64("seed", 0, "the only one to break, with its story")
 )
 
@@ -50,8 +51,12 @@ func TestSim(t *testing.T) {
 		}
 		return
 	}
+	clusters := cmp.Or(*seeds, 2000)
+	if testing.Short() {
+		clusters = cmp.Or(*seeds, 100)
+	}
 	counts := map[string]int{}
-	sweep(1, *seeds, flawNone, func(seed uint64, w *world) bool {
+	sweep(1, clusters, flawNone, func(seed uint64, w *world) bool {
 		for what, n := range w.counts {
 			counts[what] += n
 		}
@@ -60,9 +65,9 @@ func TestSim(t *testing.T) {
 		}
 		return w.failed == nil
 	})
-	t.Logf("%d clusters: %v", *seeds, counts)
+	t.Logf("%d clusters: %v", clusters, counts)
 	for _, what := range []string{"elect", "ready", "again", "fetch", "planned", "sync set", "acknowledged", "excused", "skipped", "reverted", "emptied", "foreign"} {
-		if counts[what] == 0 && *seeds >= 100 {
+		if counts[what] == 0 && clusters >= 100 {
 			t.Errorf("no cluster ever came to %q: %v", what, counts)
 		}
 	}

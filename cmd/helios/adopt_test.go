@@ -7,9 +7,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestServerCheckShowsChangesAndMakesNone(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	local, ok := n.Server().(*pgtest.LocalServer)
 	if !ok {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -36,6 +37,7 @@ func scriptedCompanion[Body any](t *testing.T, answer func(Body) (reason string)
 }
 
 func TestParametersSetReadsLinesAsPostgresDoes(t *testing.T) {
+	tier.Quick(t)
 	orders := make(chan map[string]string, 1)
 	scriptedCompanion(t, func(p api.ParametersPatch) string { orders <- p.Set; return "" })
 	for input, want := range map[string]map[string]string{
@@ -71,6 +73,7 @@ func TestParametersSetReadsLinesAsPostgresDoes(t *testing.T) {
 }
 
 func TestHBAAddNamesTheRefusedLine(t *testing.T) {
+	tier.Quick(t)
 	const good, bad = "host a b all md5\n", "host a b all mdd5"
 	scriptedCompanion(t, func(p api.HBAPatch) string {
 		switch {
@@ -94,6 +97,7 @@ func TestHBAAddNamesTheRefusedLine(t *testing.T) {
 }
 
 func TestHBAAddActivatesNoRuleInAContinuedComment(t *testing.T) {
+	tier.Quick(t)
 	scriptedCompanion(t, func(api.HBAPatch) string { return "the rule was sent" })
 	code, _, stderr := runHelios(t.Context(), "# no longer: \\\nhost a b all md5\n", "hba", "add", "-")
 	if code != cli.ExitUsage || !strings.Contains(stderr, "line 2 continues") {

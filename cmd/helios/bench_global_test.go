@@ -6,9 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestBenchComparesGlobalReadsWithPgxpool(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	profile := filepath.Join(t.TempDir(), "cpu.pprof")
 	r, _ := runBench(t, "--local", "--lag", "5ms", "--link", "1ms", "--workload", "global,global-paused",

@@ -8,9 +8,11 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/bench"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestBenchOffloadFindsNoStaleRead(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "offload", "--json", "--duration", "300ms")
 	var r bench.OffloadReport
@@ -37,6 +39,7 @@ func TestBenchOffloadFindsNoStaleRead(t *testing.T) {
 }
 
 func TestBenchOffloadRunsOnlyTheInstances(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "offload", "--workload", "global", "--duration", "100ms")
 	if code != cli.ExitOK || strings.Contains(out, "SESSIONS") || !strings.Contains(out, "4 processes") || !strings.Contains(out, "\n50 ms ") {
@@ -45,6 +48,7 @@ func TestBenchOffloadRunsOnlyTheInstances(t *testing.T) {
 }
 
 func TestBenchOffloadAddsParametersToTheDSN(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "offload", "--workload", "calm", "--duration", "100ms", "target_session_attrs=primary")
 	if code != cli.ExitOK || !strings.Contains(out, "LAG ADDED  NO SESSIONS, 500/S\n") || strings.Count(out, "  0.0 % of ") != 3 {

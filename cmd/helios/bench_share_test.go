@@ -7,9 +7,11 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestBenchComparesConcurrentReadsWithPgxpool(t *testing.T) {
+	tier.Nightly(t)
 	pgtest.New(t, pgtest.Options{}) // skips the test if there is no PostgreSQL
 	r, _ := runBench(t, "--local", "--link", "1ms", "--workload", "share,sleep,sleep-alike,lock", "--concurrency", "8", "--conns", "2")
 	two := []string{"pgxpool", "helios"}
@@ -28,6 +30,7 @@ func TestBenchComparesConcurrentReadsWithPgxpool(t *testing.T) {
 }
 
 func TestBenchRefusesInMemoryWhatNeedsAServer(t *testing.T) {
+	tier.Quick(t)
 	for want, args := range map[string][]string{"needs a server": {"--workload", "share"}, "needs --local": {"--link", "1ms"}} {
 		code, _, stderr := runHelios(t.Context(), "", append([]string{"bench", "driver", "--canned"}, args...)...)
 		if code != cli.ExitUsage || !strings.Contains(stderr, want) {

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/bench/walbench"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // runBench runs the command with --json and returns its report.
@@ -45,6 +46,7 @@ func drivers(t *testing.T, r bench.Report, workload string, clients int) []strin
 }
 
 func TestBenchMeasuresInMemory(t *testing.T) {
+	tier.Nightly(t)
 	r, _ := runBench(t, "--canned", "--concurrency", "1,2")
 	all := []string{"stdlib", "helios", "pgxpool", "empty"}
 	for _, clients := range []int{1, 2} {
@@ -65,6 +67,7 @@ func TestBenchMeasuresInMemory(t *testing.T) {
 }
 
 func TestBenchMeasuresOnACluster(t *testing.T) {
+	tier.Nightly(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1, Database: "shop"})
 	r, stderr := runBench(t, cluster.DSN("password=geheim"), "--concurrency", "2", "--goroutines", "50", "--conns", "4")
 	for workload, clients := range map[string]int{"read": 2, "list": 2, "write": 2, "transaction": 2, "mixed": 2, "crowd": 50} {
@@ -99,6 +102,7 @@ func noSchema(t *testing.T, cluster *pgtest.Cluster) {
 }
 
 func TestBenchSkipsCheckWithoutAReplica(t *testing.T) {
+	tier.Nightly(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	r, stderr := runBench(t, cluster.DSN(), "--workload", "check,token", "--concurrency", "1")
 	if got := drivers(t, r, "check", 1); got != nil || !strings.Contains(stderr, "check needs a replica") {
@@ -110,6 +114,7 @@ func TestBenchSkipsCheckWithoutAReplica(t *testing.T) {
 }
 
 func TestInterruptedBenchCleansUp(t *testing.T) {
+	tier.Nightly(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
 	// True if at least $1 sessions have sent a read of the benchmark to the primary.
 	const running = "SELECT count(*) >= $1 FROM pg_stat_activity WHERE query LIKE '%helios_bench.users WHERE%' AND pid <> pg_backend_pid()"
@@ -152,6 +157,7 @@ func TestInterruptedBenchCleansUp(t *testing.T) {
 }
 
 func TestBenchDoesNotUseAnExistingSchema(t *testing.T) {
+	tier.Nightly(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, cluster.Primary().Exec(ctx, "CREATE SCHEMA "+bench.Schema))
@@ -166,6 +172,7 @@ func TestBenchDoesNotUseAnExistingSchema(t *testing.T) {
 }
 
 func TestBenchReportsMissingPrivileges(t *testing.T) {
+	tier.Nightly(t)
 	cluster := pgtest.New(t, pgtest.Options{Database: "shop"})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, cluster.Primary().Exec(ctx, "CREATE ROLE guest LOGIN"))
@@ -176,6 +183,7 @@ func TestBenchReportsMissingPrivileges(t *testing.T) {
 }
 
 func TestBenchOnAClusterOfItsOwn(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	r, _ := runBench(t, "--local", "--workload", "read", "--concurrency", "1")
 	if got := drivers(t, r, "read", 1); len(got) != 3 || !strings.Contains(r.Server, "1 replica") {
@@ -184,6 +192,7 @@ func TestBenchOnAClusterOfItsOwn(t *testing.T) {
 }
 
 func TestBenchWAL(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	const workloads = "fanout,idle"
 	code, out, stderr := runHelios(pgtest.Context(t), "", "bench", "wal", "--short", "--json",
@@ -212,6 +221,7 @@ func TestBenchWAL(t *testing.T) {
 }
 
 func TestBenchWALRefusesInvalidFlags(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		args []string
 		want string

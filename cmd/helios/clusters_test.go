@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
 
 func TestStatusShowsTheClusterOfMostCompanions(t *testing.T) {
+	tier.Quick(t)
 	view := func(self string, system uint64, leader string, members ...string) api.Overview {
 		o := api.Overview{Companion: self, SystemID: system, Leader: api.Leader{Name: leader}, Bulletin: &topology.Bulletin{Primary: leader}}
 		for _, name := range members {

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
@@ -163,6 +164,7 @@ func (f *fakeCompanion) named(text string) string {
 }
 
 func TestStatusShowsEveryMember(t *testing.T) {
+	tier.Quick(t)
 	f := startFake(t)
 	f.overview.Members[0].Companion = f.addr
 	f.overview.Members = append(f.overview.Members, failover.Member{Name: "n9", Companion: f.members["n2"], Postgres: "db9:5432", NonVoter: true})
@@ -191,6 +193,7 @@ web UI: http://` + f.addr + `/ui/
 }
 
 func TestExitCodesAndHintsOfCompanionCommands(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		spoil func(*fakeCompanion)
 		args  string
@@ -254,6 +257,7 @@ func TestExitCodesAndHintsOfCompanionCommands(t *testing.T) {
 }
 
 func TestOrdersReachTheCompanion(t *testing.T) {
+	tier.Quick(t)
 	for args, want := range map[string]string{
 		"switchover":                           `POST /v1/switchover {}`,
 		"switchover n2":                        `POST /v1/switchover {"to":"n2"}`,
@@ -285,6 +289,7 @@ func TestOrdersReachTheCompanion(t *testing.T) {
 }
 
 func TestSwitchoverNamesTheSlotsThatStayBehind(t *testing.T) {
+	tier.Quick(t)
 	for _, args := range []string{"switchover n2", "promote n2"} {
 		f := startFake(t)
 		f.overview.Bulletin.Nodes[0].BoundSlots = []string{"audit", "events"}
@@ -297,6 +302,7 @@ func TestSwitchoverNamesTheSlotsThatStayBehind(t *testing.T) {
 }
 
 func TestReinitIsNotReportedAsDone(t *testing.T) {
+	tier.Quick(t)
 	f := startFake(t)
 	f.done = api.Order{Reinit: "n2"}.Name()
 	code, out, stderr := runHelios(t.Context(), "", "reinit", "n2")
@@ -306,6 +312,7 @@ func TestReinitIsNotReportedAsDone(t *testing.T) {
 }
 
 func TestOrderIsRepeatedDuringAnElection(t *testing.T) {
+	tier.Quick(t)
 	f := startFake(t)
 	f.refusal = &api.Error{Code: api.CodeNoLeader, Message: "no leader"}
 	f.passing = true
@@ -315,6 +322,7 @@ func TestOrderIsRepeatedDuringAnElection(t *testing.T) {
 }
 
 func TestLossMustBeConfirmedWithTheName(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		typed string
 		code  int
@@ -338,6 +346,7 @@ func TestLossMustBeConfirmedWithTheName(t *testing.T) {
 }
 
 func TestTokenIsSentWithOrders(t *testing.T) {
+	tier.Quick(t)
 	f := startFake(t)
 	file := must.TempFile(t, "token", "secret\n")
 	if code, _, stderr := runHelios(t.Context(), "", "pause", "--token_file", file); code != cli.ExitOK || f.token != "Bearer secret" {
@@ -346,6 +355,7 @@ func TestTokenIsSentWithOrders(t *testing.T) {
 }
 
 func TestWatchPrintsChanges(t *testing.T) {
+	tier.Quick(t)
 	startFake(t)
 	for name, tt := range map[string]struct {
 		args  string
@@ -408,6 +418,7 @@ func (l *lineWaiter) text() string {
 }
 
 func TestOutputOfCompanionCommands(t *testing.T) {
+	tier.Quick(t)
 	t.Setenv("HELIOS_PG_BIN", "") // a path in this variable would widen a column
 	for args, want := range map[string][]string{
 		"topology": {

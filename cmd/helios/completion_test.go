@@ -15,23 +15,9 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
-
-// shellPrograms returns the directory that scripts/get-shells prints.
-func shellPrograms(t *testing.T) string {
-	t.Helper()
-	var said strings.Builder
-	cmd := exec.CommandContext(t.Context(), "../../scripts/get-shells")
-	cmd.Stderr = &said
-	out, err := cmd.Output()
-	switch {
-	case err != nil && os.Getenv("CI") == "true":
-		t.Fatalf("scripts/get-shells: %v: %s", err, &said)
-	case err != nil:
-		t.Skipf("scripts/get-shells: %v: %s", err, &said)
-	}
-	return strings.TrimSpace(string(out))
-}
 
 // eachCommand calls visit for all commands and subcommands, with the names of their flags.
 func eachCommand(all []cli.Command, visit func(c cli.Command, flags []string)) {
@@ -58,6 +44,7 @@ func candidates(t *testing.T, words ...string) []string {
 }
 
 func TestEveryCommandAndFlagIsCompleted(t *testing.T) {
+	tier.Quick(t)
 	eachCommand(commands(), func(c cli.Command, flags []string) {
 		words := strings.Fields(c.Name)
 		if got := candidates(t, words...); !slices.Contains(got, words[len(words)-1]) {
@@ -70,6 +57,7 @@ func TestEveryCommandAndFlagIsCompleted(t *testing.T) {
 }
 
 func TestCandidatesDependOnThePlace(t *testing.T) {
+	tier.Quick(t)
 	for line, want := range map[string]string{
 		"help wal du":                 "none dump",
 		"help version ":               "none",
@@ -131,7 +119,8 @@ end`
 )
 
 func TestShellsComplete(t *testing.T) {
-	bin := shellPrograms(t)
+	tier.CI(t)
+	bin := fetched.Programs(t, "get-shells")
 	typed := []struct{ line, want string }{
 		{"helios switcho", "helios switchover"},
 		{"helios wal du", "helios wal dump"},
@@ -172,7 +161,8 @@ func TestShellsComplete(t *testing.T) {
 }
 
 func TestManPagesDescribeEveryCommand(t *testing.T) {
-	bin, dirs := shellPrograms(t), []string{t.TempDir(), filepath.Join(t.TempDir(), "new", "man1")}
+	tier.CI(t)
+	bin, dirs := fetched.Programs(t, "get-shells"), []string{t.TempDir(), filepath.Join(t.TempDir(), "new", "man1")}
 	for _, dir := range dirs {
 		if code, _, stderr := runHelios(t.Context(), "", "man", "--dir", dir); code != cli.ExitOK {
 			t.Fatalf("helios man: exit code %d: %s", code, stderr)

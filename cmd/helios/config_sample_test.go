@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/config"
 )
 
@@ -28,6 +29,7 @@ func loadSample(t *testing.T, prefix string, flags ...string) *config.Effective 
 }
 
 func TestSampleHasEverySettingWithItsDefault(t *testing.T) {
+	tier.Quick(t)
 	flags := []string{"--name", "n1", "--pgdata", "/n1"}
 	defaults := loadSample(t, "", flags...).Settings
 	for i, s := range loadSample(t, "#", flags...).Settings {
@@ -38,6 +40,7 @@ func TestSampleHasEverySettingWithItsDefault(t *testing.T) {
 }
 
 func TestExampleInTheSampleIsAWholeConfiguration(t *testing.T) {
+	tier.Quick(t)
 	if got := loadSample(t, "#   ").Config.Peers; len(got) != 3 {
 		t.Errorf("peers = %q, want three", got)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -61,6 +62,7 @@ func runDemo(t *testing.T, flags ...string) demo.Summary {
 }
 
 func TestDemo(t *testing.T) {
+	tier.CI(t)
 	for name, flags := range map[string][]string{
 		"crash":              nil,
 		"frozen, semisync":   {"--nemesis=freeze", "--semisync"},
@@ -68,8 +70,8 @@ func TestDemo(t *testing.T) {
 		"without companions": {"--no-companion"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && name != "crash" {
-				t.Skip("integration_test covers these faults too")
+			if name != "crash" {
+				tier.Nightly(t) // integration_test covers these faults too
 			}
 			s := runDemo(t, flags...)
 			if flags != nil && s.Lost+s.OutsideLost != 0 {
@@ -86,6 +88,7 @@ func TestDemo(t *testing.T) {
 }
 
 func TestDemoWithAPartition(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	if err := netns.Available(); err != nil {
 		code, _, stderr := runHelios(t.Context(), "", "demo", "--nemesis=partition")
@@ -193,6 +196,7 @@ func awaitFile(ctx context.Context, pattern string) bool {
 const neverPrinted = "\x00"
 
 func TestInterruptedDemoCleansUp(t *testing.T) {
+	tier.Nightly(t)
 	needPostgres(t)
 	pgtest.New(t, pgtest.Options{}) // creates the templates of this process outside of the demo's directory
 	for name, tt := range map[string]struct {
@@ -226,6 +230,7 @@ type closedWriter struct{}
 func (closedWriter) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func TestDemoEndsWhenItsOutputIsClosed(t *testing.T) {
+	tier.Quick(t)
 	needPostgres(t)
 	root := tempRoot(t)
 	code := cli.Run(pgtest.Context(t), commands(), []string{"demo"}, cli.Streams{In: strings.NewReader(""), Out: closedWriter{}, Err: io.Discard})

@@ -9,10 +9,12 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/testkit/lint/readme"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/config"
 )
 
 func TestManualListsEveryCommand(t *testing.T) {
+	tier.Quick(t)
 	const page = "../../docs/reference/commands.md"
 	common := flagItems(new(companion).flags)
 	readme.CompareText(t, page, "common flags", strings.Join(common, ""))

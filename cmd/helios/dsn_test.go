@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestDSNForEachClient(t *testing.T) {
+	tier.Quick(t)
 	const (
 		nodes      = "db1:5432,[2001:db8::2]:5433"
 		companions = "companion=companion-of-n1,companion-of-n2,companion-of-w1"

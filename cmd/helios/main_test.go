@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -17,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/internal/bench/walbench"
 	"github.com/heliosdb/helios/internal/companion/guard"
 	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/zstd"
 )
 
@@ -36,6 +38,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestScripts(t *testing.T) {
+	tier.CI(t)
 	testscript.Run(t, testscript.Params{Dir: "testdata", RequireExplicitExec: true, RequireUniqueNames: true, Setup: func(e *testscript.Env) error {
 		e.Setenv("CLOSING", closingServer(t))
 		e.Setenv("CLOSING2", closingServer(t))
@@ -47,7 +50,8 @@ func TestScripts(t *testing.T) {
 	}})
 }
 
-// closingServer returns the address of a server that closes every connection at once.
+// closingServer returns the address of a server that answers every request by closing the connection.
+// The client always gets EOF. A close before the request is read would sometimes be a reset.
 func closingServer(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -57,7 +61,13 @@ func closingServer(t *testing.T) string {
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-			conn.Close()
+			serving.Go(func() {
+				defer conn.Close()
+				defer context.AfterFunc(t.Context(), func() { conn.Close() })()
+				conn.Read(make([]byte, 1))
+				conn.(*net.TCPConn).CloseWrite()
+				io.Copy(io.Discard, conn)
+			})
 		}
 	})
 	t.Cleanup(func() {
@@ -83,6 +93,7 @@ func runHelios(ctx context.Context, in string, args ...string) (code int, stdout
 }
 
 func TestExitCodes(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		args []string
 		want int

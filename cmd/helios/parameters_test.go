@@ -9,9 +9,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestParametersSetRepeatsAnOrderThatTheLeaderHasLost(t *testing.T) {
+	tier.Quick(t)
 	var orders atomic.Int32
 	companion := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

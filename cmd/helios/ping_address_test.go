@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -9,9 +10,11 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestPingExplainsAddresses(t *testing.T) {
+	tier.Quick(t)
 	type node = helios.NodeStatus
 	for name, tt := range map[string]struct {
 		nodes     []node
@@ -41,15 +44,21 @@ func TestPingExplainsAddresses(t *testing.T) {
 }
 
 func TestPingFindsAPooler(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	addr := fronts.PgBouncer{}.Start(t, cluster.Primary().Addr())
 	code, out, stderr := runHelios(pgtest.Context(t), "", "ping", "--timeout", "1m", "helios://postgres@"+addr+"/postgres?sslmode=disable&probe_timeout=1m")
-	if code != cli.ExitOK || !strings.Contains(out, addr+": PgBouncer ") || !strings.Contains(out, " in transaction mode\n  SET,") {
+	want := `: a pooler that does not tell its mode\n`
+	if fronts.ReportsMode() {
+		want = `: PgBouncer \S+ in transaction mode\n  SET,`
+	}
+	if code != cli.ExitOK || !regexp.MustCompile(regexp.QuoteMeta(addr)+want).MatchString(out) {
 		t.Errorf("ping = %d, %q, want the pooler and its mode:\n%s", code, stderr, out)
 	}
 }
 
 func TestPingCountsTheServersBehindABalancer(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
 	all := fronts.Listener{Addr: fronts.Addr(t), Servers: []string{cluster.Nodes[0].Addr(), cluster.Nodes[1].Addr()}}
 	fronts.StartHAProxy(t, all)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // refusingServer returns the address of a server that ends each login with this error.
@@ -35,6 +36,7 @@ func refusingServer(t *testing.T, code, message string) string {
 }
 
 func TestPingNamesARefusedLogin(t *testing.T) {
+	tier.Quick(t)
 	for _, tt := range []struct{ code, message, want string }{
 		{"28P01", `password authentication failed for user "app"`, "the password is wrong"},
 		{"08P01", "SASL authentication failed", "PGPASSWORD"},

@@ -12,9 +12,11 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestPingShowsEveryNode(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN())
@@ -43,6 +45,7 @@ func TestPingShowsEveryNode(t *testing.T) {
 }
 
 func TestPingDoesNotWaitForASilentNode(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	cluster.Nodes[1].Proxy.BlackHole()
 	code, out, stderr := runHelios(pgtest.Context(t), "", "ping", cluster.DSN("probe_timeout=1h"), "--timeout", "300ms")
@@ -55,6 +58,7 @@ func TestPingDoesNotWaitForASilentNode(t *testing.T) {
 }
 
 func TestPingShowsTheCompanion(t *testing.T) {
+	tier.Quick(t)
 	var failed atomic.Bool
 	companion := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if failed.Load() {
@@ -79,6 +83,7 @@ func TestPingShowsTheCompanion(t *testing.T) {
 }
 
 func TestPingConcealsThePassword(t *testing.T) {
+	tier.Quick(t)
 	status := helios.Status{Nodes: []helios.NodeStatus{{Reason: "cannot log in with geheim"}}}
 	for password, want := range map[string]string{
 		"geheim": "cannot log in with …",
@@ -91,6 +96,7 @@ func TestPingConcealsThePassword(t *testing.T) {
 }
 
 func TestPingFailsWithoutAPrimary(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		answer answer
 		want   string // a part of the error; "" for none

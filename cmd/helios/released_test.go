@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/testkit/released"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // addCommands adds commands with their flags and subcommands.
@@ -26,6 +27,7 @@ func addCommands(to released.Entries, all []cli.Command) {
 }
 
 func TestReleasedCommandsStay(t *testing.T) {
+	tier.Quick(t)
 	now := released.Entries{}
 	addCommands(now, commands())
 	for meaning, code := range map[string]int{

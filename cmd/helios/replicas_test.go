@@ -12,9 +12,11 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestReplicasAddPrintsWhatTheClusterNeeds(t *testing.T) {
+	tier.Quick(t)
 	r := certs.Request{Dir: filepath.Join(t.TempDir(), "ca"), Name: "n1", Hosts: []string{"127.0.0.1"}, Now: time.Now()}
 	must.OK(t, certs.Init(r))
 	dir, err := certs.Node(r)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -60,6 +61,7 @@ func restartAt(status, first, second failover.RestartStatus, reason string) fail
 }
 
 func TestRestartFollowsItsOwnOrder(t *testing.T) {
+	tier.CI(t)
 	const running, planned, done, failed = failover.RestartRunning, failover.RestartPlanned, failover.RestartDone, failover.RestartFailed
 	waits := restartAt(running, running, planned, "n2 has not caught up")
 	const progress = "1/2 restart the replica n2: shared_buffers\n    waiting: n2 has not caught up\n"
@@ -87,6 +89,7 @@ func TestRestartFollowsItsOwnOrder(t *testing.T) {
 }
 
 func TestRestartSendsOnlyWhatWasAsked(t *testing.T) {
+	tier.Quick(t)
 	for args, want := range map[string]string{
 		"":                             "",
 		"n2 --all":                     "",
@@ -106,6 +109,7 @@ func TestRestartSendsOnlyWhatWasAsked(t *testing.T) {
 }
 
 func TestStatusShowsRestarts(t *testing.T) {
+	tier.Quick(t)
 	f := startFake(t)
 	f.overview.Restart = new(restartAt(failover.RestartRunning, failover.RestartDone, failover.RestartPlanned, "n2 does not stream"))
 	f.overview.Bulletin.Nodes[0].PendingRestart = []string{"max_connections", "server_version"}

@@ -7,11 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 )
 
 func TestOrdersAreRepeatedOnlyWhileThatIsSafe(t *testing.T) {
+	tier.Quick(t)
 	const timeout = 5 * time.Second
 	for name, tt := range map[string]struct {
 		err                        error

@@ -12,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -37,6 +38,7 @@ COUNT  REASON                          STATEMENT
 var lastOfShop = regexp.MustCompile(`(statement|execute <unnamed>): SET work_mem = .*\n`)
 
 func TestRouteReadsTheLogOfAServer(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Settings: map[string]string{
 		"logging_collector": "on", "log_destination": "stderr,csvlog", "log_filename": "postgresql.log", "log_line_prefix": "%m [%p] ",
 	}})

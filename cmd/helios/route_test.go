@@ -12,9 +12,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestRouteAnswersEachLineAtOnce(t *testing.T) {
+	tier.Quick(t)
 	in, typist := io.Pipe()
 	terminal, out := io.Pipe()
 	ended := make(chan int, 1)
@@ -38,6 +40,7 @@ func TestRouteAnswersEachLineAtOnce(t *testing.T) {
 }
 
 func TestRouteStreamsItsInput(t *testing.T) {
+	tier.CI(t)
 	const lines = 20_000
 	line := "SELECT '" + strings.Repeat("x", 1000) + "'\n"
 	counted := &lineCounter{}
@@ -71,6 +74,7 @@ func (c *lineCounter) Write(p []byte) (int, error) {
 }
 
 func TestRouteReportsAnInputError(t *testing.T) {
+	tier.Quick(t)
 	for args, text := range map[string]string{"route": "SELECT 1\n", "route --log": "[1] LOG:  statement: SELECT 1\n"} {
 		in := io.MultiReader(strings.NewReader(text), iotest.ErrReader(errors.New("disk on fire")))
 		var errs bytes.Buffer
@@ -103,6 +107,7 @@ func FuzzRoute(f *testing.F) {
 }
 
 func TestASessionThatEndsLeavesNoTransactionToTheNext(t *testing.T) {
+	tier.Quick(t)
 	const log = "[1] LOG:  statement: BEGIN\n[1] LOG:  statement: SELECT 1\n[1] LOG:  disconnection: session time: 0:00:01\n[1] LOG:  statement: SELECT 2\n"
 	_, out, _ := runHelios(t.Context(), log, "route", "--log", "-")
 	if want := "Replicas can answer 1 of 2 statements"; !strings.HasPrefix(out, want) {
@@ -111,6 +116,7 @@ func TestASessionThatEndsLeavesNoTransactionToTheNext(t *testing.T) {
 }
 
 func TestLogsMayBeCompressed(t *testing.T) {
+	tier.Quick(t)
 	var log bytes.Buffer
 	z := gzip.NewWriter(&log)
 	if _, err := io.WriteString(z, "[1] LOG:  statement: SELECT 1\n"); err != nil {

@@ -6,11 +6,13 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestStatusNamesTheConditionOfNodes(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		spoil func(primary, replica *topology.Reported)
 		code  int

@@ -11,9 +11,11 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/companion/confline"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestATypingErrorSuggestsNoOrder(t *testing.T) {
+	tier.Quick(t)
 	for _, line := range []string{
 		"init", "start", "restore", "settings get", "reint", "switchovr", "failovr", "promot", "paus", "resum", "leav", "maintenanc", "update", "hba remov",
 		"hba ad", "parameters rest", "parameters sat", "replicas remov", "upgrade rollbak", "upgrade stat", "upgrade finis", "cert renw", "wal replay",
@@ -26,6 +28,7 @@ func TestATypingErrorSuggestsNoOrder(t *testing.T) {
 }
 
 func TestHelpHasTheGroupsOfTheManual(t *testing.T) {
+	tier.Quick(t)
 	manual, err := os.ReadFile("../../docs/reference/commands.md")
 	must.OK(t, err)
 	var want, got []string
@@ -44,6 +47,7 @@ func TestHelpHasTheGroupsOfTheManual(t *testing.T) {
 }
 
 func TestConfigPrintsNoControlCharacters(t *testing.T) {
+	tier.Quick(t)
 	const zone = "a\x1b[2J\u202e'b"
 	file := filepath.Join(t.TempDir(), "\x1b.conf")
 	must.OK(t, os.WriteFile(file, []byte("zone = "+confline.Quote(zone)), 0o600))

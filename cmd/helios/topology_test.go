@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
 
 func TestTopologyShowsEachReplicaOnceBelowItsHub(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct{ via, want string }{
 		"a hub":                {"a: b:a c:a d:", "p|├─ a|│  ├─ b|│  └─ c|└─ d"},
 		"a hub that is lost":   {"b:a c:", "p|├─ b|└─ c"},

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/cmd/helios/internal/waltools"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/testkit/walfake"
 	"github.com/heliosdb/helios/wal"
 )
@@ -39,6 +40,7 @@ func dumpLog(t *testing.T) (dir, first, second string) {
 }
 
 func TestDumpPrintsFilesLikePgWaldump(t *testing.T) {
+	tier.Quick(t)
 	dir, first, second := dumpLog(t)
 	const (
 		insert = "rmgr: Heap        len (rec/tot):     51/    51, tx:        700, lsn: 0/01000028, prev 0/00000000, desc: INSERT+INIT, blkref #0: rel 1663/5/16384 blk 9\n"
@@ -76,6 +78,7 @@ func TestDumpPrintsFilesLikePgWaldump(t *testing.T) {
 }
 
 func TestDumpAsJSON(t *testing.T) {
+	tier.Quick(t)
 	dir, _, _ := dumpLog(t)
 	_, out, _ := runHelios(t.Context(), "", "wal", "dump", "--json", dir)
 	var records []waltools.DumpedRecord
@@ -93,6 +96,7 @@ func TestDumpAsJSON(t *testing.T) {
 }
 
 func TestDumpReportsInvalidFiles(t *testing.T) {
+	tier.Quick(t)
 	dir, first, second := dumpLog(t)
 	damage := func(file string, at int64) string {
 		content, err := os.ReadFile(file)
@@ -128,6 +132,7 @@ func TestDumpReportsInvalidFiles(t *testing.T) {
 }
 
 func TestConnectionErrorsHaveNoPassword(t *testing.T) {
+	tier.Quick(t)
 	addr := closingServer(t)
 	for name, args := range map[string][]string{
 		"wal dump":  {"helios://app:geheim@" + addr + "/shop?sslmode=disable"},
@@ -141,6 +146,7 @@ func TestConnectionErrorsHaveNoPassword(t *testing.T) {
 }
 
 func TestDumpOfServerHasRelationNames(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Database: "shop"})
 	ctx := pgtest.Context(t)
 	conn := c.Primary().Conn(t)
@@ -174,6 +180,7 @@ func TestDumpOfServerHasRelationNames(t *testing.T) {
 }
 
 func TestDumpFollow(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	from, err := c.Primary().LSN(ctx)

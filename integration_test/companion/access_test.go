@@ -19,6 +19,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -74,6 +75,7 @@ func wantNoReplication(t testing.TB, client *replication.Client, err error, why 
 // certificate, clients can only read the relay's status. The certificate of a removed node permits
 // nothing.
 func TestOnlyNodesOfTheClusterReplicateWithCertificates(t *testing.T) {
+	tier.CI(t)
 	dir, ops := certificates(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, TLS: ops.Client(), Place: func(n *companions.Node) error { return certify(dir, n) }})
 	primary, witness := primaryOf(t, c), c.Node("w")

@@ -8,21 +8,24 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // otherPort returns an unused address, and gives the port of the old one back at the end of the test.
 func otherPort(t testing.TB, old string) string {
 	t.Helper()
-	port, err := pgtest.TakePort(t.Context())
+	port, err := ports.Take()
 	pgtest.OK(t, err)
 	addr, err := net.ResolveTCPAddr("tcp", old)
 	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.GivePort(addr.Port) })
+	t.Cleanup(func() { ports.Give(addr.Port) })
 	return fmt.Sprintf("127.0.0.1:%d", port)
 }
 
 // Only the companion is restarted, so PostgreSQL still runs at its old address.
 func TestANodeGetsNewAddresses(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	markClusterData(t, c)
 	n1, n2 := c.Nodes[0], c.Nodes[1]
@@ -43,6 +46,7 @@ func TestANodeGetsNewAddresses(t *testing.T) {
 }
 
 func TestAllNodesGetNewAddresses(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	markClusterData(t, c)
 	restart := func(change func()) {

@@ -21,6 +21,8 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 )
@@ -184,7 +186,9 @@ func (s *handMadeServer) startWriter() *steadyWriter {
 	conn := s.connect()
 	w.running.Go(func() {
 		defer conn.Close(context.Background())
+		pace := time.Tick(2 * time.Millisecond)
 		for last := time.Now(); ctx.Err() == nil && w.err == nil; w.rows++ {
+			<-pace
 			_, w.err = conn.Exec(context.Background(), "INSERT INTO t VALUES ($1)", w.rows)
 			w.longest = max(w.longest, time.Since(last))
 			last = time.Now()
@@ -209,6 +213,7 @@ func (s *handMadeServer) withdraw() {
 // A cluster made by hand is adopted while an application writes, and loses nothing. When it leaves
 // the companions, it gets its previous configuration back.
 func TestAHandMadeClusterIsAdoptedAndLeaves(t *testing.T) {
+	tier.CI(t)
 	if secure, err := pgtest.TLSWanted(); err != nil || secure {
 		t.Skip("the cluster made by hand has no certificates", err)
 	}
@@ -224,7 +229,7 @@ func TestAHandMadeClusterIsAdoptedAndLeaves(t *testing.T) {
 			t.Setenv("PGPASSFILE", passwords)
 			primary = &handMadeServer{t: t, node: n}
 			primary.makePrimary(password)
-			port, err := pgtest.TakePort(pgtest.Context(t))
+			port, err := ports.Take()
 			pgtest.OK(t, err)
 			replica = &handMadeServer{t: t, node: &companions.Node{Name: "n2", Dir: filepath.Join(filepath.Dir(n.Dir), "n2"), Postgres: fmt.Sprintf("127.0.0.1:%d", port)}}
 			replica.makeReplica(n)
@@ -279,6 +284,7 @@ func TestAHandMadeClusterIsAdoptedAndLeaves(t *testing.T) {
 
 // A closed port may be a firewall, behind which the others elect a second primary.
 func TestAPrimaryLeavesOnlyIfTheOthersHaveAnnouncedTheirStop(t *testing.T) {
+	tier.Nightly(t)
 	for name, tt := range map[string]struct {
 		end     func(*companions.Node) error
 		refused bool

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -55,7 +56,7 @@ func baseBackup(t testing.TB, n *companions.Node, dir string, flags ...string) {
 
 func (c *archivingCluster) add(name string, witness bool) *companions.Node {
 	c.t.Helper()
-	n, err := c.Add(pgtest.Context(c.t), name, witness)
+	n, err := c.Add(name, witness)
 	pgtest.OK(c.t, err)
 	c.awaitHealthy()
 	return n
@@ -164,6 +165,7 @@ func (c *archivingCluster) restoreAll() {
 // standby runs restartpoints meanwhile, and the other is cloned. The archive refuses a file that it
 // has already.
 func TestTheArchiveIsCompleteAfterTwoFailovers(t *testing.T) {
+	tier.Nightly(t)
 	c := startArchiving(t, refusingCommand)
 	n1, n2 := c.Nodes[0], c.Nodes[1]
 	execOn(t, n2, "ALTER SYSTEM SET wal_keep_size = 0")
@@ -204,6 +206,7 @@ func TestTheArchiveIsCompleteAfterTwoFailovers(t *testing.T) {
 // The old primary has written WAL that the cluster lacks. It returns and becomes the primary again.
 // The archive gets none of that WAL, and all of the cluster's.
 func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
+	tier.Nightly(t)
 	conf := refusingCommand
 	if harness.Major >= 15 {
 		conf = "archive_library = basic_archive\nbasic_archive.archive_directory = 'ARCHIVE'\n"
@@ -244,6 +247,7 @@ func TestAnOldPrimaryArchivesNoDivergedWAL(t *testing.T) {
 // No node has a segment that was not archived. The primary reports the gap until an operator removes
 // the list, and archives the rest. With restore_command, a file that the archive refuses is verified.
 func TestAGapInTheArchiveIsReported(t *testing.T) {
+	tier.Nightly(t)
 	c := startArchiving(t, refusingCommand+"restore_command = 'cp ARCHIVE/%f %p'\n")
 	n1, n2 := c.Nodes[0], c.Nodes[1]
 	c.add("w", true)
@@ -274,6 +278,7 @@ func TestAGapInTheArchiveIsReported(t *testing.T) {
 
 // Switchovers interrupt a slow archive_command that writes its file in two steps.
 func TestSwitchoversLeaveTheArchiveComplete(t *testing.T) {
+	tier.Nightly(t)
 	c := startArchiving(t, "archive_command = 'test ! -f ARCHIVE/%f && touch ARCHIVE/%f && sleep 0.7 && cp %p ARCHIVE/%f'\n")
 	c.add("w", true)
 	from, to := c.Nodes[0], c.Nodes[1]

@@ -18,7 +18,9 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/wal"
@@ -41,9 +43,9 @@ func examplesOf(t *testing.T, file string) *operatorOfDocs {
 
 func newBackupSite(t *testing.T, conf string) *backupSite {
 	t.Helper()
-	programs := harness.GetPrograms(t, "get-pgbackrest")
+	programs := fetched.Programs(t, "get-pgbackrest")
 	s := &backupSite{t: t, dir: harness.TempDirOfServers(t), conf: conf}
-	s.path = strings.Join([]string{programs, s.dir, harness.PostgresPrograms(t).Dir, os.Getenv("PATH")}, ":")
+	s.path = strings.Join([]string{programs, s.dir, filepath.Dir(harness.Helios(t)), harness.PostgresPrograms(t).Dir, os.Getenv("PATH")}, ":")
 	return s
 }
 
@@ -76,7 +78,6 @@ func (s *backupSite) run(n *companions.Node, commands string) string {
 // order runs commands of the manual as an operator.
 func (s *backupSite) order(c *companions.Cluster, commands string) {
 	s.t.Helper()
-	harness.BuildGo(s.t, filepath.Join(s.dir, "helios"), harness.ModulePath+"/cmd/helios")
 	s.t.Log(s.run(c.Nodes[0], "export HELIOS_COMPANION="+strings.Join(companionAddrs(c.Nodes), ",")+"\n"+commands))
 }
 
@@ -117,6 +118,7 @@ const systemIDSQL = "SELECT system_identifier::text FROM pg_control_system()"
 // The manual's pages about backups work with the real pgBackRest, also across a failover at which the old
 // primary has WAL that is not archived.
 func TestDocsBackup(t *testing.T) {
+	tier.Nightly(t)
 	if secure, _ := pgtest.TLSWanted(); secure {
 		t.Skip("the operator of this test has no certificate")
 	}
@@ -228,6 +230,7 @@ func wantOwnIdentity(t *testing.T, n *companions.Node, source string) {
 // The backup of a replica in a cluster without certificates starts a cluster with certificates, also if its node
 // starts long after a majority. A backup with a recovery target never joins its source.
 func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
+	tier.Nightly(t)
 	source := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{"--lease=4s"}})
 	primary, replica := primaryOf(t, source), standbyOf(t, source)
 	pgtest.OK(t, setParameters(t, operator(t, source.Nodes...), "work_mem=7MB"))
@@ -260,7 +263,7 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 		}
 	}
 
-	_, err := c.Add(pgtest.Context(t), "n4", false) // its backup is of another cluster
+	_, err := c.Add("n4", false) // its backup is of another cluster
 	pgtest.OK(t, err)
 	harness.Await(t, "the doctor to spare the backup", func() bool {
 		found := fmt.Sprint(problemsOf(t, c))
@@ -280,7 +283,7 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 		}
 		cfg.Join = nil
 	}
-	n3, err := source.Add(pgtest.Context(t), "n3", false, "--pgdata="+cfg.PGData)
+	n3, err := source.Add("n3", false, "--pgdata="+cfg.PGData)
 	pgtest.OK(t, err)
 	harness.Await(t, "the companion to end", func() bool { return !n3.Running() })
 	log := restartLogging(t, n3, nil, n3.Flags...)
@@ -295,6 +298,7 @@ func TestABackupOfAReplicaStartsAnotherCluster(t *testing.T) {
 
 // The backup lies one directory too deep. No peer may create an empty cluster before an operator has corrected that.
 func TestAMisplacedBackupIsNotPassedOver(t *testing.T) {
+	tier.CI(t)
 	source := startCompanions(t, companions.Options{Nodes: 1})
 	execOn(t, source.Nodes[0], "CREATE TABLE kept AS SELECT 1 AS n")
 	var correcting sync.WaitGroup

@@ -12,11 +12,13 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
 // Also if a command for the archive hangs or fails, a standby is promoted and the others follow it.
 func TestAFailoverDoesNotNeedTheArchive(t *testing.T) {
+	tier.Nightly(t)
 	const hang = "while [ -e PG_VERSION ] && [ -e postmaster.pid ]; do sleep 1; done; exit 1"
 	for _, tt := range []struct {
 		name, setting, command string

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -148,9 +149,9 @@ func (r *campaign) restoreDrill() {
 func (r *campaign) withRestored(archives bool, use func(*pgx.Conn)) {
 	r.t.Helper()
 	timeline, ctx := r.checkArchive(), pgtest.Context(r.t)
-	port, err := pgtest.TakePort(ctx)
+	port, err := ports.Take()
 	r.must(err)
-	defer pgtest.GivePort(port)
+	defer ports.Give(port)
 	server, err := r.archive.Restore(ctx, timeline, port, archives)
 	if server != nil {
 		defer func() { pgtest.OK(r.t, errors.Join(server.Close(), server.Remove())) }()

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"fmt"
 	"io"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/integration_test/internal/patroni"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -26,9 +26,6 @@ type patroniCampaign struct {
 
 	repaired time.Time
 }
-
-// patroniPrograms returns the directory with Patroni and etcd.
-var patroniPrograms = sync.OnceValues(func() (string, error) { return harness.RunScript(context.Background(), "get-patroni") })
 
 // A patroniRound causes a fault and ends it.
 type patroniRound func(*patroniCampaign, context.Context)
@@ -120,10 +117,7 @@ func (r *patroniCampaign) rows(ctx context.Context, n *patroni.Node) (ids []int6
 // startPatroniCampaign starts a cluster that archives its WAL, and the client.
 func startPatroniCampaign(t *testing.T, result *campaignResult) *patroniCampaign {
 	t.Helper()
-	programs, err := patroniPrograms()
-	if err != nil {
-		t.Fatal("CAMPAIGN Patroni is not available; FAULTS=helios runs without it:", err)
-	}
+	programs := fetched.Programs(t, "get-patroni")
 	ctx := pgtest.Context(t)
 	// Before a rewind, the old primary archives its WAL beyond the switch point. A replica that
 	// restored that segment could not follow the new primary, and Patroni would leave it so.

@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +19,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/walarchive"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // healLimit is the time after a repair in which all nodes must be healthy, unless helios status
@@ -71,18 +70,8 @@ func heliosProgram(t *testing.T) string {
 	if program := companions.Program(); program != "" {
 		return program
 	}
-	program, err := builtHelios()
-	pgtest.OK(t, err)
-	return program
+	return harness.Helios(t)
 }
-
-// builtHelios builds bin/helios from this checkout, and returns its path.
-var builtHelios = sync.OnceValues(func() (string, error) {
-	if said, err := exec.Command("go", "build", "-C", "../..", "-buildvcs=false", "-o", "bin/", "./cmd/helios").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build: %w: %s", err, said)
-	}
-	return filepath.Abs("../../bin/helios")
-})
 
 // run repeats a round in the cluster of the writers, and checks the cluster after each.
 func (r *campaign) run(k *ledgerWriters, result *campaignResult, round campaignRound) {
@@ -261,6 +250,7 @@ func namedCommand(status string) []string {
 }
 
 func TestTheCampaignFindsTheCommandInAStatus(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct{ name, status, want string }{
 		{"none", "helios watch shows the progress of a failover, and helios doctor what prevents it", ""},
 		{"node", "n1  down  to replace the data, run helios reinit n1; not streaming", "reinit n1"},

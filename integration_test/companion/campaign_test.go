@@ -14,6 +14,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A campaignFault is a row of the campaign's table: one kind of fault in one system.
@@ -56,9 +57,7 @@ func campaignFaults() []campaignFault {
 //   - HELIOS_CAMPAIGN_FAULTS lists names of faults or of systems. The default is all.
 //   - HELIOS_CAMPAIGN_JOBS is the number of helios clusters that run at the same time.
 func TestCampaign(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make campaign runs it")
-	}
+	tier.Nightly(t)
 	names := os.Getenv("HELIOS_CAMPAIGN_FAULTS")
 	if os.Getenv("HELIOS_CAMPAIGN") == "" {
 		names = "switchover"

@@ -12,11 +12,13 @@ import (
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // PostgreSQL reads its certificates only at a start and at a reload. After a renewal the companion
 // reloads PostgreSQL. A companion that was down during the renewal does this when it starts.
 func TestPostgreSQLUsesRenewedCertificates(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 2}))
 	for _, n := range c.Nodes {
 		before := servedCertificate(t, n)

@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // registerClients are clients that read and write numbered registers, the rows of one table, until
@@ -65,6 +66,7 @@ func budget(ctx context.Context) (context.Context, context.CancelFunc) {
 // Where commits wait for a standby, registers are linearizable through every kind of failover. Half of
 // the clients read on replicas.
 func TestRegistersAreLinearizableThroughFailovers(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
 	k := startLedgerWriters(t, c, 1)
 	ctx, stop := context.WithCancel(t.Context())
@@ -133,6 +135,7 @@ func goThroughFailovers(t *testing.T, c *companions.Cluster, k *ledgerWriters, r
 // A session never reads a value older than one that it has written or read before, unless it
 // receives ErrWriteLost. A value that it has read may come from a write with an unknown outcome.
 func TestSessionsReadTheirWritesThroughFailovers(t *testing.T) {
+	tier.CI(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, 1)
 	ctx, stop := context.WithCancel(t.Context())

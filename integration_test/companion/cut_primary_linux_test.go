@@ -6,12 +6,14 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary is cut off from the other nodes, but clients still reach it. After another node has
 // taken over, the old primary reports no write as successful, not even if the client cancels the
 // wait for the commit gate.
 func TestAPrimaryCutFromItsPeersTakesNoWrites(t *testing.T) {
+	tier.Nightly(t)
 	for _, tt := range []struct {
 		name      string
 		flags     []string

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -68,6 +69,7 @@ func forceFailover(t *testing.T, c *companions.Cluster, old, to *companions.Node
 // The delayed member follows two changes of the primary and a restart without replaying anything. Its
 // promotion then has the rows of all three timelines.
 func TestADelayedMemberKeepsReceivingAndIsPromotedByForce(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{
 		Nodes: 3, Witness: true, Flags: []string{"--replication_mode=semisync", "--min_replicas=0"},
 		Place: withFlags(map[string][]string{"n3": {"--apply_delay=1h", "--nonvoter"}}),
@@ -103,6 +105,7 @@ func TestADelayedMemberKeepsReceivingAndIsPromotedByForce(t *testing.T) {
 
 // The only replica has a delay in PostgreSQL's own configuration, and was restarted.
 func TestADelayedReplicaIsPromotedOnlyByForce(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	old, delayed := c.Node("n1"), c.Node("n2")
 	execOn(t, delayed, "ALTER SYSTEM SET recovery_min_apply_delay = '1h'", "SELECT pg_reload_conf()")
@@ -136,6 +139,7 @@ func TestADelayedReplicaIsPromotedOnlyByForce(t *testing.T) {
 // A restart does not open a standby for sessions until its WAL shows that a transaction with many
 // subtransactions has ended. Here the transaction is still open at the failover.
 func TestADelayedMemberIsPromotedWhileATransactionHasManySubtransactions(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--lease=4s"}})
 	old, delayed := c.Node("n1"), c.Node("n2")
 	execOn(t, old, "CREATE TABLE late (n int)")
@@ -162,6 +166,7 @@ func TestADelayedMemberIsPromotedWhileATransactionHasManySubtransactions(t *test
 
 // A delay is added to a member and removed again, by the configuration of its companion.
 func TestADelayIsAddedAndRemoved(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	primary, n := c.Node("n1"), c.Node("n2")
 	db := harness.OpenDSN(t, c.DSN())
@@ -220,6 +225,7 @@ func awaitHub(t *testing.T, c *companions.Cluster, nodes ...*companions.Node) (h
 // Commits need two standbys, and all standbys are in a remote zone: so the positions behind the hub must
 // count, also with certificates. The hub fails, and then the primary.
 func TestAZoneGetsItsWALThroughOneHub(t *testing.T) {
+	tier.Nightly(t)
 	far := []string{"--zone=far"}
 	c := startCompanions(t, overTLS(t, companions.Options{
 		Nodes: 4, Witness: true, Flags: []string{"--replication_mode=semisync", "--k=2", "--min_replicas=2", "--lease=4s"},
@@ -259,6 +265,7 @@ func TestAZoneGetsItsWALThroughOneHub(t *testing.T) {
 
 // The only voter decides alone while the other member is away.
 func TestMembersWithoutAVoteDoNotCount(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Place: withFlags(map[string][]string{"n2": {"--nonvoter"}})})
 	primary, n := c.Node("n1"), c.Node("n2")
 	pgtest.OK(t, n.Kill())

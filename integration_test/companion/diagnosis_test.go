@@ -20,6 +20,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/doctor"
 )
 
@@ -121,6 +122,7 @@ func wantStart(t *testing.T, f doctor.Finding) {
 }
 
 func TestOutagesHaveOneDiagnosisWhoseRemedyHeals(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{semisyncFlag}})
 	primary := primaryOf(t, c)
 	others := othersThan(c, primary)
@@ -169,9 +171,7 @@ func TestOutagesHaveOneDiagnosisWhoseRemedyHeals(t *testing.T) {
 
 // Each fault of the campaign has one round, in which all places must name the node before its repair.
 func TestEachFaultOfTheCampaignHasOneDiagnosis(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SHORT=no runs it")
-	}
+	tier.Nightly(t)
 	for _, f := range selectFaults(t, heliosSystem) {
 		t.Run(f.name, func(t *testing.T) { f.run(t, &campaignResult{fault: f, rounds: 1, diagnoses: true}) })
 	}
@@ -205,6 +205,7 @@ func (r *campaign) checkNoProblem() {
 }
 
 func TestAFailedStartNamesItsCauseAndTheLog(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	primary := primaryOf(t, c)
 	o := newOnlooker(t, primary)
@@ -221,6 +222,7 @@ func TestAFailedStartNamesItsCauseAndTheLog(t *testing.T) {
 
 // The companion logs in as the superuser, for which some connections are reserved.
 func TestAServerWithoutConnectionsForApplicationsIsNamed(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	primary := primaryOf(t, c)
 	o := newOnlooker(t, primary)

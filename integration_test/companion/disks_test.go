@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -78,10 +79,12 @@ func removeEntries(t testing.TB, dir string) {
 }
 
 func TestAnExistingEmptyDataDirectoryIsFilled(t *testing.T) {
+	tier.Nightly(t)
 	startCompanions(t, companions.Options{Nodes: 2, Place: func(n *companions.Node) error { return pgctl.MakeDir(n.Dir) }})
 }
 
 func TestDataThatIsRemovedUnderACompanionIsClonedAgain(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	first, second := c.Node("n1"), c.Node("n2")
 	execOn(t, first, "CREATE TABLE t AS SELECT 1")
@@ -106,6 +109,7 @@ func TestDataThatIsRemovedUnderACompanionIsClonedAgain(t *testing.T) {
 
 // The companion ends while initdb runs, while it creates the role for replication, and while it clones.
 func TestAnInterruptedFirstStartIsRepeated(t *testing.T) {
+	tier.Nightly(t)
 	const hang = `if [ ! -e "$dir/%[1]s" ]; then %[2]s touch "$dir/%[1]s"; exec sleep 600; fi`
 	const begin = `"$real" "$@" & until [ -e "$2/global/pg_control" ]; do sleep 0.01; done; kill -9 $!; `
 	bin := scriptedPrograms(t, map[string]string{
@@ -132,6 +136,7 @@ func TestAnInterruptedFirstStartIsRepeated(t *testing.T) {
 }
 
 func TestAReplicaRunsAgainAfterAReinitThatFailsOrIsCancelled(t *testing.T) {
+	tier.Nightly(t)
 	bin := scriptedPrograms(t, map[string]string{"pg_basebackup": `
 		if [ -e "$dir/fail" ]; then echo "the cable is broken" >&2; exit 1; fi
 		if [ -e "$dir/hang" ]; then touch "$2/part" "$dir/hangs"; exec sleep 600; fi`})
@@ -175,6 +180,7 @@ func TestAReplicaRunsAgainAfterAReinitThatFailsOrIsCancelled(t *testing.T) {
 
 // A newer PostgreSQL comes first in PATH. Its programs fail.
 func TestProgramsAreChosenByTheVersionOfTheData(t *testing.T) {
+	tier.Nightly(t)
 	const fail = "exit 1"
 	newer := scriptedPrograms(t, map[string]string{
 		"postgres": `[ "$1" = --version ] && echo "postgres (PostgreSQL) 99.1"; exit`, "pg_ctl": fail, "pg_basebackup": fail, "pg_controldata": fail,
@@ -183,7 +189,7 @@ func TestProgramsAreChosenByTheVersionOfTheData(t *testing.T) {
 	if found, _ := filepath.Glob(fmt.Sprintf("/usr/lib/postgresql/%d/bin/postgres", harness.Major)); found == nil {
 		t.Skip("the search finds PostgreSQL of this version only in PATH or HELIOS_PG_BIN")
 	}
-	n, err := c.Add(pgtest.Context(t), "n2", false, "--unknown") // ends at once, before Wrap applies
+	n, err := c.Add("n2", false, "--unknown") // ends at once, before Wrap applies
 	pgtest.OK(t, errors.Join(err, n.KillCompanion()))
 	var said strings.Builder
 	n.Flags = slices.DeleteFunc(n.Flags, func(flag string) bool { return flag == "--unknown" })
@@ -207,6 +213,7 @@ func TestProgramsAreChosenByTheVersionOfTheData(t *testing.T) {
 }
 
 func TestOptionsOfPgUpgradeAreNotReused(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 1, Place: func(n *companions.Node) error {
 		i, err := pgctl.New(pgctl.Config{Dir: n.Dir})
 		if err != nil {

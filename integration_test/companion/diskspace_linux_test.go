@@ -13,9 +13,11 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestTheDoctorFindsFullDisksOfAllNodes(t *testing.T) {
+	tier.Nightly(t)
 	data, states := smallDisk(t), smallDisk(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Place: func(n *companions.Node) error {
 		if n.Name == "n1" {
@@ -47,6 +49,7 @@ func TestTheDoctorFindsFullDisksOfAllNodes(t *testing.T) {
 // The primary's disk is full, so it crashes and cannot start. Another node is promoted. After space
 // was freed, the old primary becomes a replica.
 func TestAPrimaryWithAFullDiskIsReplaced(t *testing.T) {
+	tier.Nightly(t)
 	disk := smallDisk(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Place: func(n *companions.Node) error {
 		if n.Name == "n1" {

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -18,6 +19,7 @@ import (
 // first standby has WAL past the fork of the timelines. No client reads this WAL, and the standby
 // is rewound.
 func TestAStandbyPastTheForkIsNotRead(t *testing.T) {
+	tier.Nightly(t)
 	c := startWithTwoWitnesses(t)
 	k := startLedgerWriters(t, c, writerCount)
 	old, ahead, behind := k.diverge()
@@ -51,6 +53,7 @@ func TestAStandbyPastTheForkIsNotRead(t *testing.T) {
 // release commits of the new primary. These commits wait until the standby has been rewound and has
 // received them.
 func TestAStandbyPastTheForkAcknowledgesNothing(t *testing.T) {
+	tier.Nightly(t)
 	c := startWithTwoWitnesses(t, "--replication_mode=semisync", "--k=1")
 	k := startLedgerWriters(t, c, writerCount)
 	old, ahead, behind := k.diverge()
@@ -106,7 +109,7 @@ const lostRow = -1
 func startWithTwoWitnesses(t *testing.T, flags ...string) *companions.Cluster {
 	t.Helper()
 	c := startCompanions(t, companions.Options{Nodes: 3, Witness: true, Flags: flags})
-	_, err := c.Add(t.Context(), "x", true, flags...)
+	_, err := c.Add("x", true, flags...)
 	pgtest.OK(t, err)
 	awaitBulletin(t, c, "both witnesses vote", companions.Healthy(5))
 	return c

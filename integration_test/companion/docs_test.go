@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // operatorOfDocs sets up clusters as the manual describes. Commands, files and connection
@@ -34,9 +35,9 @@ type operatorOfDocs struct {
 // Operators can set up a cluster with the commands of the manual, on one machine and
 // on three.
 func TestDocsCompanion(t *testing.T) {
+	tier.Nightly(t)
 	harness.PostgresPrograms(t)
-	programs := t.TempDir()
-	harness.BuildGo(t, filepath.Join(programs, "helios"), harness.ModulePath+"/cmd/helios")
+	programs := filepath.Dir(harness.Helios(t))
 	t.Run("one machine", func(t *testing.T) { followOneMachine(newOperatorOfDocs(t, programs, "cluster/overview.md")) })
 	t.Run("three machines", func(t *testing.T) { followThreeMachines(newOperatorOfDocs(t, programs, "cluster/setup.md")) })
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/server/doctor"
@@ -105,6 +106,7 @@ func editHBA(t *testing.T, n *companions.Node, edit func(string) string) (restor
 }
 
 func TestTheDoctorFindsWrongAndDifferentConfigurations(t *testing.T) {
+	tier.CI(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	primary := primaryOf(t, c)
 	replica := replicaNodes(c, primary)[0]
@@ -137,6 +139,7 @@ func TestTheDoctorFindsWrongAndDifferentConfigurations(t *testing.T) {
 }
 
 func TestTheDoctorFindsLoginsThatNoLongerWork(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	primary := primaryOf(t, c)
 	replica := replicaNodes(c, primary)[0]
@@ -163,6 +166,7 @@ func TestTheDoctorFindsLoginsThatNoLongerWork(t *testing.T) {
 }
 
 func TestTheCauseOfAnEndOfPostgreSQLIsNamed(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	primary := primaryOf(t, c)
 	replica := replicaNodes(c, primary)[0]
@@ -195,6 +199,7 @@ func reportedIn(b *topology.Bulletin, n *companions.Node) topology.Reported {
 
 // Both replicas run a query that blocks their replay. One must be promoted, and commits then need the other.
 func TestAReplicaWithALongQueryIsPromoted(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
 	old := primaryOf(t, c)
 	execOn(t, old, "CREATE TABLE held AS SELECT 1 AS n")
@@ -215,6 +220,7 @@ func TestAReplicaWithALongQueryIsPromoted(t *testing.T) {
 }
 
 func TestADelayedReplicaIsShownAsSuch(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
 	old := primaryOf(t, c)
 	next, delayed := replicaNodes(c, old)[0], replicaNodes(c, old)[1]

@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/server/doctor"
 )
@@ -134,6 +135,7 @@ func (c skewedConn) Read(b []byte) (int, error) {
 
 // The doctor finds each fault of a cluster, and reports none after the repair.
 func TestTheDoctorFindsEachFault(t *testing.T) {
+	tier.Nightly(t)
 	p := newDoctorCluster(t)
 	p.finds("a healthy cluster") // the nodes report their new pg_hba.conf one after the other
 	primary := primaryOf(t, p.Cluster)
@@ -200,7 +202,7 @@ func (p *doctorCluster) awaitReplay(primary *companions.Node) {
 }
 
 func (p *doctorCluster) fourthVoter() {
-	w, err := p.Add(p.t.Context(), "w", true)
+	w, err := p.Add("w", true)
 	pgtest.OK(p.t, err)
 	p.finds("a fourth voter", "even_voters")
 	_, err = operator(p.t, p.Nodes[0]).Remove(pgtest.Context(p.t), w.Name)

@@ -11,12 +11,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // With companion= in the DSN, a switchover causes no errors, and only delays statements. The driver
 // holds back new statements, and the primary stops when no statement is running. Statements that
 // take too long are interrupted, and the driver resolves the outcome of their commits.
 func TestADriverWithCompanionsSeesNoErrorInASwitchover(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, 4, "resolve=all")
 	readers, stop := context.WithCancel(context.Background())

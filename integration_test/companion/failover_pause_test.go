@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 var pauseRounds = flag.Int("pause-rounds", 2, "number of crashes, and of switchovers, in TestAFailoverIsOnlyAPause")
@@ -114,6 +115,7 @@ func startBusyProgram(t *testing.T, c *companions.Cluster, interval time.Duratio
 // In semisync, with companion= and resolve=all, a program sees no error in a crash or a switchover, and
 // each of its rows exists once.
 func TestAFailoverIsOnlyAPause(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
 	p, finish := startBusyProgram(t, c, 0)
 	r := operator(t, c.Nodes...)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A nodeFault is a fault of the primary's node.
@@ -63,53 +64,66 @@ func failOverOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, f nodeF
 }
 
 func TestCompanionsFailOverWhenAMachineCrashes(t *testing.T) {
+	tier.Quick(t)
 	failOverBy(t, machineCrashes, inFlight(writerCount))
 }
 
 func TestCompanionsFailOverWhenPostgresCrashes(t *testing.T) {
+	tier.Nightly(t)
 	// No write is lost, because the companion has all WAL that the server wrote.
 	failOverBy(t, nodeFault{(*companions.Node).KillPostgres, repairedByCompanion}, 0)
 }
 
 func TestCompanionsFailOverWhenThePostmasterIsKilled(t *testing.T) {
+	tier.Nightly(t)
 	failOverBy(t, nodeFault{(*companions.Node).KillPostmaster, repairedByCompanion}, 0)
 }
 
 // Without its companion a primary confirms no commits. Another node can be promoted when the lease
 // of the primary has ended.
 func TestCompanionsFailOverWhenACompanionIsKilled(t *testing.T) {
+	tier.CI(t)
 	// Writes may be lost, because the companion sends the WAL to the standbys.
 	failOverBy(t, nodeFault{(*companions.Node).KillCompanion, restart}, inFlight(writerCount))
 }
 
 func TestCompanionsFailOverWhenAMachineFreezes(t *testing.T) {
+	tier.CI(t)
 	failOverBy(t, machineFreezes, inFlight(writerCount))
 }
 
 func TestCompanionsFailOverWhenPostgresFreezes(t *testing.T) {
+	tier.Nightly(t)
 	failOverBy(t, nodeFault{(*companions.Node).FreezePostgres, repairedByCompanion}, 0) // the companion kills the hung server
 }
 
 func TestCompanionsFailOverWhenACompanionFreezes(t *testing.T) {
+	tier.Nightly(t)
 	failOverBy(t, nodeFault{(*companions.Node).FreezeCompanion, (*companions.Node).ThawCompanion}, inFlight(writerCount))
 }
 
 // With semisync no acknowledged write is lost, whatever the fault.
 func TestSemisyncLosesNothing(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct {
 		name  string
+		tier  func(testing.TB)
 		fault nodeFault
 	}{
-		{"when a machine crashes", machineCrashes},
-		{"when a machine freezes", machineFreezes},
+		{"when a machine crashes", tier.CI, machineCrashes},
+		{"when a machine freezes", tier.Nightly, machineFreezes},
 	} {
-		t.Run(tt.name, func(t *testing.T) { failOverBy(t, tt.fault, 0, "--replication_mode=semisync", "--k=1") })
+		t.Run(tt.name, func(t *testing.T) {
+			tt.tier(t)
+			failOverBy(t, tt.fault, 0, "--replication_mode=semisync", "--k=1")
+		})
 	}
 }
 
 // A companion restarts before its primary's lease has ended. Commits wait meanwhile, and there is
 // no failover.
 func TestCommitsWaitForTheCompanion(t *testing.T) {
+	tier.CI(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	before := epochOf(t, c)

@@ -12,10 +12,12 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Without certificates, any user of the machine can take the port of a stopped server.
 func TestAFalseServerGetsNoPassword(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	if c.Nodes[0].TLS() != nil {
 		t.Skip("companions verify the server")

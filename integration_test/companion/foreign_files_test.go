@@ -24,6 +24,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
@@ -36,6 +37,7 @@ var (
 // An operator keeps files beside and in the directories of both servers, and a program writes all the time. Each
 // action that replaces data runs undisturbed, and again while its companion is killed.
 func TestNoForeignFileAndNoRowIsLost(t *testing.T) {
+	tier.Nightly(t)
 	rounds := *foreignRounds
 	if rounds == 0 {
 		if rounds = 4; testing.Short() {
@@ -114,7 +116,7 @@ func startUntidy(t *testing.T, seed uint64) *untidyCluster {
 	}})
 	(&countedCluster{t: t}).on(c.Node("n1"), "SET synchronous_commit = local", "CREATE TABLESPACE space LOCATION '"+machineOf(c.Node("n1"))+"/space'",
 		"CREATE TABLE written (id bigint PRIMARY KEY) TABLESPACE space")
-	_, err := c.Add(pgtest.Context(t), "n2", false)
+	_, err := c.Add("n2", false)
 	pgtest.OK(t, err)
 	c.awaitHealed()
 	if seed%2 == 0 {

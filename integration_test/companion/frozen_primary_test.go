@@ -14,11 +14,13 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A client connects to the primary without the driver and stays connected. The primary freezes,
 // another node is promoted, and the old primary thaws. It acknowledges no more rows of the client.
 func TestAFrozenPrimaryAcknowledgesNothingAfterItsReplacement(t *testing.T) {
+	tier.CI(t)
 	modes := [][]string{nil, {"--replication_mode=semisync", "--k=1"}}
 	if testing.Short() {
 		modes = modes[:1]

@@ -14,11 +14,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
 // Without certificates, every user of the machine may make the calls of companions.
 func TestCallsOfCompanionsRevealNoHiddenValue(t *testing.T) {
+	tier.Nightly(t)
 	const secret = "/bin/true key-4711"
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--allow_parameters=archive_cleanup_command"}})
 	if c.Nodes[0].TLS() != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -99,6 +100,7 @@ func hookFails(names ...string) companions.Condition {
 }
 
 func TestHooksFollowTheRolesAndDelayNoFailover(t *testing.T) {
+	tier.Nightly(t)
 	h := newHookFiles(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--on_role_change=" + h.path("hook"), "--hook_timeout=1h"}})
 	primary := h.awaitRoles(c)

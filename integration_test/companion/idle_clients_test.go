@@ -12,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // limitDescriptors makes a command run with at most n file descriptors.
@@ -24,6 +25,7 @@ func limitDescriptors(cmd *osexec.Cmd, n int) {
 // descriptors, and leave them open. The other companion is restarted, and still gets its connections.
 // Without it, the primary would get no lease, and commits would wait.
 func TestIdleClientsDoNotStopCommits(t *testing.T) {
+	tier.Nightly(t)
 	const descriptors = 256
 	c := startCompanions(t, companions.Options{Nodes: 2, Place: func(n *companions.Node) error {
 		n.Wrap(func(cmd *osexec.Cmd) { limitDescriptors(cmd, descriptors) })

@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A directReader reads from one server without the driver. It may run on a host that is cut off
@@ -65,6 +66,7 @@ func needFirewall(t *testing.T) {
 // A firewall makes the ports of running nodes look closed, on both of its sides. The old primary is
 // stopped all the same, and its successor is not elected before its lease has ended.
 func TestAPrimaryBehindARejectingFirewallIsStopped(t *testing.T) {
+	tier.Nightly(t)
 	needFirewall(t)
 	for _, tt := range []struct {
 		name, how string
@@ -103,6 +105,7 @@ func TestAPrimaryBehindARejectingFirewallIsStopped(t *testing.T) {
 // data is outdated, so the server is stopped soon. When the network is back, the server becomes a
 // standby.
 func TestAPrimaryThatIsCutOffStopsAnsweringReads(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t)
 	v := d.directReader(d.primary.Name, d.primary)
 	_, err := v.reads()
@@ -122,6 +125,7 @@ func TestAPrimaryThatIsCutOffStopsAnsweringReads(t *testing.T) {
 // the primary. The primary acknowledges no commits, but it still answers reads. When the companions
 // are back, it is still the primary.
 func TestAPrimaryWithoutAQuorumKeepsAnsweringReads(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t)
 	v := d.directReader(clients, d.primary)
 	began, err := v.reads()
@@ -146,6 +150,7 @@ func TestAPrimaryWithoutAQuorumKeepsAnsweringReads(t *testing.T) {
 // No node can reach another one. The primary cannot know that the others are cut off from each
 // other too, so it is stopped. When the network is back, it is started as the primary again.
 func TestAStoppedPrimaryIsStartedAgainIfNoOtherWasElected(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t)
 	v := d.directReader(clients, d.primary)
 	began, err := v.reads()

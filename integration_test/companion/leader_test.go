@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // companionKill names the environment variable that makes a companion kill itself.
@@ -97,6 +98,7 @@ func (m *killingHandler) die() {
 
 // The leading companion dies during a failover. The next leader continues with the same step.
 func TestAFailoverContinuesWhenItsLeaderDies(t *testing.T) {
+	tier.Nightly(t)
 	moments := []string{"fence", "seal", "elect", "promote", "ready"}
 	if testing.Short() {
 		moments = moments[3:4]

@@ -11,12 +11,14 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
 // A subscriber of a slot with failover = true misses no row when the primary crashes. It also
 // misses no row in switchovers, even back to a former primary.
 func TestLogicalReplicationSurvivesAFailover(t *testing.T) {
+	tier.Nightly(t)
 	if harness.Major < 17 {
 		t.Skip("needs PostgreSQL 17")
 	}
@@ -125,6 +127,7 @@ func (s *logicalSubscriber) continues(when string) {
 
 // The companions report logical slots that no standby has a copy of.
 func TestLogicalSlotsThatStayBehindAreNamed(t *testing.T) {
+	tier.CI(t)
 	c := startCompanions(t, companions.Options{Nodes: 2})
 	decodeWAL(t, c)
 	primary := primaryOf(t, c)

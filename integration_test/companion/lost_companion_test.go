@@ -8,12 +8,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A primary loses its companion and continues to run. After another node has taken over, the old
 // primary reports no write as successful, not even if the client cancels the wait for the commit
 // gate.
 func TestAPrimaryThatLostItsCompanionTakesNoWrites(t *testing.T) {
+	tier.Nightly(t)
 	for _, tt := range []struct {
 		name  string
 		lose  func(*companions.Node) error
@@ -99,6 +101,7 @@ func waitsForStandby(ctx context.Context, t *testing.T, n *companions.Node, pid 
 // All companions are killed, and are back within hard_stop_grace. The primary's server continues to
 // run, with its waiting commit.
 func TestAPrimaryOutlivesAllCompanions(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--hard_stop_grace=1m"}})
 	primary := primaryOf(t, c)
 	conn := connectTo(t, primary)
@@ -127,6 +130,7 @@ func TestAPrimaryOutlivesAllCompanions(t *testing.T) {
 // a walreceiver would wait for an answer without a time limit. The replica receives its WAL from
 // the primary until the companion continues, and then from the companion again.
 func TestAReplicaWithAFrozenCompanionFollowsThePrimary(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	primary, replica := primaryOf(t, c), standbyOf(t, c)
 	pgtest.OK(t, replica.FreezeCompanion())

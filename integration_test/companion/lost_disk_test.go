@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -51,6 +52,7 @@ func awaitMarked(t testing.TB, c *companions.Cluster) *topology.Bulletin {
 
 // The first node has no join. It loses its disk, and later only its state, as does another node.
 func TestNodesThatLostTheirStateComeBack(t *testing.T) {
+	tier.Nightly(t)
 	for name, secure := range map[string]bool{"without TLS": false, "with TLS": true} {
 		t.Run(name, func(t *testing.T) {
 			o := companions.Options{Nodes: 3}
@@ -77,6 +79,7 @@ func TestNodesThatLostTheirStateComeBack(t *testing.T) {
 
 // The first node comes back with a new disk while no other companion calls it.
 func TestTheFirstNodeYieldsToItsOldCluster(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	markClusterData(t, c)
 	n1, others := c.Nodes[0], c.Nodes[1:]
@@ -123,6 +126,7 @@ func withPeers(peers *[]string) func(...string) *exec.Cmd {
 
 // All nodes have the same list of peers.
 func TestPeersCreateOneCluster(t *testing.T) {
+	tier.Nightly(t)
 	var peers []string
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Command: withPeers(&peers)})
 	markClusterData(t, c)

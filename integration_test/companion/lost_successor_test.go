@@ -8,11 +8,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary crashes. The elected standby crashes during its promotion and stays away. When the
 // old primary is back, it and the last standby are a majority and have every acknowledged write.
 func TestTheOldPrimaryTakesOverWhenItsSuccessorIsLost(t *testing.T) {
+	tier.Nightly(t)
 	c, arm := startWithKillPoint(t, killPromoted, "--replication_mode=semisync", "--k=1")
 	awaitBothReplicasCount(t, c)
 	k := startLedgerWriters(t, c, writerCount)
@@ -33,6 +35,7 @@ func TestTheOldPrimaryTakesOverWhenItsSuccessorIsLost(t *testing.T) {
 // During a switchover, while PostgreSQL stops, the companion of the old primary crashes and is
 // restarted. It cannot send the last WAL of the stopped server. No standby needs that WAL.
 func TestASwitchoverContinuesWhenTheOldPrimarysCompanionCrashes(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})
 	awaitBothReplicasCount(t, c)
 	k := startLedgerWriters(t, c, writerCount)
@@ -93,6 +96,7 @@ func noTwoStandbysFailed(t *testing.T, c *companions.Cluster) {
 // promotion. The power loss has cleared the WAL in the memory of all companions, so the other nodes
 // have only the WAL on their disks.
 func TestAllMachinesLosePowerAndTheElectedNodeCrashes(t *testing.T) {
+	tier.Nightly(t)
 	c, arm := startWithKillPoint(t, killPromoted, "--replication_mode=semisync", "--k=1")
 	awaitBothReplicasCount(t, c)
 	k := startLedgerWriters(t, c, writerCount)

@@ -16,6 +16,8 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -26,7 +28,7 @@ func newerPostgres(t *testing.T) (older, newer pgctl.Binaries) {
 	if older.Major() >= 19 {
 		t.Skip("there is no newer version of PostgreSQL")
 	}
-	newer, err := pgctl.BinariesIn(harness.GetPrograms(t, "get-postgres", fmt.Sprint(max(17, older.Major()+1))))
+	newer, err := pgctl.BinariesIn(fetched.Programs(t, "get-postgres", fmt.Sprint(max(17, older.Major()+1))))
 	pgtest.OK(t, err)
 	return older, newer
 }
@@ -118,9 +120,9 @@ func markAndCount(t *testing.T, db *sql.DB, want int) {
 // Under load, pg_upgrade fails once and then succeeds. The cluster is rolled back after a failover, and
 // upgraded again, while the companion that runs pg_upgrade is killed. One driver runs all the time.
 func TestAMajorUpgradeHasAWayBack(t *testing.T) {
+	tier.Nightly(t)
 	older, newer := newerPostgres(t)
-	program := filepath.Join(t.TempDir(), "helios")
-	harness.BuildGo(t, program, harness.ModulePath+"/cmd/helios")
+	program := harness.Helios(t)
 	registry := harness.TempDirOfServers(t)
 	t.Setenv("PG_CLUSTER_CONF_ROOT", registry)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--pg_bin=" + older.Dir + ":" + newer.Dir, "--replication_mode=semisync", "--lease=4s", "--allow_hba"}})

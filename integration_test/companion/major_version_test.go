@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // twoVersions returns the programs of the oldest and the newest PostgreSQL among that of the tests and
@@ -34,6 +35,7 @@ func twoVersions(t *testing.T) (older, newer pgctl.Binaries) {
 // All nodes were stopped, and pg_upgrade has replaced the primary's data. The replicas have the old
 // version, and must not take writes that the upgraded data would lack.
 func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
+	tier.Nightly(t)
 	older, newer := twoVersions(t)
 	c := &countedCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--pg_bin=" + older.Dir}})}
 	primary := primaryOf(t, c.Cluster)

@@ -9,10 +9,12 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // All companions are restarted one after the other. There is no failover, and clients see no error.
 func TestCompanionsAreRestartedWithoutAFailover(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	before := epochOf(t, c)
@@ -30,6 +32,7 @@ func TestCompanionsAreRestartedWithoutAFailover(t *testing.T) {
 
 // All machines lose power at once, and come back in any order.
 func TestAllMachinesLosePower(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	k.tolerant = true
@@ -73,10 +76,11 @@ func permutations(n int) (all [][]int) {
 // Under load, a node is added and promoted, and the former primary is removed. The DSN does not
 // name the new node: the driver learns of it from the companions.
 func TestANodeIsAddedAndAnotherRemovedUnderLoad(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	began := time.Now()
-	n4, err := c.Add(t.Context(), "n4", false)
+	n4, err := c.Add("n4", false)
 	pgtest.OK(t, err)
 	awaitBulletin(t, c, "n4 is a replica", companions.Healthy(4))
 	t.Logf("FIGURES n4 streams after %v, write gap %v", time.Since(began), k.ledger.Gap(began))
@@ -95,6 +99,7 @@ func TestANodeIsAddedAndAnotherRemovedUnderLoad(t *testing.T) {
 
 // Two nodes with PostgreSQL need a witness for a majority when one of them fails.
 func TestTwoNodesFailOverWithAWitness(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	k := startLedgerWriters(t, c, writerCount)
 	failOverOnce(t, c, k, machineCrashes)
@@ -104,6 +109,7 @@ func TestTwoNodesFailOverWithAWitness(t *testing.T) {
 
 // Two of three nodes crash at once. With the votes of two witnesses the third one is promoted.
 func TestTwoNodesCrashAtOnce(t *testing.T) {
+	tier.Nightly(t)
 	c := startWithTwoWitnesses(t)
 	k := startLedgerWriters(t, c, writerCount)
 	for _, tt := range []struct {

@@ -7,6 +7,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // settingsOn returns the values of PostgreSQL's settings on a node, or the text of an error.
@@ -16,6 +17,7 @@ func settingsOn(t *testing.T, n *companions.Node, names ...string) string {
 }
 
 func TestNewServersFollowTheConfiguration(t *testing.T) {
+	tier.CI(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{
 		"--insecure", "--replication_mode=semisync", "--initdb_options=--locale=C.UTF-8 --wal-segsize=2",
 	}})

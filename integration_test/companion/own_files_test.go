@@ -7,9 +7,11 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestACompanionLooksAfterItsSettingsFileAndTheLog(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 1}))
 	n := c.Node("n1")
 

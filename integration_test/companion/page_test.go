@@ -12,11 +12,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func startBrowser(t *testing.T) *browser.Browser {
 	t.Helper()
-	harness.GetPrograms(t, "get-browser")
+	fetched.Programs(t, "get-browser")
 	return browser.Start(t)
 }
 
@@ -48,6 +50,17 @@ func pressOn(b *browser.Browser, selector string) {
 	b.Press(browser.Enter)
 }
 
+// awaitOrder returns when the dialog of a confirmed order shows a text. The page gives no order while
+// a node seems to be down, as it may on a busy machine. So awaitOrder confirms again, which does
+// nothing once the order is given.
+func awaitOrder(t *testing.T, b *browser.Browser, done string) {
+	t.Helper()
+	harness.Await(t, "the dialog to show "+done, func() bool {
+		b.Eval(`document.querySelector("#order-form").requestSubmit()`)
+		return strings.Contains(b.Text("#order"), done)
+	})
+}
+
 func openNode(b *browser.Browser, n *companions.Node) {
 	pressOn(b, `#nodes tr[data-node="`+n.Name+`"] a`)
 	b.Await("#node-title:focus", n.Name)
@@ -72,6 +85,7 @@ func orderOnPage(t *testing.T, b *browser.Browser, token, path, body string) {
 }
 
 func TestThePageFollowsACrash(t *testing.T) {
+	tier.Nightly(t)
 	const zone, token = "<img src=x onerror=alert(1)>", "order-0123456789abcdef"
 	b := startBrowser(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--zone=" + zone, "--token_file=" + tokenFile(t, token)}})
@@ -183,6 +197,7 @@ func wantTheCauseFirst(t *testing.T, b *browser.Browser, primary *companions.Nod
 }
 
 func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
+	tier.Nightly(t)
 	b := startBrowser(t)
 	const token, readToken = "order-0123456789abcdef", "read-0123456789abcdef"
 	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 3, Flags: []string{"--token_file=" + tokenFile(t, token), "--read_token_file=" + tokenFile(t, readToken)}}))
@@ -204,7 +219,7 @@ func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
 		t.Fatalf("%s is the primary after a refused order", now.Name)
 	}
 	b.Press(token + browser.Enter) // the field has the focus
-	b.Await("#order", next.Name+" is the primary.")
+	awaitOrder(t, b, next.Name+" is the primary.")
 	if now := primaryOf(t, c); now != next {
 		t.Fatalf("%s is the primary after a switchover to %s", now.Name, next.Name)
 	}
@@ -263,6 +278,7 @@ func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
 
 // Without a token, the programs of this machine may give orders. Other pages in its browser may not.
 func TestOtherPagesGiveNoOrdersAndDoNotFrameThePage(t *testing.T) {
+	tier.Nightly(t)
 	if secure, err := pgtest.TLSWanted(); secure || err != nil {
 		t.Skip("with TLS, orders need credentials")
 	}

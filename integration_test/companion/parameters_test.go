@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/server/doctor"
@@ -66,6 +67,7 @@ func awaitDoctor(t testing.TB, n *companions.Node, code, text string) {
 }
 
 func TestParametersReachEveryNode(t *testing.T) {
+	tier.Nightly(t)
 	const secret = "/bin/true key-4711"
 	c := startCompanions(t, companions.Options{Nodes: 3, Place: func(n *companions.Node) error {
 		if n.Name != "late" {
@@ -119,7 +121,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 	pgtest.OK(t, answered(t, func(ctx context.Context) (*api.Done, error) {
 		return asked.ChangeHBA(ctx, api.HBAPatch{Add: []string{admits}})
 	}))
-	late, err := c.Add(ctx, "late", false)
+	late, err := c.Add("late", false)
 	pgtest.OK(t, err)
 	harness.Await(t, "the end of a new companion without allow_hba", func() bool {
 		if valueOn(t, late, "SELECT 'up'") == "up" {
@@ -152,6 +154,7 @@ func TestParametersReachEveryNode(t *testing.T) {
 
 // Restarts apply a higher limit, and then its removal, which lowers it.
 func TestStoredLimitsGoUpAndDownUnderLoad(t *testing.T) {
+	tier.Nightly(t)
 	c := newRestartCluster(t)
 	finish := c.load()
 	before := c.show(c.Nodes[0], "current_setting('max_connections')")
@@ -179,6 +182,7 @@ func TestStoredLimitsGoUpAndDownUnderLoad(t *testing.T) {
 
 // The broadest rule locks out all clients, but no companion.
 func TestRulesOfTheClusterDoNotLockOutCompanions(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 2, Flags: []string{"--allow_hba"}}))
 	asked := operator(t, c.Nodes...)
 	change := func(patch api.HBAPatch) error {
@@ -196,7 +200,7 @@ func TestRulesOfTheClusterDoNotLockOutCompanions(t *testing.T) {
 		})
 	}
 	awaitSwitchover(t, c, standbyOf(t, c))
-	_, err := c.Add(pgtest.Context(t), "late", false)
+	_, err := c.Add("late", false)
 	pgtest.OK(t, err)
 	awaitBulletin(t, c, "a new node has cloned the primary", companions.Healthy(3))
 	pgtest.OK(t, change(api.HBAPatch{Remove: rules}))

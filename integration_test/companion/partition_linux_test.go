@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
@@ -17,6 +18,7 @@ import (
 // connected. After the end of its lease the primary acknowledges nothing. In async mode the writes
 // acknowledged until then may be lost; with semisync no write is lost.
 func TestAPrimaryCutFromItsPeersAcknowledgesNothingAfterItsLease(t *testing.T) {
+	tier.Nightly(t)
 	for _, tt := range []struct {
 		name  string
 		flags []string
@@ -42,6 +44,7 @@ func TestAPrimaryCutFromItsPeersAcknowledgesNothingAfterItsLease(t *testing.T) {
 // The driver's connections to the primary hang. When the network is back, old answers of the
 // primary may arrive. The driver does not return them to the program.
 func TestAPrimaryCutOffFromAllHostsIsReplaced(t *testing.T) {
+	tier.CI(t)
 	d := startPartitionable(t)
 	d.inject(func(n *netns.Network) error { return n.Isolate(d.primary.Name) })
 	d.awaitSuccessor()
@@ -54,6 +57,7 @@ func TestAPrimaryCutOffFromAllHostsIsReplaced(t *testing.T) {
 // The leading companion is cut off. The others elect another leader, which renews the primary's
 // lease.
 func TestAPrimaryStaysWhenTheLeaderIsCutOff(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t)
 	d.inject(func(n *netns.Network) error { return n.Isolate(d.leader.Name) })
 	harness.Await(t, "another companion to become the leader", func() bool {
@@ -71,6 +75,7 @@ func TestAPrimaryStaysWhenTheLeaderIsCutOff(t *testing.T) {
 // Packets are lost in one direction only. If the cut is between the primary and the leader, another
 // node is promoted. If it is between the primary and another standby, the primary stays.
 func TestOneWayCutsLoseNothing(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t, semisyncFlag)
 	for _, tt := range []struct {
 		name     string
@@ -93,6 +98,7 @@ func TestOneWayCutsLoseNothing(t *testing.T) {
 // The network fails and comes back every 300 ms, so that no election or failover can finish in
 // between. No acknowledged write is lost.
 func TestAFlappingNetworkLosesNothing(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t, semisyncFlag)
 	tick := time.NewTicker(300 * time.Millisecond)
 	defer tick.Stop()
@@ -114,6 +120,7 @@ func TestAFlappingNetworkLosesNothing(t *testing.T) {
 // The network is cut at different moments of a switchover. The switchover is finished or cancelled,
 // and no acknowledged write is lost.
 func TestASwitchoverSurvivesAPartition(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionable(t, semisyncFlag)
 	d.k.tolerant = true // the driver may stop waiting before a cut-off primary is replaced
 	primary := func(n *netns.Network) error { return n.Cut(d.primary.Name, d.leader.Name, d.standby.Name) }
@@ -148,6 +155,7 @@ func TestASwitchoverSurvivesAPartition(t *testing.T) {
 
 // The only synchronous standby is cut off. Commits wait for it, unless min_replicas is 0.
 func TestCommitsWaitForTheOnlySyncStandby(t *testing.T) {
+	tier.Nightly(t)
 	d := startPartitionableWith(t, func(n *companions.Node) {
 		if n.Name == "n3" {
 			n.Flags = []string{noSync}

@@ -11,11 +11,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // In a new cluster, users of the machine need a password to connect to PostgreSQL over TCP and to
 // receive WAL. The companions read the password from a file.
 func TestUsersOfTheMachineNeedAPassword(t *testing.T) {
+	tier.CI(t)
 	c := startCompanions(t, companions.Options{Nodes: 2})
 	primary, standby := primaryOf(t, c), standbyOf(t, c)
 	execOn(t, primary, "CREATE ROLE stranger LOGIN SUPERUSER")

@@ -2,14 +2,13 @@ package companion_test
 
 import (
 	"fmt"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -62,11 +61,9 @@ func (w plannedWork) slowly(line string) {
 }
 
 func TestPlannedWorkLosesNothing(t *testing.T) {
+	tier.Nightly(t)
 	older, newer := newerPostgres(t)
-	program := companions.Program()
-	if program == "" {
-		program = harness.BuildGo(t, filepath.Join(t.TempDir(), "helios"), harness.ModulePath+"/cmd/helios")
-	}
+	program := heliosProgram(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{"--pg_bin=" + older.Dir + ":" + newer.Dir, "--lease=4s", "--stop_budget=1500ms"}})
 	w := plannedWork{upgradeOperator{&countedCluster{t: t, Cluster: c}, program}, primaryOf(t, c)}
 	upgrade := fmt.Sprint("upgrade start ", newer.Major())

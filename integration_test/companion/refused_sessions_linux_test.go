@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -68,6 +69,7 @@ func holdInCrashRecovery(t *testing.T, n *companions.Node) (startup int) {
 }
 
 func TestAPrimaryThatRefusesEverySessionIsReplaced(t *testing.T) {
+	tier.Nightly(t)
 	for name, refuse := range map[string]func(*testing.T, *companions.Node){
 		"long crash recovery": func(t *testing.T, n *companions.Node) { holdInCrashRecovery(t, n) },
 		"smart shutdown that waits": func(t *testing.T, n *companions.Node) {
@@ -96,6 +98,7 @@ func TestAPrimaryThatRefusesEverySessionIsReplaced(t *testing.T) {
 
 // No other node can take over, and a restart would begin the recovery again. A full server works.
 func TestALonePrimaryIsNotStoppedForRefusingSessions(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 1, Flags: []string{"--promote_budget=2s"}})
 	n := primaryOf(t, c)
 	postmaster := postmasterOf(t, n)

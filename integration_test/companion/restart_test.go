@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"
@@ -120,6 +121,7 @@ func (c *restartCluster) awaitPending(want string) {
 }
 
 func TestLimitsGoUpAndDownUnderLoad(t *testing.T) {
+	tier.Nightly(t)
 	c := newRestartCluster(t)
 	finish := c.load()
 	for range *restartRounds {
@@ -155,6 +157,7 @@ func TestLimitsGoUpAndDownUnderLoad(t *testing.T) {
 }
 
 func TestARestartSurvivesTheLossOfTheLeader(t *testing.T) {
+	tier.Nightly(t)
 	c := newRestartCluster(t)
 	finish := c.load()
 	const started = "pg_postmaster_start_time()"
@@ -182,6 +185,7 @@ func TestARestartSurvivesTheLossOfTheLeader(t *testing.T) {
 }
 
 func TestRestartsWithWrongConfigurations(t *testing.T) {
+	tier.Nightly(t)
 	c := newRestartCluster(t)
 	primary := primaryOf(t, c.Cluster)
 	replicas := othersThan(c.Cluster, primary)

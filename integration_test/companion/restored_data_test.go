@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
@@ -160,6 +161,7 @@ func (c *countedCluster) pause(on bool) {
 
 // All machines were off, and the disk of the primary was put back to a snapshot.
 func TestAPrimaryFromASnapshotIsNotElectedAgain(t *testing.T) {
+	tier.Nightly(t)
 	c := startCounted(t)
 	old, revert := c.snapshotPrimary()
 	epoch := c.epoch()
@@ -176,6 +178,7 @@ func TestAPrimaryFromASnapshotIsNotElectedAgain(t *testing.T) {
 // The cluster is paused while the primary is put back to a snapshot. Another program starts it there,
 // and it writes more WAL than the standbys have, so positions do not show that it lacks theirs.
 func TestAPrimaryThatHasContinuedFromASnapshotIsReplaced(t *testing.T) {
+	tier.CI(t)
 	c := startCounted(t)
 	old, revert := c.snapshotPrimary()
 	epoch := c.epoch()
@@ -193,6 +196,7 @@ func TestAPrimaryThatHasContinuedFromASnapshotIsReplaced(t *testing.T) {
 // A server that was restored from a backup has written its timeline to the cluster's archive. The
 // standbys restore from this archive.
 func TestATimelineOfARestoredBackupIsNotFollowed(t *testing.T) {
+	tier.Nightly(t)
 	c := startCounted(t)
 	c.restoreBackupIntoArchive()
 	c.add(1000)
@@ -213,6 +217,7 @@ func TestATimelineOfARestoredBackupIsNotFollowed(t *testing.T) {
 // A standby is on the timeline of a restored backup, because another program has started it. It has
 // the highest timeline when the primary crashes.
 func TestAStandbyOnAForeignTimelineIsNotElected(t *testing.T) {
+	tier.Nightly(t)
 	c := startCounted(t)
 	old, astray := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
 	c.restoreBackupIntoArchive()
@@ -274,6 +279,7 @@ func (c *countedCluster) restoreBackupIntoArchive() {
 
 // The new primary crashes while it is still in the sync set, and stays away. The old primary returns.
 func TestTheOthersTakeOverWhenANewPrimaryIsLostAtOnce(t *testing.T) {
+	tier.Nightly(t)
 	for name, gotWAL := range map[string]bool{"a standby has WAL of its timeline": true, "no standby has WAL of its timeline": false} {
 		t.Run(name, func(t *testing.T) {
 			c := startCounted(t)
@@ -323,6 +329,7 @@ func (c *countedCluster) pidOf(n *companions.Node, sql string) *os.Process {
 // Only the primary and one standby have the last commits, and both are away. An order to fail over
 // without --force must not give them up.
 func TestAFailoverWithoutForceLosesNothing(t *testing.T) {
+	tier.Nightly(t)
 	c := &countedCluster{t: t, Cluster: startWithTwoWitnesses(t, "--replication_mode=semisync", "--k=1")}
 	awaitBothReplicasCount(t, c.Cluster)
 	old, ahead := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
@@ -351,6 +358,7 @@ func TestAFailoverWithoutForceLosesNothing(t *testing.T) {
 // Two nodes were put back to a snapshot while the third was off, and have gone on without its rows.
 // The third has the only copy of them.
 func TestAStandbyThatIsAheadIsClonedOnlyByForce(t *testing.T) {
+	tier.Nightly(t)
 	c := startCounted(t)
 	primary, ahead := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
 	other := thirdOf(c.Cluster, primary, ahead)

@@ -8,29 +8,31 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
-// The commits that the releases were built from.
+// The commits that the releases were built from. scripts/get-programs lists them too.
 const (
 	firstRelease  = "e5a519b"
 	secondRelease = "3af556a"
 	thirdRelease  = "06e119b8"
+	fourthRelease = "ac45b7de"
 )
 
 // releasedHelios returns the path of the helios program of a release.
 func releasedHelios(t testing.TB, revision string) string {
 	t.Helper()
 	harness.NeedHistory(t, revision)
-	path, err := harness.RunScript(t.Context(), "get-release", revision)
-	pgtest.OK(t, err)
-	return path
+	return fetched.Programs(t, "get-release", revision)
 }
 
 // Companions of the first release are replaced one by one while an application writes. The
 // replicas' companions come first and the primary's last. In between there are switchovers, so that
 // each version has the primary while replicas have the other one.
 func TestCompanionsAreUpgradedOneByOneUnderLoad(t *testing.T) {
+	tier.Nightly(t)
 	if harness.Major >= 19 {
 		t.Skip("the first release cannot read the WAL of PostgreSQL 19")
 	}
@@ -52,11 +54,18 @@ func TestCompanionsAreUpgradedOneByOneUnderLoad(t *testing.T) {
 // The second release makes some calls without the token, and the new companions refuse such calls
 // only when the upgrade is complete.
 func TestCompanionsFailOverDuringAnUpgrade(t *testing.T) {
+	tier.Nightly(t)
 	failOverDuringUpgrade(t, secondRelease)
 }
 
 func TestCompanionsFailOverDuringAnUpgradeFromTheThirdRelease(t *testing.T) {
+	tier.Nightly(t)
 	failOverDuringUpgrade(t, thirdRelease)
+}
+
+func TestCompanionsFailOverDuringAnUpgradeFromTheFourthRelease(t *testing.T) {
+	tier.Nightly(t)
+	failOverDuringUpgrade(t, fourthRelease)
 }
 
 // failOverDuringUpgrade replaces the companions of a release one by one. The primary crashes while

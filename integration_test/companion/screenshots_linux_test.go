@@ -7,9 +7,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestScreenshotsOfAFullDisk(t *testing.T) {
+	tier.Nightly(t)
 	dir := screenshotDir(t)
 	b := startBrowser(t)
 	disk := smallDisk(t)

@@ -11,17 +11,18 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 )
 
-// screenshotDir returns the directory that `make screenshots` names.
+// screenshotDir returns the directory that `make screenshots` names, or a temporary one.
 func screenshotDir(t *testing.T) string {
 	t.Helper()
 	dir := os.Getenv("HELIOS_SCREENSHOTS")
 	if dir == "" {
-		t.Skip("make screenshots runs this")
+		return t.TempDir()
 	}
 	pgtest.OK(t, os.MkdirAll(dir, 0o755))
 	return dir
@@ -34,6 +35,7 @@ func fillCharts(t *testing.T, d time.Duration) {
 }
 
 func TestScreenshotsOfThreeNodes(t *testing.T) {
+	tier.Nightly(t)
 	dir := screenshotDir(t)
 	b := startBrowser(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync"}})
@@ -99,6 +101,7 @@ func TestScreenshotsOfThreeNodes(t *testing.T) {
 }
 
 func TestScreenshotsOfThreeZones(t *testing.T) {
+	tier.Nightly(t)
 	dir := screenshotDir(t)
 	b := startBrowser(t)
 	zones := map[string]string{"n1": "fra-a", "n2": "fra-b", "n3": "fra-c"}
@@ -139,11 +142,12 @@ func TestScreenshotsOfThreeZones(t *testing.T) {
 }
 
 func TestScreenshotsOfTwoZones(t *testing.T) {
+	tier.Nightly(t)
 	dir := screenshotDir(t)
 	b := startBrowser(t)
 	c := startCompanions(t, companions.Options{Nodes: 1, Flags: []string{"--zone=frankfurt", "--lease=10s", "--health_check_interval=1s", "--health_check_timeout=5s"}})
 	for i := 2; i <= 20; i++ {
-		_, err := c.Add(pgtest.Context(t), fmt.Sprint("n", i), false, "--zone="+[]string{"frankfurt", "virginia"}[(i-1)/10])
+		_, err := c.Add(fmt.Sprint("n", i), false, "--zone="+[]string{"frankfurt", "virginia"}[(i-1)/10])
 		pgtest.OK(t, err)
 		awaitBulletin(t, c, "the new node streams", companions.Healthy(i))
 	}

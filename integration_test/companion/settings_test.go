@@ -9,11 +9,13 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Settings for applications do not keep companions from moving the primary, although they apply to the
 // companions' own sessions too. An operator has also ended those sessions.
 func TestSettingsForApplicationsDoNotStopAFailover(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	ctx := pgtest.Context(t)
 	sessions := map[*companions.Node]*pgx.Conn{} // opened before the settings change

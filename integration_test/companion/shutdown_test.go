@@ -8,11 +8,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary's machine or container is shut down. It hands over its role, and no write is lost.
 // While the cluster is paused, a primary keeps its role, and also its commit gate with relaxed fencing.
 func TestANodeIsShutDownInOrder(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--fencing=relaxed"}})
 	k := startLedgerWriters(t, c, writerCount)
 	first := primaryOf(t, c)

@@ -7,11 +7,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
 // With the default wal_level, the companions name the slots that a switchover would leave behind.
 func TestSlotsThatStayBehindAreNamedWithTheDefaultWALLevel(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 1})
 	primary := primaryOf(t, c)
 	execOn(t, primary, "SELECT pg_create_physical_replication_slot('archive', true)")
@@ -26,6 +28,7 @@ func TestSlotsThatStayBehindAreNamedWithTheDefaultWALLevel(t *testing.T) {
 // The companion of the primary cannot create a slot. PostgreSQL then drops the other temporary slots of its
 // session. Subscribers continue when slots are free again.
 func TestLogicalSubscribersContinueAfterAnErrorOfTheCompanion(t *testing.T) {
+	tier.Nightly(t)
 	if harness.Major < 17 {
 		t.Skip("needs PostgreSQL 17")
 	}

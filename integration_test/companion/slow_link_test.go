@@ -7,10 +7,12 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A slow network between the companions causes no failover.
 func TestASlowLinkBetweenCompanionsCausesNoFailover(t *testing.T) {
+	tier.Nightly(t)
 	var links []*pgtest.Proxy
 	c := startCompanions(t, companions.Options{Nodes: 3, Place: func(n *companions.Node) error {
 		link, err := pgtest.StartProxy(n.Companion)

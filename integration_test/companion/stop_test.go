@@ -7,11 +7,13 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // An operator stops the primary's PostgreSQL cleanly, and not through the companions. Writes
 // continue, and none is lost.
 func TestAPrimaryIsStoppedByHand(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	old := primaryOf(t, c)

@@ -8,8 +8,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -28,9 +30,10 @@ func standbyOf(t testing.TB, c *companions.Cluster) *companions.Node {
 
 // Switchovers under load lose no write, leave no outcome unknown and cause no error.
 func TestASwitchoverUnderLoadCausesNoError(t *testing.T) {
+	tier.Quick(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
-	for range 3 {
+	for range harness.Size(1, 3) {
 		switchOnce(t, c, k, standbyOf(t, c))
 	}
 	k.auditExactly()
@@ -56,6 +59,7 @@ func switchOnce(t *testing.T, c *companions.Cluster, k *ledgerWriters, to *compa
 
 // A switchover to a node that cannot be promoted soon is refused, and the primary stays.
 func TestASwitchoverToANodeThatCannotIsRefused(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	before := epochOf(t, c)
@@ -124,6 +128,7 @@ func executing(t *testing.T, statements ...string) func(*companions.Node) error 
 // A client that receives WAL from the primary has stopped reading. A switchover does not wait for
 // it.
 func TestASwitchoverDoesNotWaitForAStuckReceiver(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
 	from := primaryOf(t, c)

@@ -29,13 +29,16 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A Prometheus watches a cluster under load during a failover. Every query of the dashboard must
 // return values, and every alert must be silent when the cluster is healthy again.
 func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
+	tier.Nightly(t)
 	if secure, err := pgtest.TLSWanted(); secure || err != nil {
 		t.Skip("the metrics are the same with TLS")
 	}
@@ -82,7 +85,7 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 // rules and runs their tests.
 func prometheusPrograms(t *testing.T) string {
 	t.Helper()
-	programs := harness.GetPrograms(t, "get-prometheus")
+	programs := fetched.Programs(t, "get-prometheus")
 	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
 		cmd := exec.CommandContext(t.Context(), filepath.Join(programs, "promtool"), args...)
 		cmd.Dir = "../../deploy"

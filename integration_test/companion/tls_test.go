@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // certificates creates a certificate authority and a client certificate. It returns the authority's
@@ -85,6 +86,7 @@ func overTLS(t testing.TB, o companions.Options) companions.Options {
 
 // With TLS between all nodes, another node is promoted and the old primary comes back.
 func TestCompanionsFailOverWithTLS(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 3}))
 	k := startLedgerWriters(t, c, writerCount)
 	failOverOnce(t, c, k, nodeFault{inject: (*companions.Node).Kill, repair: (*companions.Node).Start})

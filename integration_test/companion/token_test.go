@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/client"
 )
 
@@ -54,6 +55,7 @@ func openToAll(t testing.TB, n *companions.Node) (open []string) {
 }
 
 func TestEveryCallBetweenCompanionsNeedsTheToken(t *testing.T) {
+	tier.CI(t)
 	file := tokenFile(t, "first")
 	c := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{"--token_file=" + file}})
 	if c.Nodes[0].TLS() != nil {
@@ -74,6 +76,7 @@ func TestEveryCallBetweenCompanionsNeedsTheToken(t *testing.T) {
 
 // A companion that does not lead gets its bulletins through the API of the leader.
 func TestBulletinsReachEveryCompanionIfQueriesNeedAToken(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 1, Witness: true})
 	file := tokenFile(t, "reader")
 	for _, n := range c.Nodes {

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -114,6 +115,7 @@ func (r *secretReaders) watch() {
 
 // A commit waits on a primary that is replaced. No client sees it, whatever happens to the primary.
 func TestNoClientSeesAWaitingCommitOfAReplacedPrimary(t *testing.T) {
+	tier.Nightly(t)
 	const relaxed = "--fencing=relaxed"
 	for _, tt := range []struct {
 		name  string
@@ -161,6 +163,7 @@ func killABackend(t testing.TB, n *companions.Node) {
 // All nodes are cut off from each other for longer than a lease, and the primary's companion is restarted
 // meanwhile. The commit that has waited succeeds when the network is back.
 func TestAWaitingCommitSucceedsWhenTheLeaseIsBack(t *testing.T) {
+	tier.CI(t)
 	d := startPartitionable(t, semisyncFlag, "--fencing=relaxed")
 	r := startSecretReaders(t, d.c, d.primary)
 	w := r.begin()
@@ -182,6 +185,7 @@ func TestAWaitingCommitSucceedsWhenTheLeaseIsBack(t *testing.T) {
 // The only standby is away, so that a commit waits. The primary crashes, and its recovery makes the commit
 // visible. Clients of the driver see it only when the standby has it.
 func TestNoClientSeesAWaitingCommitAfterARestart(t *testing.T) {
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{semisyncFlag}})
 	primary := primaryOf(t, c)
 	standby := c.Nodes[1]

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // mountVolume mounts a new file system on dir until the end of the test. Like one of mkfs, it belongs to
@@ -63,6 +64,7 @@ func awaitNoLeftovers(t testing.TB, dirs ...string) {
 
 // Each data directory is a volume, in a directory of root. On n2, pg_wal is another volume.
 func TestDataDirectoriesMayBeMountPoints(t *testing.T) {
+	tier.Nightly(t)
 	scratch := harness.TempDirOfServers(t)
 	top := filepath.Join(scratch, "mnt")
 	mountVolume(t, top+"/n1", true)
@@ -85,6 +87,7 @@ func TestDataDirectoriesMayBeMountPoints(t *testing.T) {
 
 // Each node has its own volume at the same path, for a tablespace. The WAL of n2 is on a third one.
 func TestACloneLeavesTablespacesAndWALOnTheirVolumes(t *testing.T) {
+	tier.Nightly(t)
 	top := harness.TempDirOfServers(t)
 	ts, log := top+"/ts", top+"/wal"
 	pgtest.OK(t, pgctl.MakeDir(ts))
@@ -125,6 +128,7 @@ func TestACloneLeavesTablespacesAndWALOnTheirVolumes(t *testing.T) {
 }
 
 func TestAReinitWithoutSpaceIsRefused(t *testing.T) {
+	tier.Nightly(t)
 	volume := harness.TempDirOfServers(t) + "/volume"
 	mountVolume(t, volume, false)
 	c := startCompanions(t, companions.Options{Nodes: 2, Place: func(n *companions.Node) error {

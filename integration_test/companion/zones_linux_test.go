@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/netns"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -30,6 +31,7 @@ type twoZones struct {
 
 // TestTwoZones prints the bytes that cross between two zones, with and without cascading.
 func TestTwoZones(t *testing.T) {
+	tier.Nightly(t)
 	if os.Getenv("HELIOS_ZONES") == "" {
 		t.Skip("make bench-zones runs it")
 	}
@@ -73,7 +75,7 @@ func startTwoZones(t *testing.T) *twoZones {
 			if zone == "far" || i >= 2 {
 				flags = append(flags, "--nonvoter")
 			}
-			_, err := z.c.Add(t.Context(), fmt.Sprint(zone, i), false, flags...)
+			_, err := z.c.Add(fmt.Sprint(zone, i), false, flags...)
 			pgtest.OK(t, err)
 			if i%5 == 4 {
 				z.await("the new replicas stream", func(*topology.Bulletin) bool { return true })

@@ -6,11 +6,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // database/sql itself allocates ten objects for a query of one row and three for an Exec (Go 1.26).
 // The driver may add only a few.
 func TestDriverAllocatesFewObjectsPerStatement(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	db := open(t, cluster, "probe_interval=1h")
 	ctx := context.Background() // database/sql starts a goroutine for a context that can end

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // quickProbes are DSN parameters. With them the driver marks a node as down after little more than
@@ -30,6 +31,7 @@ func timed(t testing.TB, what string, f func()) {
 // The network holds back all packets to and from the primary while statements, transactions and
 // sessions run on it. Another node is promoted. Later the held packets are delivered.
 func TestFailoverFromAPrimaryInABlackHole(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true})
 	all := newCalls(t, c.Primary())
 	replicated(t, c)
@@ -130,6 +132,7 @@ func openTransactions(t testing.TB, db *sql.DB, n int) []*sql.Tx {
 // connections. The server then executes statements that no client waits for. Their effects must not
 // contradict the results that the programs have received.
 func TestStatementsDeliveredLateContradictNoResult(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	all := newCalls(t, c.Primary())
 	dbs, closeAll := openAllModes(t, c, "probe_interval=50ms", "probe_timeout=300ms", "failover_wait=3m")
@@ -160,6 +163,7 @@ func TestStatementsDeliveredLateContradictNoResult(t *testing.T) {
 // A replica stops answering while reads run on it. Other nodes answer these reads and all later
 // ones.
 func TestReadsLeaveAReplicaInABlackHole(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true})
 	db := open(t, c, quickProbes...)
 	known := harness.ClusterOf(t, db)
@@ -194,6 +198,7 @@ func TestReadsLeaveAReplicaInABlackHole(t *testing.T) {
 
 // A silence shorter than the probe timeout delays statements and has no other effect.
 func TestAShortSilenceOnlyDelaysStatements(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	all := newCalls(t, c.Primary())
 	dbs, closeAll := openAllModes(t, c, "probe_timeout=30s")
@@ -223,6 +228,7 @@ func TestAShortSilenceOnlyDelaysStatements(t *testing.T) {
 
 // Close of the handle does not wait for servers that do not answer.
 func TestCloseInABlackHoleReturnsAtOnce(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	db := open(t, c, "pool_max_conns=12")
 	ctx := pgtest.Context(t)
@@ -264,6 +270,7 @@ func TestCloseInABlackHoleReturnsAtOnce(t *testing.T) {
 // A handle is opened while the primary does not answer. It reads at once, and writes as soon as
 // another node is promoted.
 func TestAHandleOpenedWithoutAPrimaryReadsAndWaitsToWrite(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int)"))

@@ -192,6 +192,7 @@ type calls struct {
 	done atomic.Int64 // number of calls that have ended
 
 	acked   atomic.Int64 // number of calls that wrote rows and returned no error
+	pace    harness.Pace
 	quit    atomic.Bool
 	running sync.WaitGroup
 
@@ -246,7 +247,7 @@ func (c *calls) start(t testing.TB, dbs []*sql.DB, clients int) {
 	for n := range clients {
 		db := dbs[n%len(dbs)]
 		c.running.Go(func() {
-			for !c.quit.Load() {
+			for ; !c.quit.Load(); c.pace.Pause() {
 				c.one(context.Background(), db)
 			}
 		})
@@ -264,7 +265,7 @@ func (c *calls) stop() {
 func (c *calls) awaitDone(t testing.TB, n int64) {
 	t.Helper()
 	want := c.done.Load() + n
-	harness.Await(t, fmt.Sprintf("%d more calls", n), func() bool { return c.done.Load() >= want })
+	c.pace.Await(t, fmt.Sprintf("%d more calls", n), func() bool { return c.done.Load() >= want })
 }
 
 // way returns the way of the call with this id.

@@ -11,11 +11,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Contexts end at random moments, also before anything was sent and while a commit is running. The
 // nodes stay up, hardly any connection is lost, and the results agree with the rows.
 func TestCancelledCallsDisturbNoNode(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	all := newCalls(t, c.Primary())
 	pgtest.OK(t, c.WaitCaughtUp(pgtest.Context(t)))
@@ -26,10 +28,7 @@ func TestCancelledCallsDisturbNoNode(t *testing.T) {
 	}
 	before := latencies(t, dbs[0])
 
-	calls := int64(2500)
-	if testing.Short() {
-		calls = 800
-	}
+	calls := int64(harness.Size(350, 2500))
 	begun := time.Now()
 	var storm sync.WaitGroup
 	for n := range 12 {

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // noSleepRuns tests that no pg_sleep of the driver is running on a server.
@@ -18,7 +19,8 @@ const noSleepRuns = `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 
 // A statement whose context ends is cancelled on the server. Its connection stays in use.
 func TestACancelledStatementEndsOnTheServerAndKeepsItsConnection(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c, "pool_max_conns=1")
 	known := harness.ClusterOf(t, db)
 	ctx := helios.Primary(pgtest.Context(t))
@@ -44,7 +46,8 @@ func TestACancelledStatementEndsOnTheServerAndKeepsItsConnection(t *testing.T) {
 
 // The contexts of 200 statements end at almost the same time. The nodes must stay up.
 func TestManyCancelsMarkNoNodeAsDown(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	db := open(t, c, "probe_interval=100ms")
 	known := harness.ClusterOf(t, db)
 	ctx := pgtest.Context(t)

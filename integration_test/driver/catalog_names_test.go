@@ -8,12 +8,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Each query reaches an advisory lock, a setting, a sequence or an unlogged table in a way that its text does not show.
 // Its very first execution must run on the primary.
 func TestUnusualNamesAreNotTakenForHarmless(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	var schema strings.Builder
 	schema.WriteString(`CREATE SCHEMA q;
@@ -77,7 +79,8 @@ func TestUnusualNamesAreNotTakenForHarmless(t *testing.T) {
 
 // The look-up neither waits for locks on the application's tables, nor takes any.
 func TestALockedTableDoesNotDelayLookUps(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t (i int); CREATE VIEW v AS SELECT * FROM t; CREATE VIEW w AS SELECT pg_try_advisory_lock(i) FROM v;
 		ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (i > 0)`))

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -44,7 +45,8 @@ CREATE SEQUENCE app.counter;`
 // Functions that only read run on replicas, and everything that executes a volatile function runs on
 // the primary.
 func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	schema := catalogSchema
 	if harness.Major < 14 {

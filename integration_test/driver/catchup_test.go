@@ -11,11 +11,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The replica is always 5 ms behind. With catch_up, reads wait for it instead of using the primary,
 // and still see the write before them.
 func TestReadsWaitUntilTheReplicaHasCaughtUp(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	setup := open(t, c)
 	harness.Exec(t, pgtest.Context(t), setup, "CREATE TABLE pair (client int PRIMARY KEY, n int) WITH (fillfactor = 10)")
@@ -40,6 +42,7 @@ func TestReadsWaitUntilTheReplicaHasCaughtUp(t *testing.T) {
 // The program writes 200 times a second, and the replica is 5 ms behind. The test prints what each value of
 // catch_up gains and costs.
 func TestPlainReadsBesideAWriter(t *testing.T) {
+	tier.CI(t)
 	const reads = 500
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	harness.Exec(t, pgtest.Context(t), open(t, c), "CREATE TABLE counter AS SELECT 0::bigint AS n")
@@ -101,7 +104,8 @@ func medianOf(n int, prepare, do func()) time.Duration {
 
 // Most of these writes do not ask for their position, so Token has to.
 func TestTheTokenCoversAPlainWrite(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	db := open(t, c, "probe_timeout=1m")
 	harness.Exec(t, t.Context(), db, "CREATE TABLE counter AS SELECT 0 AS n")
 	cluster := harness.ClusterOf(t, db)

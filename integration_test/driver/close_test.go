@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // sockets returns the number of open sockets of this process, or -1 where /proc is missing.
@@ -35,7 +36,8 @@ const noDriverConnections = `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 
 // Close ends all goroutines and connections of the handle, whatever it was used for.
 func TestCloseEndsAllGoroutinesAndConnections(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	for name, use := range map[string]func(t *testing.T, ctx context.Context, db *sql.DB){
 		"never used": func(*testing.T, context.Context, *sql.DB) {},
 		"pinged":     func(t *testing.T, ctx context.Context, db *sql.DB) { pgtest.OK(t, db.PingContext(ctx)) },
@@ -85,6 +87,7 @@ func TestCloseEndsAllGoroutinesAndConnections(t *testing.T) {
 // Cluster.Close does not wait for running statements: it closes the sockets. Servers with
 // client_connection_check_interval notice the closed sockets and end the statements.
 func TestCloseEndsStatementsUnderWay(t *testing.T) {
+	tier.CI(t)
 	settings := map[string]string{"client_connection_check_interval": "50ms"}
 	if harness.Major < 14 { // older servers do not have this setting
 		settings = nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // firstUserOID is the first OID of user-defined objects (FirstNormalObjectId).
@@ -39,7 +40,8 @@ func formats() map[string][]any {
 // Programs that switch from pgx's own driver read the same value for every type, also through a
 // replica.
 func TestValuesAreReadAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	harness.Exec(t, ctx, d.ours, specialTypes)
@@ -64,7 +66,8 @@ func TestValuesAreReadAsByStdlib(t *testing.T) {
 
 // A value that Scan has returned does not change while the next rows are read.
 func TestRowsAreReadAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.Quick(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	version := harness.Value[int](t, ctx, d.ours, "SELECT current_setting('server_version_num')::int / 10000")

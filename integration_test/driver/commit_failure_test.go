@@ -7,12 +7,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A deferred constraint is checked at COMMIT, after the statement has succeeded. If the check
 // fails, the program must receive the error, whether the driver, the program or the server commits.
 func TestACommitThatFailsIsToldAsTheFailureOfItsStatement(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	pgtest.OK(t, c.Primary().Exec(t.Context(), "CREATE TABLE once (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)"))
 	pgtest.OK(t, c.Primary().Exec(t.Context(), "INSERT INTO once VALUES (1)"))
 	pgtest.OK(t, c.Primary().Exec(t.Context(), "CREATE PROCEDURE add(n int) LANGUAGE sql AS 'INSERT INTO once VALUES (n)'"))

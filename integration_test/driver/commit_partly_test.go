@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // committedInPart are statements that commit a row and then fail. Each fails with an SQLSTATE that
@@ -26,6 +27,7 @@ var committedInPart = map[string]string{
 // A statement commits rows and then fails. These rows exist exactly once. Later reads see them,
 // even if the replicas are behind.
 func TestWhatAFailedStatementCommittedIsThereOnceAndIsRead(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	for _, query := range []string{

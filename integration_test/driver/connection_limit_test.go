@@ -9,11 +9,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // pool_max_conns is larger than the role's connection limit. Sessions are as fast as with a
 // pool_max_conns below the limit.
 func TestSessionsShareTheConnectionsOfARoleWithALimit(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{})
 	pgtest.OK(t, c.CreateUser(pgtest.Context(t), "app", "CONNECTION LIMIT 9")) // including one for each prober
 	fitting, beyond := openAs(t, c, "app", "pool_max_conns=3"), openAs(t, c, "app", "pool_max_conns=16")

@@ -10,10 +10,12 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // COPY runs on pgx's own connection, and later reads of the session see the copied rows.
 func TestWhatCopyWroteIsReadBySessions(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
@@ -54,7 +56,8 @@ func TestWhatCopyWroteIsReadBySessions(t *testing.T) {
 // The connection that Conn lends goes to the primary. Its settings are reset before another session
 // uses it.
 func TestALentConnectionGoesToThePrimaryAndIsReset(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c, "pool_max_conns=1")
 	ctx := pgtest.Context(t)
 	s := conn(t, db)
@@ -78,7 +81,8 @@ func TestALentConnectionGoesToThePrimaryAndIsReset(t *testing.T) {
 
 // COPY as a statement text is refused with an error that names pgx's CopyFrom, and copies nothing.
 func TestCopyAsTextIsRefusedWithAHint(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (id int)")

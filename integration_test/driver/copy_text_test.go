@@ -9,12 +9,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/pool"
 )
 
 // COPY as a statement text is refused, and the session keeps its connection.
 func TestCopyAsTextKeepsItsConnection(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int)"))
 	pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO t SELECT generate_series(1, 100000)"))

@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // tooLate is a replication lag that no test can wait for.
@@ -16,6 +17,7 @@ const tooLate = time.Hour
 // While replay of an ALTER TABLE is delayed on a replica, the replica holds the lock of the table.
 // Reads that would wait for the lock must go elsewhere.
 func TestTheFirstReadAfterDDLDoesNotWaitForALaggingReplica(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	db := open(t, c)
@@ -38,6 +40,7 @@ func TestTheFirstReadAfterDDLDoesNotWaitForALaggingReplica(t *testing.T) {
 // Another program changes the table, and the driver executes a prepared read. The read must not
 // wait for the lagging replica.
 func TestAReadAfterDDLOfAnotherProgramDoesNotWaitForALaggingReplica(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "pool_max_conns=1") // one connection, so that the read finds its statement prepared

@@ -20,6 +20,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // documentedDSN is the connection string of the programs and commands in the documentation. Its
@@ -119,6 +120,7 @@ func slugOf(heading string) string {
 
 // Every relative link in the documentation leads to a file, and to a heading if it names one.
 func TestDocsLinksLeadSomewhere(t *testing.T) {
+	tier.Quick(t)
 	pages := documentation(t)
 	for _, p := range pages {
 		for _, l := range p.links {
@@ -149,6 +151,7 @@ func TestDocsLinksLeadSomewhere(t *testing.T) {
 
 // The index leads to every page, and the manual stays short.
 func TestDocsHaveAnIndexAndALimit(t *testing.T) {
+	tier.Quick(t)
 	const maxTop, maxBytes = 6, 345_000
 	pages := documentation(t)
 	listed := map[string]bool{"docs/README.md": true}
@@ -186,6 +189,7 @@ const importedByExamples = `bytes context database/sql encoding/json errors fmt 
 // Go fragments in the documentation compile. A fragment has declarations, or statements that may
 // use the variables ctx and db.
 func TestDocsFragmentsCompile(t *testing.T) {
+	tier.CI(t)
 	set := gotoken.NewFileSet()
 	config := types.Config{Importer: exportedTypes(t, set)}
 	for _, p := range documentation(t) {
@@ -249,9 +253,9 @@ func isProgram(b block) bool {
 
 // Programs and commands in the documentation work with a primary and a replica.
 func TestDocsProgramsRun(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
-	bin := t.TempDir()
-	harness.BuildGo(t, filepath.Join(bin, "helios"), harness.ModulePath+"/cmd/helios")
+	bin := filepath.Dir(harness.Helios(t))
 	t.Setenv("PATH", bin+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	t.Setenv("DSN", c.DSN())
 	for _, p := range documentation(t) {

@@ -7,17 +7,24 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary crashes under load, and the best replica is promoted. The guarantees also hold for
 // users that may not call all system functions that the driver uses.
 func TestWritesResumeAfterTheCrashOfThePrimary(t *testing.T) {
+	tier.Quick(t)
 	for name, attributes := range map[string]string{
 		"for a superuser":            "SUPERUSER",
 		"for a member of pg_monitor": "IN ROLE pg_monitor",
 		"for an ordinary user":       "",
 	} {
-		t.Run(name, func(t *testing.T) { crash(t, attributes) })
+		t.Run(name, func(t *testing.T) {
+			if attributes != "" {
+				tier.Nightly(t)
+			}
+			crash(t, attributes)
+		})
 	}
 }
 

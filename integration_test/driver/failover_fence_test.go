@@ -6,11 +6,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A switchover with fencing: the old primary takes no more writes, and a replica is promoted when
 // it has all WAL. Clients wait and see no error.
 func TestASwitchoverByFenceCausesNoError(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := open(t, c)
 	known := harness.ClusterOf(t, db)

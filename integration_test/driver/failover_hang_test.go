@@ -8,11 +8,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary hangs: its sockets stay open, but it does not answer. Another node is promoted, and
 // later the old primary continues as a second primary. It must get no more writes.
 func TestAHungPrimaryGetsNoWritesAfterItsReplacement(t *testing.T) {
+	tier.Nightly(t)
 	t.Run("promoted at once", func(t *testing.T) { hang(t, false) })
 	t.Run("promoted after the driver noticed the hang", func(t *testing.T) { hang(t, true) })
 }

@@ -8,12 +8,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The first statement of a transaction is executed with any text length, query execution mode and
 // isolation level.
 func TestTheFirstStatementOfATransactionIsExecuted(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (v text)"))
 	tails := map[string]string{"short": "", "long": " -- " + strings.Repeat("long ", 2<<10)}

@@ -12,12 +12,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/pool"
 )
 
 // watched runs clients that call a function repeatedly, and records the duration and error of each
 // call.
 type watched struct {
+	pace    harness.Pace
 	quit    atomic.Bool
 	done    atomic.Int64
 	running sync.WaitGroup
@@ -33,7 +35,7 @@ func observe(t testing.TB, clients int, do func(context.Context) error) *watched
 	w := &watched{}
 	for range clients {
 		w.running.Go(func() {
-			for !w.quit.Load() {
+			for ; !w.quit.Load(); w.pace.Pause() {
 				begun := time.Now()
 				err := do(context.Background())
 				w.note(time.Since(begun), err)
@@ -58,7 +60,7 @@ func (w *watched) note(took time.Duration, err error) {
 func (w *watched) awaitDone(t testing.TB, n int64) {
 	t.Helper()
 	want := w.done.Load() + n
-	harness.Await(t, "calls to end", func() bool { return w.done.Load() >= want })
+	w.pace.Await(t, "calls to end", func() bool { return w.done.Load() >= want })
 }
 
 // stop stops the clients. It returns the number of calls, and the median, the 99th percentile and
@@ -104,6 +106,7 @@ func (w *watched) forgive(t testing.TB, n int) {
 // The connections of one replica fail repeatedly in different ways. No program sees an error, and
 // the other replica keeps answering.
 func TestAFlappingReplicaCausesNoErrors(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true})
 	pgtest.OK(t, c.Primary().Exec(t.Context(), "CREATE TABLE t (id int)"))
 	db := open(t, c, "probe_interval=200ms", "probe_timeout=300ms")
@@ -141,6 +144,7 @@ func TestAFlappingReplicaCausesNoErrors(t *testing.T) {
 // All replicas lose their connections repeatedly, so all have many recorded failures. The driver
 // excludes at most half of them from reads.
 func TestReplicasThatAllFlapAreStillRead(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 3, Proxied: true})
 	db := open(t, c, "probe_interval=10s") // long, so that no probe changes the failure counts
 	known := harness.ClusterOf(t, db)
@@ -182,6 +186,7 @@ func TestReplicasThatAllFlapAreStillRead(t *testing.T) {
 // The only node fails and comes back repeatedly. The driver uses it as soon as it is back, despite
 // the recorded failures.
 func TestTheOnlyPrimaryIsUsedAsSoonAsItIsBack(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Proxied: true})
 	db := open(t, c, "failover_wait=50s")
 	known := harness.ClusterOf(t, db)

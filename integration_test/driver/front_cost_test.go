@@ -32,7 +32,7 @@ func BenchmarkBehindPgBouncer(b *testing.B) {
 		name, mode string // pgx needs another exec mode if the pooler does not track prepared statements
 		pooler     fronts.PgBouncer
 	}{{"new", "cache_statement", fronts.PgBouncer{}}, {"old", "cache_describe", fronts.PgBouncer{Old: true}}} {
-		c := pgtest.New(b, pgtest.Options{Replicas: 1})
+		c := pgtest.New(b, pgtest.Options{Replicas: 1, Shared: true})
 		var addrs []string
 		for _, n := range c.Nodes {
 			addrs = append(addrs, tt.pooler.Start(b, n.Addr()))

@@ -13,10 +13,12 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // As with leastconn after another server has returned, the balancer gives the replica no new connection.
 func TestAReplicaThatABalancerPassesOverKeepsItsTransaction(t *testing.T) {
+	tier.CI(t)
 	const where = "SELECT '127.0.0.1:' || inet_server_port() FROM quiet"
 	c := newFrontCluster(t)
 	f := writeAndReadPorts(t, c)
@@ -53,6 +55,7 @@ func TestAReplicaThatABalancerPassesOverKeepsItsTransaction(t *testing.T) {
 
 // A connection to a pooler outlives its server, and a new one gets the parameters of an old login. Only statements start probes here.
 func TestAnUnconfirmedPrimaryAnswersNoReadBehindPgBouncer(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	skipWithTLS(t, c)
 	ctx, server := helios.Primary(pgtest.Context(t)), c.Primary()
@@ -84,8 +87,9 @@ func TestAnUnconfirmedPrimaryAnswersNoReadBehindPgBouncer(t *testing.T) {
 
 // PgBouncer 1.18 does not tell its mode, and a reload can change it.
 func TestTheModeOfAnOldPgBouncerIsFoundOut(t *testing.T) {
+	tier.CI(t)
 	const lock = "SELECT pg_advisory_lock(1)"
-	c := pgtest.New(t, pgtest.Options{})
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	skipWithTLS(t, c)
 	pooler := fronts.PgBouncer{Old: true, Session: true}.Start(t, c.Primary().Addr())
 	ctx, db := pgtest.Context(t), openPooler(t, pooler, frequentProbes+"&probe_timeout=1m")

@@ -10,12 +10,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The driver looks for new servers every 20 probes.
 const frequentProbes = "probe_interval=50ms"
 
 func TestAServerThatAppearsBehindABalancerGetsReads(t *testing.T) {
+	tier.CI(t)
 	for name, start := range map[string]func(*testing.T, *frontCluster) front{
 		"two ports": writeAndReadPorts, "one port": onePortForAllNodes,
 	} {
@@ -33,6 +35,7 @@ func TestAServerThatAppearsBehindABalancerGetsReads(t *testing.T) {
 }
 
 func TestServersJoinAndDrainWithTheirRecords(t *testing.T) {
+	tier.CI(t)
 	c := newFrontCluster(t)
 	primary, late, early := c.Primary(), c.standbys[0], c.standbys[1]
 	name := fronts.StartName(t, nodeAddrs(c.Nodes)...)

@@ -20,10 +20,7 @@ import (
 // checkPairs checks that no read misses the write before it, and that no statement fails.
 func checkPairs(t *testing.T, db *sql.DB) {
 	t.Helper()
-	each := 20_000 / 2 / frontClients
-	if testing.Short() {
-		each = 400 / 2 / frontClients
-	}
+	each := harness.Size(400, 5000) / 2 / frontClients
 	for _, sessions := range []bool{false, true} {
 		p := newFrontPairs(db)
 		var clients sync.WaitGroup

@@ -11,11 +11,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The driver keeps the description of a statement, although the server parses it for each execution.
 func TestColumnsMayChangeBehindAPooler(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	skipWithTLS(t, c)
 	ctx := pgtest.Context(t)
 	db := harness.OpenDSN(t, "helios://postgres@"+fronts.PgBouncer{Old: true}.Start(t, c.Primary().Addr())+"/postgres?sslmode=disable&pool_max_conns=1&max_dials=1")
@@ -50,8 +52,9 @@ func TestColumnsMayChangeBehindAPooler(t *testing.T) {
 
 // Fewer clients than connections. Reads of one transaction have the same now().
 func TestFewReadersShareRoundTripsBehindAPooler(t *testing.T) {
+	tier.CI(t)
 	const clients = 8
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	skipWithTLS(t, c)
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t AS SELECT generate_series(0, 7) AS id, 0 AS n"))
@@ -92,7 +95,8 @@ func TestFewReadersShareRoundTripsBehindAPooler(t *testing.T) {
 
 // A statement for the primary may fail if the pooler passes it to a standby, but must not be answered there.
 func TestAPoolerOverAllServersGivesNoAnswerOfAStandbyForThePrimary(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	skipWithTLS(t, c)
 	ctx, addr := pgtest.Context(t), fronts.Addr(t)
 	fronts.StartHAProxy(t, fronts.Listener{Addr: addr, Servers: nodeAddrs(c.Nodes)})
@@ -113,6 +117,7 @@ func TestAPoolerOverAllServersGivesNoAnswerOfAStandbyForThePrimary(t *testing.T)
 }
 
 func TestAnOrdinaryUserReadsOnThePrimaryIfNoProofIsPermitted(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.CreateUser(ctx, "app", ""))

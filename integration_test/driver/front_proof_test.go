@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/pool"
 )
 
@@ -27,7 +28,8 @@ func dialAsBehindAPooler(t *testing.T, dsn string) *pool.Conn {
 
 // A group that gives up reuses its memory at once, and its answers are read in the background.
 func TestTheAnswersToABatchAreReadAfterItsMemoryIsReused(t *testing.T) {
-	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Shared: true}), pgtest.Context(t)
 	conn := dialAsBehindAPooler(t, c.Primary().DSN())
 	p, err := conn.Prepare(ctx, "SELECT 1", false)
 	pgtest.OK(t, err)
@@ -46,7 +48,8 @@ func TestTheAnswersToABatchAreReadAfterItsMemoryIsReused(t *testing.T) {
 // A pooler may pass a read to a session in which the proof is not prepared. DEALLOCATE ALL has the same effect on a
 // direct connection, at a moment that the test chooses.
 func TestAReadSucceedsInASessionThatLacksTheProof(t *testing.T) {
-	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Shared: true}), pgtest.Context(t)
 	conn := dialAsBehindAPooler(t, c.Primary().DSN())
 	run := func(text string) {
 		conn.NewCall().Text = text
@@ -85,7 +88,8 @@ func TestAReadSucceedsInASessionThatLacksTheProof(t *testing.T) {
 
 // With server_round_robin, a call that is sent again reaches another session than the one that has refused it.
 func TestTheProofGetsPreparedInSessionsThatTakeTurns(t *testing.T) {
-	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Shared: true}), pgtest.Context(t)
 	skipWithTLS(t, c)
 	dsn := "postgres://postgres@" + fronts.PgBouncer{Old: true}.Start(t, c.Primary().Addr()) + "/postgres?sslmode=disable"
 	run := func(conn *pool.Conn, text string) {

@@ -12,13 +12,15 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
 // A pooler that has had no client yet cannot even complete a login while it is paused.
 func TestStatementsWaitForAPausedPgBouncerBeyondFailoverWait(t *testing.T) {
+	tier.CI(t)
 	const params = "probe_interval=50ms&probe_timeout=500ms&failover_wait=1s"
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	skipWithTLS(t, c)
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (id int)"))

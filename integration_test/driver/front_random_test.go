@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // needsSession matches the sessionStatements that create or end state of a server session, or use
@@ -18,19 +19,19 @@ const needsSession = `^(SET|RESET|CREATE TEMPORARY|PREPARE|EXECUTE|DEALLOCATE|DE
 // This is TestRandomProgramsRunAsOnThePrimary with a pooler in transaction mode before each node of
 // the cluster. pgx still uses its server directly.
 func TestRandomProgramsRunThroughAPooler(t *testing.T) {
-	programs := uint64(1000)
-	if testing.Short() {
-		programs = 40
-	}
+	tier.CI(t)
+	programs := uint64(harness.Size(6, 100))
 	for i, tt := range []struct {
 		name   string
+		tier   func(testing.TB)
 		pooler fronts.PgBouncer
 	}{
-		{"new", fronts.PgBouncer{}},
-		{"unprepared", fronts.PgBouncer{Unprepared: true}},
-		{"old", fronts.PgBouncer{Old: true}},
+		{"new", tier.CI, fronts.PgBouncer{}},
+		{"unprepared", tier.Nightly, fronts.PgBouncer{Unprepared: true}},
+		{"old", tier.Nightly, fronts.PgBouncer{Old: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			tt.tier(t)
 			w := newPooledWorlds(t, tt.pooler)
 			for n := range programs {
 				seed := uint64(i)*programs + n

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // behindPgBouncer returns a server with the given schema, and the address of a pooler in front of it.
@@ -36,7 +37,8 @@ func openPooler(t *testing.T, addr, params string, options ...helios.ClusterOpti
 
 // Each program has its own order of texts, so a name that is only a number would mean different texts.
 func TestNoOtherStatementIsExecutedWhenPgBouncerStopsTrackingNames(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	skipWithTLS(t, c)
 	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), "CREATE TABLE t AS SELECT 1"))
 	for _, tt := range []struct {
@@ -79,6 +81,7 @@ func TestNoOtherStatementIsExecutedWhenPgBouncerStopsTrackingNames(t *testing.T)
 
 // PgBouncer keeps a statement in its sessions when a client closes it, and parses it again in new sessions.
 func TestArgumentsGetTheNewTypeOfTheirColumnBehindPgBouncer(t *testing.T) {
+	tier.CI(t)
 	const write = "UPDATE p SET v = $1 WHERE id = $2"
 	for _, tt := range []struct {
 		newType    string
@@ -106,6 +109,7 @@ func TestArgumentsGetTheNewTypeOfTheirColumnBehindPgBouncer(t *testing.T) {
 }
 
 func TestValuesHaveTheNewTypeOfTheirColumnBehindPgBouncer(t *testing.T) {
+	tier.CI(t)
 	const read = "SELECT price FROM p WHERE id = $1"
 	for _, reconnects := range []bool{true, false} {
 		t.Run(fmt.Sprint("reconnects=", reconnects), func(t *testing.T) {
@@ -131,6 +135,7 @@ func TestValuesHaveTheNewTypeOfTheirColumnBehindPgBouncer(t *testing.T) {
 
 // With resolve=all, the driver knows that it has not sent the COMMIT, whatever the pooler says.
 func TestAWriteRunsAgainWhenItsServerCrashesBehindPgBouncer(t *testing.T) {
+	tier.CI(t)
 	c, pooler := behindPgBouncer(t, "CREATE TABLE t (id int); CREATE TABLE first AS SELECT pg_postmaster_start_time() AS start")
 	ctx, db := pgtest.Context(t), openPooler(t, pooler, "resolve=all&failover_wait=1m")
 	var write errgroup.Group
@@ -150,6 +155,7 @@ func TestAWriteRunsAgainWhenItsServerCrashesBehindPgBouncer(t *testing.T) {
 
 // A probe waits in the queue of the pooler like any client.
 func TestWritesSurviveABusyPgBouncer(t *testing.T) {
+	tier.CI(t)
 	const lock = "SELECT pg_advisory_xact_lock(1)"
 	for _, tt := range []struct{ name, begin, end string }{{"full", "SET default_pool_size = 1", ""}, {"paused", "PAUSE", "RESUME"}} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -191,6 +197,7 @@ func TestWritesSurviveABusyPgBouncer(t *testing.T) {
 }
 
 func TestAReadIsNotRepeatedAfterTheTimeLimitOfPgBouncer(t *testing.T) {
+	tier.CI(t)
 	c, pooler := behindPgBouncer(t, "")
 	ctx, db := pgtest.Context(t), openPooler(t, pooler, "")
 	harness.Value[int](t, ctx, db, "SELECT 1")
@@ -205,6 +212,7 @@ func TestAReadIsNotRepeatedAfterTheTimeLimitOfPgBouncer(t *testing.T) {
 
 // With client_min_messages=error, the driver sends a statement of its own after each commit.
 func TestACommittedWriteSucceedsWhenPgBouncerStopsTrackingNames(t *testing.T) {
+	tier.CI(t)
 	c, pooler := behindPgBouncer(t, "CREATE TABLE t (id int); ALTER ROLE postgres SET client_min_messages = error")
 	ctx, db := pgtest.Context(t), openPooler(t, pooler, "pool_max_conns=1&default_query_exec_mode=exec")
 	harness.Exec(t, ctx, db, "INSERT INTO t VALUES (1)")

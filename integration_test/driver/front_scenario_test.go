@@ -6,18 +6,28 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The guarantees hold with the plain connection string, behind each kind of pooler and balancer.
-func TestGuaranteesHoldBehindFronts(t *testing.T) {
+func TestGuaranteesHoldBehindPgBouncer(t *testing.T) {
+	tier.CI(t)
+	checkFront(t, poolerForEachNode(fronts.PgBouncer{}))
+}
+
+func TestGuaranteesHoldBehindAnOldPgBouncer(t *testing.T) {
+	tier.CI(t)
+	checkFront(t, poolerForEachNode(fronts.PgBouncer{Old: true}))
+}
+
+func TestGuaranteesHoldBehindOtherFronts(t *testing.T) {
+	tier.Nightly(t)
 	for _, tt := range []struct {
 		name  string
 		start func(*testing.T, *frontCluster) front
 	}{
 		{"direct", noFront}, // shows that a failure of another row is caused by its front
-		{"pgbouncer-old-transaction", poolerForEachNode(fronts.PgBouncer{Old: true})},
 		{"pgbouncer-old-session", poolerForEachNode(fronts.PgBouncer{Old: true, Session: true})},
-		{"pgbouncer-new-transaction", poolerForEachNode(fronts.PgBouncer{})},
 		{"pgbouncer-new-unprepared", poolerForEachNode(fronts.PgBouncer{Unprepared: true})},
 		{"pgbouncer-new-session", poolerForEachNode(fronts.PgBouncer{Session: true})},
 		{"haproxy-two-ports", writeAndReadPorts},
@@ -26,12 +36,16 @@ func TestGuaranteesHoldBehindFronts(t *testing.T) {
 		{"records", nameWithRecords},
 		{"revoked", revokedWALFunctions},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			c := newFrontCluster(t)
-			f := tt.start(t, c)
-			runFrontScenario(t, f, func(t *testing.T) { c.switchOver(t, f) }, func(t *testing.T) { c.crash(t, f) })
-		})
+		t.Run(tt.name, func(t *testing.T) { checkFront(t, tt.start) })
 	}
+}
+
+// checkFront runs the scenario with a new cluster behind a front.
+func checkFront(t *testing.T, start func(*testing.T, *frontCluster) front) {
+	t.Helper()
+	c := newFrontCluster(t)
+	f := start(t, c)
+	runFrontScenario(t, f, func(t *testing.T) { c.switchOver(t, f) }, func(t *testing.T) { c.crash(t, f) })
 }
 
 // runFrontScenario checks all guarantees behind a front, first without faults and then with them.
@@ -81,7 +95,7 @@ func poolersBeforePorts(t *testing.T, c *frontCluster) front {
 }
 
 // portsByRole starts a balancer with a port for the primary and a port for the standbys.
-func portsByRole(t *testing.T, c *frontCluster, route func(*fronts.HAProxy, pgtest.TB, string, ...string)) front {
+func portsByRole(t *testing.T, c *frontCluster, route func(*fronts.HAProxy, testing.TB, string, ...string)) front {
 	t.Helper()
 	write, read, all := fronts.Addr(t), fronts.Addr(t), nodeAddrs(c.Nodes)
 	h := fronts.StartHAProxy(t, fronts.Listener{Addr: write, Servers: all}, fronts.Listener{Addr: read, Servers: all})

@@ -11,10 +11,12 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // With sleep_after, an idle program has no connection, also behind a balancer. It sees its writes afterwards.
 func TestAnIdleProgramLeavesTheServers(t *testing.T) {
+	tier.CI(t)
 	cluster, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
 	all := fronts.Listener{Addr: fronts.Addr(t), Servers: []string{cluster.Nodes[0].Addr(), cluster.Nodes[1].Addr()}}
 	fronts.StartHAProxy(t, all)

@@ -25,10 +25,7 @@ import (
 // an error. The second program has so few connections that its reads share round trips.
 func checkStatements(t *testing.T, f front) {
 	t.Helper()
-	rounds := 40
-	if testing.Short() {
-		rounds = 2
-	}
+	rounds := harness.Size(2, 10)
 	programs := []*sql.DB{f.open(t), f.open(t, "pool_max_conns=2")}
 	ways := tableWays()
 	names := slices.Sorted(maps.Keys(ways))

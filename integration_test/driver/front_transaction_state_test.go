@@ -10,9 +10,11 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestStateOfATransactionWorksBehindAPooler(t *testing.T) {
+	tier.CI(t)
 	_, pooler := behindPgBouncer(t, "CREATE TABLE t (id serial, copy int)")
 	ctx := pgtest.Context(t)
 	pool, err := heliospgx.Open("helios://postgres@" + pooler + "/postgres?sslmode=disable")

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // takeAll opens connections to a node as a user until the server refuses more. The returned
@@ -44,6 +45,7 @@ func takeAll(t testing.TB, n *pgtest.Node, user string) (free func()) {
 // Other clients use all connections of a node. The driver does not treat that as a failure of the
 // node: reads that find no connection go elsewhere, and writes wait for one.
 func TestANodeWithoutFreeConnectionsIsNotDown(t *testing.T) {
+	tier.Nightly(t)
 	for name, limit := range map[string]struct {
 		settings map[string]string
 		role     string // SQL that sets the connection limit of the role app; "" for no limit
@@ -74,13 +76,13 @@ func fullNodes(t *testing.T, c *pgtest.Cluster, hog string) {
 	harness.Exec(t, ctx, db, "INSERT INTO t VALUES (1)")
 	awaitRoles(t, known, c.Primary(), 2)
 	readers := startReaders(t, db, 8)
-	harness.Await(t, "reads", func() bool { return readers.done.Load() > 500 })
+	readers.pace.Await(t, "reads", func() bool { return readers.done.Load() > 500 })
 	before := latencies(t, db)
 
 	free := takeAll(t, replica, hog)
 	terminateProbes(t, replica) // the prober cannot connect again either
 	seen := readers.done.Load()
-	harness.Await(t, "reads", func() bool { return readers.done.Load() > seen+500 })
+	readers.pace.Await(t, "reads", func() bool { return readers.done.Load() > seen+500 })
 	t.Logf("FIGURES full replica: a read and a write take %v with it, %v without", latencies(t, db), before)
 	stillUp(t, known, c)
 	free()
@@ -98,7 +100,7 @@ func fullNodes(t *testing.T, c *pgtest.Cluster, hog string) {
 		}()
 	}
 	seen = readers.done.Load()
-	harness.Await(t, "reads while the primary is full", func() bool { return readers.done.Load() > seen+500 })
+	readers.pace.Await(t, "reads while the primary is full", func() bool { return readers.done.Load() > seen+500 })
 	stillUp(t, known, c)
 	impatient := openAs(t, c, "app", "failover_wait=100ms", "probe_interval=50ms")
 	if _, err := impatient.ExecContext(ctx, "INSERT INTO t VALUES (3)"); err == nil || !helios.SafeToRetry(err) || !strings.Contains(err.Error(), "53300") {

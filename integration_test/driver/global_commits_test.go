@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 const (
@@ -56,6 +57,7 @@ func wantCommitsSeen(t *testing.T, c *pgtest.Cluster, db *sql.DB, raise func() i
 }
 
 func TestGlobalReadsSeeUnflushedCommitsOfTheirProcess(t *testing.T) {
+	tier.CI(t)
 	c := newSlowlyFlushingCluster(t)
 	db := openAs(t, c, "app", "consistency=global")
 	awaitReplica(t, c, db)
@@ -75,6 +77,7 @@ func TestGlobalReadsSeeUnflushedCommitsOfTheirProcess(t *testing.T) {
 
 // The default is set while the handle is open, so its own connections do not have it.
 func TestGlobalReadsSeeCommitsThatAreUnflushedByDefault(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newSlowlyFlushingCluster(t), pgtest.Context(t)
 	for _, tt := range []struct{ name, prepare, alter string }{
 		{"database", "", "ALTER DATABASE postgres"},
@@ -112,6 +115,7 @@ func connectAs(t *testing.T, c *pgtest.Cluster, user string) *pgx.Conn {
 }
 
 func TestGlobalReadsOfATransactionMoveToThePrimaryIfReplayIsPaused(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newSlowlyFlushingCluster(t), pgtest.Context(t)
 	db := openAs(t, c, "app", "consistency=global")
 	var tx *sql.Tx

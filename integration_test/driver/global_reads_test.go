@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Each check makes at least globalReads reads. $HELIOS_TEST_GLOBAL_READS sets another number.
@@ -29,16 +30,19 @@ var patientlyGlobal = []string{"consistency=global", "catch_up=10s", "pool_max_c
 
 // A global read sees the last commit of a program that does not use helios, however it reads.
 func TestGlobalReadsSeeEveryCommitThroughFailovers(t *testing.T) {
+	tier.CI(t)
 	for _, tt := range []struct {
 		name  string
+		tier  func(testing.TB)
 		start func(*testing.T, *frontCluster) front
 	}{
-		{"direct", noFront},
-		{"pgbouncer-old", poolerForEachNode(fronts.PgBouncer{Old: true})},
-		{"pgbouncer-new", poolerForEachNode(fronts.PgBouncer{})},
-		{"transaction-ids", revokedWALFunctions},
+		{"direct", tier.CI, noFront},
+		{"pgbouncer-old", tier.Nightly, poolerForEachNode(fronts.PgBouncer{Old: true})},
+		{"pgbouncer-new", tier.Nightly, poolerForEachNode(fronts.PgBouncer{})},
+		{"transaction-ids", tier.Nightly, revokedWALFunctions},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
+			tt.tier(t)
 			c := newFrontCluster(t)
 			createCounter(t, c.Cluster)
 			f := tt.start(t, c)
@@ -63,6 +67,7 @@ func TestGlobalReadsSeeEveryCommitThroughFailovers(t *testing.T) {
 // The answers of the primary are late, so many commits are acknowledged while one is on its way. scripts/test-rules
 // shows that this test fails if a read uses such an answer.
 func TestGlobalReadsUseNoQuestionThatWasSentBeforeThem(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	createCounter(t, c)
 	pgtest.OK(t, c.Lag(pgtest.Context(t), c.Nodes[1], 4*globalLag))

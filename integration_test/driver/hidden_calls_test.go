@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // lockingObjects are casts, domains and an operator class that take an advisory lock.
@@ -42,7 +43,8 @@ CREATE TABLE people (id id, mail mail, name citext, tags hstore, mood mood);`
 
 // PostgreSQL calls the functions of casts and domains although the text of a query does not name them.
 func TestCallsThatATextDoesNotNameRunOnThePrimary(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	var tenants strings.Builder
 	for i := range 101 {

@@ -10,18 +10,20 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
-// hiddenPairs is the number of pairs of reads for each kind of read. Without the driver's check,
+// hiddenPairs returns the number of pairs of reads for each kind of read. Without the driver's check,
 // the second read was older than the first in 1 pair of 200 with asynchronous replication, and in 1
 // pair of 5 with synchronous replication.
-const hiddenPairs = 1000
+func hiddenPairs() int { return harness.Size(100, 1000) }
 
 // A replica can show a commit before the primary does, because the primary shows a commit only
 // after the wait for synchronous standbys. Without such standbys, there is still a short time
 // between the flush and the moment when the commit becomes visible. If a session has seen the
 // commit on the replica, its next read on the primary must see it too.
 func TestReadsOnThePrimaryAreNotOlderThanReadsOnAReplica(t *testing.T) {
+	tier.CI(t)
 	for name, settings := range map[string]map[string]string{
 		"asynchronous": {},
 		"synchronous":  {"synchronous_standby_names": "*", "synchronous_commit": "remote_apply"},
@@ -50,15 +52,15 @@ func TestReadsOnThePrimaryAreNotOlderThanReadsOnAReplica(t *testing.T) {
 			} {
 				older, session := 0, helios.WithSession(ctx, helios.NewSession())
 				begun := time.Now()
-				for range hiddenPairs {
+				for range hiddenPairs() {
 					saw := harness.Value[int](t, session, db, "SELECT n FROM counter")
 					if read(session) < saw {
 						older++
 					}
 				}
-				t.Logf("FIGURES hidden commits, %s, %s: %d pairs of reads in %v", t.Name(), name, hiddenPairs, time.Since(begun).Round(time.Millisecond))
+				t.Logf("FIGURES hidden commits, %s, %s: %d pairs of reads in %v", t.Name(), name, hiddenPairs(), time.Since(begun).Round(time.Millisecond))
 				if older != 0 {
-					t.Errorf("%s: %d of %d reads were older than the one before them", name, older, hiddenPairs)
+					t.Errorf("%s: %d of %d reads were older than the one before them", name, older, hiddenPairs())
 				}
 			}
 		})

@@ -8,10 +8,12 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestStateThatOnlyTheCodeOfAFunctionShows(t *testing.T) {
-	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true}), pgtest.Context(t)
 	// The second language has the handler of PL/pgSQL, so that the test needs no PL/Perl.
 	pgtest.OK(t, c.Primary().Exec(ctx, `
 		CREATE FUNCTION set_tenant(local bool) RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.tenant', '7', local) $$;

@@ -11,9 +11,11 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestHandlesSeeEachOthersWritesUnderAnyName(t *testing.T) {
+	tier.CI(t)
 	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
 	skipWithTLS(t, c)
 	pgtest.OK(t, c.CreateUser(ctx, fronts.User, ""))
@@ -52,6 +54,7 @@ func TestHandlesSeeEachOthersWritesUnderAnyName(t *testing.T) {
 
 // The caches of DNS expire at different times, so old and new answers alternate for a while.
 func TestWritesFollowANameToAnotherClusterDespiteALateAnswer(t *testing.T) {
+	tier.CI(t)
 	old, next, ctx := pgtest.New(t, pgtest.Options{}), pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
 	skipWithTLS(t, old)
 	pgtest.OK(t, old.Primary().Exec(ctx, "CREATE TABLE t AS SELECT false AS moved"))
@@ -77,6 +80,7 @@ func TestWritesFollowANameToAnotherClusterDespiteALateAnswer(t *testing.T) {
 }
 
 func TestReplicasAloneAnswerViewsThatTheCatalogCannotJudge(t *testing.T) {
+	tier.CI(t)
 	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, `
 		CREATE FUNCTION dynamic() RETURNS int STABLE LANGUAGE plpgsql AS $$ DECLARE n int; BEGIN EXECUTE 'SELECT ' || 7 INTO n; RETURN n; END $$;

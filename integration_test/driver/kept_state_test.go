@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func awaitAdvisoryLocks(t *testing.T, c *pgtest.Cluster, want int) {
@@ -22,7 +23,8 @@ func awaitAdvisoryLocks(t *testing.T, c *pgtest.Cluster, want int) {
 
 // Programs take such a lock to keep a second instance out.
 func TestAnAdvisoryLockOfTheDBStaysHeld(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE FUNCTION lead() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RETURN pg_try_advisory_lock(42); END $$"))
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
@@ -68,7 +70,8 @@ func TestAnAdvisoryLockOfTheDBStaysHeld(t *testing.T) {
 }
 
 func TestIdleConnectionsWithLocksLeaveThePoolToOthers(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "pool_max_conns=2")
 	const holders = 5
@@ -93,7 +96,8 @@ func TestIdleConnectionsWithLocksLeaveThePoolToOthers(t *testing.T) {
 }
 
 func TestLastvalNeverReturnsTheValueOfAnotherCaller(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "pool_max_conns=1")
 	harness.Exec(t, ctx, db, "CREATE TABLE orders (id serial)")
@@ -153,7 +157,8 @@ func (v valuerOf) Value() (driver.Value, error) {
 }
 
 func TestTheTextOfAValuerArrivesUnchanged(t *testing.T) {
-	db := open(t, pgtest.New(t, pgtest.Options{}))
+	tier.CI(t)
+	db := open(t, pgtest.New(t, pgtest.Options{Shared: true}))
 	for _, tt := range []struct{ typ, text string }{
 		{"int[]", "{{1,2},{3,4}}"},
 		{"text[]", "[0:1]={a,b}"},

@@ -6,12 +6,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // If a standby refuses a statement that the primary accepts, the driver sends this statement to the
 // primary from then on. If the primary returns an error too, the statement still goes to replicas.
 func TestAnErrorOfBothServersLeavesItsReadOnReplicas(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	for _, query := range []string{
 		"CREATE MATERIALIZED VIEW m AS SELECT 1 AS n WITH NO DATA",

@@ -7,12 +7,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The driver rolls back a transaction of its own that a statement or a COMMIT has left open. It must
 // not take a later transaction of the application for that one.
 func TestTheDriverRollsBackOnlyItsOwnTransaction(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	other := c.Primary().Conn(t)
 	harness.PgxExec(t, ctx, other, "CREATE TABLE t (a int); CREATE TABLE once (a int UNIQUE DEFERRABLE INITIALLY DEFERRED)")

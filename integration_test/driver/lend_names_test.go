@@ -6,11 +6,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Without a description, pgx cannot encode a map, and sends a string as it is.
 func TestABatchUsesTheDescriptionOfAPreparedNameInModeExec(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	tx := begun(t, ctx, openPgx(t, c, "default_query_exec_mode=exec"))
 	_, err := tx.Prepare(ctx, "field", "SELECT $1::jsonb ->> 'a'")

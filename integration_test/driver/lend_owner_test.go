@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // pgxWant checks the single value of a query.
@@ -208,7 +209,8 @@ var turns = map[string]func(t *testing.T, ctx context.Context, conn *heliospgx.C
 }
 
 func TestTheDriverAndPgxTakeTurns(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	other := c.Primary().Conn(t)
 	harness.PgxExec(t, pgtest.Context(t), other, "CREATE TABLE t (a int)")
 	for name, program := range turns {
@@ -225,7 +227,8 @@ func TestTheDriverAndPgxTakeTurns(t *testing.T) {
 
 // Only a connection of which the application has had the *pgx.Conn needs a reset.
 func TestCopyPrepareAndLargeObjectsNeedNoReset(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	harness.PgxExec(t, ctx, c.Primary().Conn(t), "CREATE TABLE t (a int)")
 	var prepared atomic.Int32
@@ -256,7 +259,8 @@ func TestCopyPrepareAndLargeObjectsNeedNoReset(t *testing.T) {
 }
 
 func TestInTxRunsAgainIfTheConnectionBreaksUnderPgx(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	other := c.Primary().Conn(t)
 	harness.PgxExec(t, ctx, other, "CREATE TABLE t (a int)")
@@ -348,6 +352,7 @@ var pgxWrites = map[string]pgxWrite{
 
 // The replica replays nothing, so a read that it answers misses the write.
 func TestReadsSeeWhatPgxHasWritten(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	base := pgtest.Context(t)
 	other, replica := c.Primary().Conn(t), c.Replicas()[0]
@@ -425,7 +430,8 @@ func TestReadsSeeWhatPgxHasWritten(t *testing.T) {
 
 // A standby writes nothing, so reads need no primary after pgx has used a connection to it.
 func TestPgxOnAStandbyLeavesReadsAlone(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	p, err := heliospgx.Open(c.DSNOf(c.Replicas(), "target_session_attrs=standby"))
 	pgtest.OK(t, err)

@@ -8,10 +8,12 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestAConnectionThatIsFirstLentInAReadOnlyTransaction(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	other := c.Primary().Conn(t)
 	const inRecovery = "SELECT pg_is_in_recovery()"
@@ -86,7 +88,8 @@ func TestAConnectionThatIsFirstLentInAReadOnlyTransaction(t *testing.T) {
 
 // The position of a write of pgx is not known. A program that reads only in transactions must find it out too.
 func TestReadOnlyTransactionsReturnToTheReplicaAfterAWriteOfPgx(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	p := openPgx(t, c, "probe_timeout=1m")
 	harness.PgxExec(t, ctx, p, "CREATE TABLE t (a int)")

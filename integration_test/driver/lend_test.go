@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A session receives many notifications. The driver and pgx use its connection in turn. Both have
@@ -18,7 +19,8 @@ import (
 // The server sends all pending notifications before it answers a query. So the test sends only a
 // limited number before each query. Otherwise the server might never answer.
 func TestNotificationsDoNotDisturbTheDriverOrPgx(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	var heard atomic.Int64
 	db, err := helios.Open(c.DSN(), helios.WithOnNotification(func(*pgconn.PgConn, *pgconn.Notification) { heard.Add(1) }))

@@ -8,12 +8,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The connection has state, so the driver holds it before the transaction begins. The first
 // statement of the transaction is executed by pgx, and must be part of the transaction.
 func TestATransactionOnAHeldConnectionIncludesWhatPgxExecutesFirst(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	other := c.Primary().Conn(t)
 	harness.PgxExec(t, ctx, other, "CREATE TABLE t (a int)")

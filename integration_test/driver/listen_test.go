@@ -7,16 +7,19 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Every job is announced by a notification. The primary crashes while jobs are added. The listener
 // learns of all jobs that the new primary has, because it reads the table when it may have missed
 // notifications.
 func TestNotificationsLeadToEveryJobInAFailover(t *testing.T) {
+	tier.CI(t)
 	const channel = `new "jobs"; today`
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	db := open(t, c)
@@ -48,7 +51,7 @@ func TestNotificationsLeadToEveryJobInAFailover(t *testing.T) {
 		}
 	})
 	running.Go(func() {
-		for ctx.Err() == nil { // the crash makes some writes fail
+		for pace := time.Tick(2 * time.Millisecond); ctx.Err() == nil; <-pace { // the crash makes some writes fail
 			db.ExecContext(ctx, "WITH new AS (INSERT INTO job DEFAULT VALUES RETURNING id) SELECT pg_notify($1, id) FROM new", channel)
 		}
 	})

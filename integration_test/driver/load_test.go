@@ -25,6 +25,7 @@ type load struct {
 	next    atomic.Int64 // the id that was assigned last
 	newest  atomic.Int64 // the id that was acknowledged last in the handle's session
 	count   atomic.Int64 // number of acknowledged writes
+	pace    harness.Pace
 	quit    atomic.Bool
 	running sync.WaitGroup
 	reads   atomic.Int64 // number of reads that have ended
@@ -76,7 +77,7 @@ func (l *load) stop() {
 
 // write inserts rows one by one and reads each twice.
 func (l *load) write(ctx context.Context, shared bool) {
-	for !l.quit.Load() {
+	for ; !l.quit.Load(); l.pace.Pause() {
 		id := l.next.Add(1)
 		_, err := l.db.ExecContext(ctx, "INSERT INTO ledger VALUES ($1, 'w')", id)
 		l.wrote(id, err)
@@ -93,7 +94,7 @@ func (l *load) write(ctx context.Context, shared bool) {
 
 // transact inserts two rows in one transaction and reads the second.
 func (l *load) transact(ctx context.Context) {
-	for !l.quit.Load() {
+	for ; !l.quit.Load(); l.pace.Pause() {
 		id := l.next.Add(1)
 		err := insertPair(ctx, l.db, id)
 		l.wrote(id, err)
@@ -120,7 +121,7 @@ func insertPair(ctx context.Context, db *sql.DB, id int64) error {
 
 // read repeatedly reads the row whose id is in the field newest.
 func (l *load) read(ctx context.Context) {
-	for !l.quit.Load() {
+	for ; !l.quit.Load(); l.pace.Pause() {
 		l.look(ctx, l.newest.Load())
 	}
 }
@@ -162,7 +163,7 @@ func (l *load) look(ctx context.Context, id int64) {
 func (l *load) awaitWrites(t testing.TB, n int64) {
 	t.Helper()
 	want := l.count.Load() + n
-	harness.Await(t, fmt.Sprintf("%d more acknowledged writes", n), func() bool { return l.count.Load() >= want })
+	l.pace.Await(t, fmt.Sprintf("%d more acknowledged writes", n), func() bool { return l.count.Load() >= want })
 }
 
 // firstSince returns the time of the first acknowledgement after the given time. There must be one.

@@ -11,12 +11,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A write is acknowledged, no replica receives it, and the primary crashes. Its session receives
 // ErrWriteLost once, before it reads or writes again. Then it continues with the data of the new
 // primary.
 func TestASessionReceivesErrWriteLostOnce(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := open(t, c)
 	known := harness.ClusterOf(t, db)

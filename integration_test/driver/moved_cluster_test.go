@@ -12,10 +12,12 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The connections to a pooler stay open when it is turned to another cluster, as in an upgrade by logical replication.
 func TestAWriteIsFoundAfterThePoolerOfThePrimaryHasMovedToAnotherCluster(t *testing.T) {
+	tier.CI(t)
 	old, next, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.New(t, pgtest.Options{Foreign: true}), pgtest.Context(t)
 	skipWithTLS(t, old)
 	pgtest.OK(t, old.Primary().Exec(ctx, "CREATE TABLE t (id int); SELECT pg_switch_wal(); INSERT INTO t VALUES (0)")) // its positions are higher

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // withStoppedReplay returns a handle for which the replica is up to date, and then stops the replay there.
@@ -33,6 +34,7 @@ func withStoppedReplay(t *testing.T, c *pgtest.Cluster, params ...string) *sql.D
 
 // A program knows of its write as soon as it has the first result. It need not close the results before it reads.
 func TestAWriteWithOpenResultsIsSeenByReads(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t (id int);
@@ -81,6 +83,7 @@ func TestAWriteWithOpenResultsIsSeenByReads(t *testing.T) {
 
 // With synchronous_commit = off, a commit is visible before the flush position has reached it.
 func TestAnUnflushedCommitIsSeenThroughOtherHandles(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"wal_writer_delay": "10s"}})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (id int)"))
@@ -115,6 +118,7 @@ func TestAnUnflushedCommitIsSeenThroughOtherHandles(t *testing.T) {
 
 // Nothing in the text of these writes shows that their commits do not wait for the flush.
 func TestACommitThatATriggerLeavesUnflushedIsSeen(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"wal_writer_delay": "10s"}})
 	ctx := pgtest.Context(t)
 	for table, tt := range map[string]struct{ when, code string }{

@@ -6,11 +6,13 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Without pg_monitor, a replica tells its new timeline only after its next restart point. A replica that
 // follows the old primary instead passes the same LSNs, and must not get reads.
 func TestAnOrdinaryUserReadsOnReplicasAfterAFailover(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 3})
 	ctx := pgtest.Context(t)
 	old, next, follower, astray := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
@@ -50,6 +52,7 @@ func TestAnOrdinaryUserReadsOnReplicasAfterAFailover(t *testing.T) {
 
 // The driver's temporary view must not execute code of the application.
 func TestAnOrdinaryUserFiresNoEventTrigger(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	db, _ := role(t, c, "app", "probe_interval=10ms")

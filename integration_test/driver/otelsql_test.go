@@ -13,10 +13,12 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/bench/pgcanned"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Below otelsql, the spans of heliosotel are children of otelsql's spans for the same statement.
 func TestSpansHaveThoseOfOtelsqlAsParents(t *testing.T) {
+	tier.CI(t)
 	cluster, spans := pgcanned.NewCluster(1), tracetest.NewSpanRecorder()
 	provider := trace.NewTracerProvider(trace.WithSpanProcessor(spans))
 	cfg, err := helios.ParseDSN("helios://app@n1/shop?sslmode=disable")

@@ -5,12 +5,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Outside a transaction block, PostgreSQL refuses these statements. With the driver they must fail
 // too. If the driver opened a transaction for them, they would succeed without any effect.
 func TestWhatNeedsATransactionFailsWithoutOne(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int)"))
 	for _, params := range []string{"lsn=eager", "lsn=lazy", "resolve=all"} {

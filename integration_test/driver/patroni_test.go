@@ -10,11 +10,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/integration_test/internal/patroni"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The guarantees hold in a cluster whose switchovers and failovers are made by Patroni.
 func TestGuaranteesHoldWithPatroni(t *testing.T) {
+	tier.Nightly(t)
 	for _, tt := range []struct {
 		name  string
 		start func(*testing.T, *patroni.Cluster) front
@@ -43,7 +46,7 @@ func TestGuaranteesHoldWithPatroni(t *testing.T) {
 // startPatroniForFronts returns a healthy cluster with frontSchema. The asynchronous standby is slow.
 func startPatroniForFronts(t *testing.T) *harness.Patroni {
 	t.Helper()
-	programs := harness.GetPrograms(t, "get-patroni")
+	programs := fetched.Programs(t, "get-patroni")
 	ctx := pgtest.Context(t)
 	cluster, err := patroni.Start(ctx, patroni.Options{
 		Programs: programs, LoopWait: 2 * time.Second, Lag: frontLag,

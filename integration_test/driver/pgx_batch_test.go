@@ -9,6 +9,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // batchOf returns a batch of statements without arguments.
@@ -21,7 +22,8 @@ func batchOf(texts ...string) *pgx.Batch {
 }
 
 func TestPgxBatchesSeeWhatTheirEarlierStatementsHaveDone(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (x int); CREATE SCHEMA s; CREATE TABLE s.t (x text)"))
 	for _, mode := range []string{"exec", "simple_protocol", "describe_exec", "cache_describe", "cache_statement"} {
@@ -54,6 +56,7 @@ func TestPgxBatchesSeeWhatTheirEarlierStatementsHaveDone(t *testing.T) {
 }
 
 func TestPgxBatchesRunOnThePrimaryIfAReplicaRefusesALaterStatement(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2); CREATE UNLOGGED TABLE cache (id int);

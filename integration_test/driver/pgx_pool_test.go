@@ -19,6 +19,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // openPgx opens the cluster with the interface of pgx, and closes the pool at the end of the test.
@@ -456,7 +457,8 @@ var pgxCalls = map[string]func(ctx context.Context, p pgxLike) string{
 
 // A heliospgx.Pool returns the same as a pgxpool.Pool: values, command tags and kinds of errors.
 func TestPgxCallsBehaveAsWithPgxpool(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	ours := openPgx(t, c)
 	theirs, err := pgxpool.New(ctx, c.Primary().DSN())
@@ -480,6 +482,7 @@ func TestPgxCallsBehaveAsWithPgxpool(t *testing.T) {
 
 // Reads see the writes before them, although a replica replays late. This holds for every way to write.
 func TestPgxReadsSeeEarlierWrites(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	p := openPgx(t, c)
@@ -534,6 +537,7 @@ func TestPgxReadsSeeEarlierWrites(t *testing.T) {
 
 // Both pools continue after a failover, and no acknowledged write is missing.
 func TestPgxPoolsFollowAFailover(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	p := openPgx(t, c)

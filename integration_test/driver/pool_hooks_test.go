@@ -18,13 +18,15 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 type tenantKey struct{}
 
 // The hooks set and remove a tenant, as programs with row-level security do.
 func TestHooksGiveEachCallerItsTenant(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	errNoTenant := errors.New("no tenant")
 	var prepared, released, closed atomic.Int64
@@ -77,7 +79,8 @@ func TestHooksGiveEachCallerItsTenant(t *testing.T) {
 
 // A library can make its own connection from the configuration of a pool, or of a connection.
 func TestConfigurationsOfPoolsLeadToThePrimary(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	ctx := pgtest.Context(t)
 	p, err := heliospgx.Open(c.DSNOf([]*pgtest.Node{c.Replicas()[0], c.Primary()}, "keepalives=1", "pool_max_conns=3", "pool_max_conn_lifetime=7m", "pool_ping_timeout=9s"))
 	pgtest.OK(t, err)
@@ -112,6 +115,7 @@ func TestConfigurationsOfPoolsLeadToThePrimary(t *testing.T) {
 
 // The program gets a new role from time to time, and the old one ends.
 func TestConnectionsOfAnEndedRoleAreReplaced(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	admin := c.Primary().Conn(t)

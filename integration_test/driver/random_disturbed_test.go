@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 var (
@@ -52,6 +53,7 @@ var disturbedSettings = []setting{
 //
 //	go test ./integration_test/driver -run WhileDisturbed -disturbed-seed=17 -disturbed-programs=1
 func TestRandomProgramsRunWhileDisturbed(t *testing.T) {
+	tier.Nightly(t)
 	programs := *disturbedPrograms
 	switch {
 	case programs > 0:

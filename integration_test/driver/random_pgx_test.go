@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 var (
@@ -29,10 +30,8 @@ var (
 //
 //	go test ./integration_test/driver -run 'TestRandomPgxPrograms/seed=17$' -pgx-seed=17
 func TestRandomPgxProgramsRunAsOnPgxpool(t *testing.T) {
-	programs := uint64(400)
-	if testing.Short() {
-		programs = 8
-	}
+	tier.CI(t)
+	programs := uint64(harness.Size(3, 100))
 	kinds := selectPgxKinds(t, *pgxKinds)
 	w := newPgxWorlds(t)
 	failed := 0

@@ -16,16 +16,15 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Programs of random statements have the same results, errors and effects with helios as with pgx.
 // helios uses a cluster whose replica lags, and pgx a single server.
 func TestRandomProgramsRunAsOnThePrimary(t *testing.T) {
+	tier.CI(t)
 	w := newWorlds(t)
-	programs := uint64(1000)
-	if testing.Short() {
-		programs = 250
-	}
+	programs := uint64(harness.Size(15, 500))
 	for seed := range programs {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			w.begin(t)

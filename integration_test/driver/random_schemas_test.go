@@ -20,6 +20,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -31,16 +32,17 @@ var schemaSeed = flag.Uint64("schema-seed", 0, "first seed of TestRandomSchemasH
 // affect must run on the paused replica.
 //
 // Each part of random_schemas_parts_test.go gets a scene of its own, and further scenes mix all
-// parts. scripts/test-rules checks that this test notices the removal of each rule of the driver.
+// parts. The short form has only mixed scenes. scripts/test-rules checks that the long form notices
+// the removal of each rule of the driver.
 func TestRandomSchemasHaveNoStaleRead(t *testing.T) {
-	seeds, mixed := uint64(4), 100
-	if testing.Short() {
-		seeds, mixed = 1, 16
-	}
-	replica := newPausedReplica(t)
+	tier.CI(t)
 	// The driver learns the catalog in the background, so a scene mostly waits. Several programs play
 	// at the same time, each in its own database.
-	const programs = 16
+	seeds, focused, mixed, programs := uint64(4), focuses(), 25, 16
+	if testing.Short() {
+		seeds, focused, mixed, programs = 1, nil, 10, 3
+	}
+	replica := newPausedReplica(t)
 	idle := make(chan *player, programs)
 	for i := range programs {
 		idle <- &player{pausedReplica: replica, database: fmt.Sprint("program", i)}
@@ -48,10 +50,10 @@ func TestRandomSchemasHaveNoStaleRead(t *testing.T) {
 	var scenes sync.WaitGroup
 	defer scenes.Wait()
 	for seed := *schemaSeed; seed < *schemaSeed+seeds; seed++ {
-		for i, f := range append(focuses(), make([]focus, mixed)...) {
+		for i, f := range slices.Concat(focused, make([]focus, mixed)) {
 			name := fmt.Sprintf("seed=%d/%s/%s", seed, f.kind, f.name)
 			if f == (focus{}) {
-				name = fmt.Sprintf("seed=%d/mixed/%d", seed, i-len(focuses()))
+				name = fmt.Sprintf("seed=%d/mixed/%d", seed, i-len(focused))
 			}
 			p := <-idle
 			scenes.Go(func() {

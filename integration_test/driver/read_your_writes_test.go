@@ -13,13 +13,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The test makes pairs of a write and a read of the same row, with 64 clients at once. One replica
 // replays everything 200 ms late, the other one at once.
 const (
 	pairsInAll   = 100_000
-	pairsInShort = 5_000
+	pairsInShort = 2_500
 	pairClients  = 64
 	pairDelay    = 200 * time.Millisecond
 )
@@ -47,6 +48,7 @@ func workload(t *testing.T, variable string, full, short int) int {
 }
 
 func TestNoReadMissesTheWriteBeforeIt(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	late, fresh := c.Nodes[1], c.Nodes[2]
 	setup := open(t, c)

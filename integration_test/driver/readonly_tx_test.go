@@ -10,11 +10,13 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A read-only transaction runs on a replica that has replayed the writes of its session.
 func TestReadOnlyTransactionsRunOnFreshReplicas(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (id int PRIMARY KEY, n int)")
@@ -80,7 +82,8 @@ func TestReadOnlyTransactionsRunOnFreshReplicas(t *testing.T) {
 
 // A repeatable read transaction on a replica keeps its snapshot: it does not see later commits.
 func TestARepeatableReadTransactionOnAReplicaKeepsItsSnapshot(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (n int)")
@@ -100,7 +103,8 @@ func TestARepeatableReadTransactionOnAReplicaKeepsItsSnapshot(t *testing.T) {
 // A write in a read-only transaction fails with PostgreSQL's error, on the primary and on a
 // replica.
 func TestAWriteInAReadOnlyTransactionIsRefused(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (n int)")
@@ -126,7 +130,8 @@ func TestAWriteInAReadOnlyTransactionIsRefused(t *testing.T) {
 // A fresh replica is available. Still, a read-only transaction has the same result as on the
 // primary, whatever its first statement is.
 func TestAReadOnlyTransactionDoesTheSameAsOnThePrimary(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	for _, text := range []string{"CREATE TABLE t (n int)", "CREATE UNLOGGED TABLE unlogged AS SELECT 1 AS n", "CREATE SEQUENCE s"} {
@@ -183,7 +188,8 @@ func readOnly(t *testing.T, db *sql.DB, level sql.IsolationLevel, first, text st
 // A transaction that may write runs on the primary from the beginning, even if its first statement
 // is a read.
 func TestAReadWriteTransactionBeginsOnThePrimary(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (n int)")

@@ -8,9 +8,11 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestReadsReturnToReplicasWhenARevokeIsUndone(t *testing.T) {
+	tier.CI(t)
 	const functions = " EXECUTE ON FUNCTION pg_current_wal_insert_lsn(), pg_last_wal_replay_lsn() "
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx, replica := pgtest.Context(t), c.Replicas()[0]

@@ -12,13 +12,16 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A release is the state of HEAD in the form in which applications would download it.
 type release struct {
 	clone   string   // path of a clone whose last commit is the release
 	version string   // pseudo-version of that commit
+	others  string   // module proxy for all other modules: the cache that scripts/get-modules has filled
 	env     []string // environment variables for every command
 	via     []string // command prefix that makes a go command find the release
 }
@@ -28,7 +31,9 @@ func newRelease(t *testing.T) *release {
 	t.Helper()
 	root, err := filepath.Abs("../..")
 	pgtest.OK(t, err)
-	r := &release{clone: filepath.Join(t.TempDir(), "clone"), env: []string{"GOFLAGS=-modcacherw -buildvcs=false"}}
+	r := &release{clone: filepath.Join(t.TempDir(), "clone"), env: []string{"GOFLAGS=" + os.Getenv("GOFLAGS") + " -modcacherw -buildvcs=false"}}
+	r.others = "file://" + filepath.Join(r.run(t, root, "go", "env", "GOMODCACHE"), "cache/download")
+	r.env = append(r.env, "GOPROXY="+r.others, "GOSUMDB=off")
 	r.via = []string{filepath.Join(r.clone, "scripts/as-published")}
 	r.run(t, root, "git", "-c", "safe.directory=*", "clone", "--quiet", "--no-hardlinks", root, r.clone)
 	r.run(t, r.clone, "scripts/pin-modules")
@@ -115,13 +120,15 @@ func (r *release) modules(t *testing.T, dir string) map[string]string {
 // A release can be installed from git and from a module proxy. It does not change the versions of
 // an application's other modules.
 func TestAReleaseCanBeInstalled(t *testing.T) {
+	tier.Nightly(t)
 	harness.NeedHistory(t, pinnedCommit(t))
+	fetched.Programs(t, "get-modules")
 	c := pgtest.New(t, pgtest.Options{})
 	r := newRelease(t)
 	t.Run("beside other modules", func(t *testing.T) { r.raisesNothing(t) })
 	t.Run("from git", func(t *testing.T) { r.install(t, c.DSN()) })
 
-	r.env = append(r.env, "GOPROXY=file://"+r.publish(t)+","+r.run(t, r.clone, "go", "env", "GOPROXY"), "GONOSUMDB="+harness.ModulePath)
+	r.env = append(r.env, "GOPROXY=file://"+r.publish(t)+","+r.others)
 	r.via = nil
 	t.Run("from a proxy", func(t *testing.T) { r.install(t, c.DSN()) })
 }
@@ -134,8 +141,7 @@ func (r *release) raisesNothing(t *testing.T) {
 	ofPgx := r.modules(t, r.program(t, pgx))
 
 	// The companion and the tests of helios need newer versions of these modules.
-	application := r.program(t, "github.com/testcontainers/testcontainers-go@v0.37.0", "github.com/prometheus/client_golang@v1.20.0",
-		"go.opentelemetry.io/otel@v1.31.0", "github.com/hashicorp/raft@v1.7.0")
+	application := r.program(t, strings.Fields(string(must.ReadFile(t, "testdata/application/requirements.txt")))...)
 	before := r.modules(t, application)
 	r.goes(t, application, "get", harness.ModulePath+"@"+r.version)
 	for module, version := range r.modules(t, application) {

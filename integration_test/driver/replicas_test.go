@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -31,6 +32,7 @@ func awaitReads(t testing.TB, known *helios.Cluster, node *pgtest.Node, n uint64
 // Replicas are added and removed with AddReplica and RemoveReplica while programs read. No read
 // fails.
 func TestReplicasAreAddedAndRemovedUnderLoad(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := harness.OpenDSN(t, c.DSNOf(c.Nodes[:2]))
 	known := harness.ClusterOf(t, db)
@@ -61,6 +63,7 @@ func TestReplicasAreAddedAndRemovedUnderLoad(t *testing.T) {
 
 // RemoveReplica returns when no statement runs on the node, or when the context of the call ends.
 func TestARemovalWaitsForTheStatementsOfTheNode(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	db := open(t, c)
 	known := harness.ClusterOf(t, db)
@@ -93,6 +96,7 @@ func TestARemovalWaitsForTheStatementsOfTheNode(t *testing.T) {
 // While all replicas are down, reads go to the primary. When the replicas are back, reads go to
 // them again.
 func TestReadsGoToThePrimaryWhileAllReplicasAreDown(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := open(t, c, "probe_interval=100ms")
 	known := harness.ClusterOf(t, db)
@@ -124,6 +128,7 @@ func TestReadsGoToThePrimaryWhileAllReplicasAreDown(t *testing.T) {
 
 // With every balance method, both replicas answer reads and the primary does not.
 func TestEveryBalanceSpreadsReads(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	for _, balance := range []string{"round_robin", "least_conns", "latency", "random"} {
 		t.Run(balance, func(t *testing.T) {
@@ -132,7 +137,7 @@ func TestEveryBalanceSpreadsReads(t *testing.T) {
 			pgtest.OK(t, db.PingContext(pgtest.Context(t)))
 			awaitRoles(t, known, c.Primary(), 2)
 			readers := startReaders(t, db, 8)
-			harness.Await(t, "2000 reads", func() bool { return readers.done.Load() >= 2000 })
+			readers.pace.Await(t, "2000 reads", func() bool { return readers.done.Load() >= 2000 })
 			readers.succeeded(t, "reads")
 			reads := known.Stats().Reads
 			a, b, primary := reads[c.Nodes[1].Addr()], reads[c.Nodes[2].Addr()], reads[c.Nodes[0].Addr()]
@@ -150,6 +155,7 @@ func TestEveryBalanceSpreadsReads(t *testing.T) {
 
 // The driver's status, lag and Explain agree with the state of the servers.
 func TestTheDriversStatusIsRight(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := open(t, c, "probe_interval=50ms")
 	known := harness.ClusterOf(t, db)

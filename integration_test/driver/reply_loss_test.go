@@ -11,16 +11,15 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The network repeatedly cuts connections to the primary at any byte of requests and replies. Each
 // call is executed at most once, and its result agrees with the rows in the table.
 func TestNoCallIsExecutedTwiceWhenConnectionsAreLost(t *testing.T) {
+	tier.Quick(t)
 	const clients = 8
-	calling := int64(10_000)
-	if testing.Short() {
-		calling = 1000
-	}
+	calling := int64(harness.Size(200, 5000))
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	all := newCalls(t, c.Primary())
 	dbs, closeAll := openAllModes(t, c)

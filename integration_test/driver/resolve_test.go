@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary crashes while commits are running, and a synchronous standby is promoted. With
@@ -21,6 +22,7 @@ import (
 // resolve=all, the result of a single statement says this too, unless the server crashed before it
 // had sent the transaction ID.
 func TestCommitsUnderWayAtAFailoverAreResolved(t *testing.T) {
+	tier.CI(t)
 	const clients = 8
 	for name, tt := range map[string]struct {
 		dsn   string
@@ -94,7 +96,8 @@ func (c *strandedConn) Close() error {
 // A COMMIT is lost on its way, and the transaction stays open on the server. The driver terminates
 // the transaction's backend, and then knows that nothing was committed.
 func TestATransactionWhoseCommitNeverArrivedIsTerminated(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	var mu sync.Mutex
 	var conns []*strandedConn
@@ -140,7 +143,8 @@ func TestATransactionWhoseCommitNeverArrivedIsTerminated(t *testing.T) {
 // The connection breaks while the server executes a single statement. With resolve=all the driver
 // has not sent COMMIT yet, so it executes the statement again.
 func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Proxied: true})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Proxied: true, Shared: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "resolve=all")
 	harness.Exec(t, ctx, db, "CREATE TABLE once (id int, how text)")
@@ -181,7 +185,8 @@ func TestASingleStatementCutOffWhileItRunsIsResolved(t *testing.T) {
 // The answers of the server are lost while it executes INSERT … RETURNING. COMMIT waits for them, so the statement
 // runs again, and returns its row.
 func TestAStatementWhoseRowsAreLostRunsAgain(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Proxied: true})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Proxied: true, Shared: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "resolve=all")
 	harness.Exec(t, ctx, db, "CREATE TABLE once (id int)")

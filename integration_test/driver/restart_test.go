@@ -7,11 +7,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary restarts under load in every way that PostgreSQL has. No interrupted call is executed
 // twice, and acknowledged writes are kept.
 func TestNoCallIsExecutedTwiceWhenThePrimaryRestarts(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: slowCommits})
 	all := newCalls(t, c.Primary())
 	linger(t, c.Primary())
@@ -27,7 +29,7 @@ func TestNoCallIsExecutedTwiceWhenThePrimaryRestarts(t *testing.T) {
 		"fast stop":           stop(pgctl.Fast),
 		"the machine crashes": func() { pgtest.OK(t, c.Kill(primary)) },
 	} {
-		for range 2 {
+		for range harness.Size(1, 2) {
 			all.awaitDone(t, 40)
 			end()
 			if name != "a backend crashes" { // the server recovers by itself

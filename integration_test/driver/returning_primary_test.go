@@ -7,11 +7,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary crashed and another node was promoted. Then the old primary is started again as a
 // primary with its old data.
 func TestAReturningPrimaryIsRefused(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	db := open(t, c, "probe_interval=100ms")
 	known := harness.ClusterOf(t, db)

@@ -7,11 +7,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // As with pgx, a statement may fail once on each connection, because it was prepared for the old type.
 func TestStatementsWorkAgainAfterAnotherProgramHasChangedAType(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	for _, tt := range []struct {
 		newType, statement string
 		newValue           any
@@ -35,7 +37,8 @@ func TestStatementsWorkAgainAfterAnotherProgramHasChangedAType(t *testing.T) {
 }
 
 func TestALaterStatementOfABatchWorksAgainAfterAnotherProgramHasChangedAType(t *testing.T) {
-	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Shared: true}), pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE retyped (v int)"))
 	pool := openPgx(t, c, "pool_max_conns=1")
 	send := func(value any) error {

@@ -5,9 +5,11 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestAnOrdinaryUserWritesWithoutThePrivilegeForLogicalMessages(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.CreateUser(ctx, "app", ""))

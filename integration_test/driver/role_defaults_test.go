@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // role creates a role and returns a handle that uses it. The function alter changes the role's
@@ -39,6 +40,7 @@ func endSessions(t *testing.T, c *pgtest.Cluster, name string) {
 // The role's isolation level changes, and only the prober's session keeps the old level. Each read
 // still sees the write before it.
 func TestReadsSeeTheirWritesWhenTheRolesIsolationLevelChanges(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	harness.Exec(t, pgtest.Context(t), open(t, c), "CREATE TABLE counter AS SELECT 0 AS n")
 	db, alter := role(t, c, "app")
@@ -80,6 +82,7 @@ func TestReadsSeeTheirWritesWhenTheRolesIsolationLevelChanges(t *testing.T) {
 // The settings of a role, a database or a DSN can make sessions read-only by default. The driver
 // must not conclude that the server is fenced.
 func TestAReadOnlyRoleIsNotTakenForAFencedServer(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, open(t, c), "CREATE TABLE t (n int)")
@@ -124,6 +127,7 @@ func TestAReadOnlyRoleIsNotTakenForAFencedServer(t *testing.T) {
 
 // The new connections write to shop.t, while the catalog's connection still takes t for public.t.
 func TestReadsSeeWritesAfterTheSearchPathOfTheRoleHasChanged(t *testing.T) {
+	tier.CI(t)
 	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int); CREATE SCHEMA shop; CREATE TABLE shop.t (n int); GRANT ALL ON SCHEMA shop TO public; GRANT ALL ON shop.t TO public"))
 	db, alter := role(t, c, "app")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -39,6 +40,7 @@ var serverQuestions = []string{
 
 // Queries about the server return the primary's answer.
 func TestQuestionsAboutTheServerAreAnsweredByThePrimary(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"max_prepared_transactions": "5"}})
 	ctx := pgtest.Context(t)
 	primary := c.Primary().Conn(t)
@@ -86,7 +88,8 @@ func show(s *string) string {
 // A program reads its session's backend PID, and uses it later to cancel a statement of the
 // session.
 func TestASessionStaysOnTheBackendWhosePIDItRead(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, db.PingContext(ctx))
@@ -125,7 +128,8 @@ var standbyView = regexp.MustCompile(`^pg_catalog\.pg_stat_(wal_receiver|recover
 // the query that defines it can run on any node. The test finds views of new PostgreSQL versions
 // that are missing on the list or do not belong there.
 func TestSystemViewsAreClassifiedLikeTheirDefinitions(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	rows, err := c.Primary().Conn(t).Query(ctx, `SELECT n.nspname || '.' || c.relname, pg_get_viewdef(c.oid)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -150,7 +154,8 @@ var groupingSet = regexp.MustCompile(`GROUP BY (a, )?(cube|rollup)`)
 // Applications can give a function the name of most SQL keywords. The driver must recognize the
 // call of such a function wherever the server accepts it.
 func TestAFunctionNamedLikeAKeywordIsRecognized(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	primary := c.Primary().Conn(t)
 	words := harness.ValueOf[[]string](t, ctx, c.Primary(), `SELECT array_agg(word ORDER BY word) FROM pg_get_keywords()

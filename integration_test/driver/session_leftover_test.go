@@ -10,11 +10,13 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // DISCARD ALL does not remove all state of a session. The next session must not have any of this
 // state.
 func TestNothingThatDiscardAllLeavesReachesTheNextSession(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	link := "'" + c.Primary().DSN() + "'"
@@ -100,6 +102,7 @@ func TestNothingThatDiscardAllLeavesReachesTheNextSession(t *testing.T) {
 // A function of the application could change the session's state, but rarely does. The driver does
 // not replace the connection after such a call.
 func TestAFunctionOfTheApplicationKeepsItsConnection(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.CreateUser(ctx, "app", ""))
@@ -124,7 +127,8 @@ func TestAFunctionOfTheApplicationKeepsItsConnection(t *testing.T) {
 // Several instances run migrations at once. Each keeps a session and holds a lock only for a
 // moment. There are more sessions than the pool has connections.
 func TestSessionsWithReleasedLocksDoNotOccupyThePool(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "pool_max_conns=4")
 	harness.Exec(t, ctx, db, "CREATE TABLE t (id int)")

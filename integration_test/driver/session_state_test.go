@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // conn returns a session of db. It is closed at the end of the test, or earlier by the caller.
@@ -24,7 +25,8 @@ func conn(t testing.TB, db *sql.DB) *sql.Conn {
 // State on the server keeps a session on one backend. The next session on that backend does not
 // have the state.
 func TestStateOfASessionStaysOnItsBackendAndEndsWithIt(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.Quick(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	for name, tt := range map[string]struct{ begin, use, want string }{
 		"SET":              {"SET work_mem = '7MB'", "SELECT current_setting('work_mem')", "7MB"},
 		"set_config":       {"SELECT set_config('helios.user', 'alice', false)", "SELECT current_setting('helios.user', true)", "alice"},
@@ -67,7 +69,8 @@ func TestStateOfASessionStaysOnItsBackendAndEndsWithIt(t *testing.T) {
 // Migration tools of several instances start at once, each with its own handle. An advisory lock
 // lets one of them go first.
 func TestOneOfTwoMigratorsGetsTheLock(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	ctx := pgtest.Context(t)
 	a, b := conn(t, open(t, c)), conn(t, open(t, c))
 	const lock, unlock = "SELECT pg_try_advisory_lock(99)", "SELECT pg_advisory_unlock(99)"
@@ -94,7 +97,8 @@ func TestOneOfTwoMigratorsGetsTheLock(t *testing.T) {
 // Several instances run migrations like goose and golang-migrate: lock, read the version, run a
 // script in a transaction, write the version, unlock.
 func TestMigrationsOfSeveralInstancesRunOnce(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	ctx := pgtest.Context(t)
 	var instances sync.WaitGroup
 	for range 4 {
@@ -159,7 +163,8 @@ func migrate(ctx context.Context, s *sql.Conn) error {
 // A program sends BEGIN and COMMIT as statement texts. Its transaction runs on one backend, and
 // other sessions see its changes only after the COMMIT.
 func TestATransactionMayBeWrittenAsText(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 2})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 2, Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (id int)")

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A deafConn drops cancel requests, as some proxies do.
@@ -28,7 +29,8 @@ func (c deafConn) Write(b []byte) (int, error) {
 
 // Each caller reads one of two tables. A group would hold the second while it waits for the first.
 func TestSharedReadsDoNotDeadlockAMigration(t *testing.T) {
-	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true}), pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE a AS SELECT 1 AS n; CREATE TABLE b AS SELECT 1 AS n"))
 	config, err := helios.ParseDSN(c.DSN("pool_max_conns=2"))
 	pgtest.OK(t, err)

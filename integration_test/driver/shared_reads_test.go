@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // mixedRead has one text for all cases: its arguments are a row, a divisor, a time to sleep and the size of a value.
@@ -73,8 +74,9 @@ func (r *groupReader) disturb(ctx context.Context, kind int) (err error) {
 // Many clients read through few connections, in sessions that also write. Each time when reads share round trips
 // again, one read fails, is cancelled, is huge or sleeps. Every other read must get its own, fresh row.
 func TestReadsThatShareRoundTripsDoNotNoticeEachOther(t *testing.T) {
+	tier.CI(t)
 	const clients, disturbances, togetherBetween = 32, 12, 100
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	db := open(t, c, "pool_max_conns=3")
 	pool, err := heliospgx.FromDB(db)
 	pgtest.OK(t, err)

@@ -13,12 +13,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // There are more callers than connections, so their reads share round trips.
 func TestSharedReadsDecodeElementsWithTheCodecOfTheApplication(t *testing.T) {
+	tier.CI(t)
 	const callers, reads = 16, 200
-	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true}), pgtest.Context(t)
 	zone := time.FixedZone("application", 3600)
 	register := helios.WithAfterConnect(func(_ context.Context, conn *pgx.Conn) error {
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamptz", OID: pgtype.TimestamptzOID, Codec: &pgtype.TimestamptzCodec{ScanLocation: zone}})

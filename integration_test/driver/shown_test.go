@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 const shownSchema = `
@@ -140,6 +141,7 @@ var shownWays = []struct {
 }
 
 func TestReadsFindTheRowsThatTheProgramKnowsOf(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), shownSchema))
 	id := 0

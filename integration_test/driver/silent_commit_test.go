@@ -9,12 +9,14 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // PostgreSQL sends a warning if the wait of a commit for its standbys was cancelled. With
 // client_min_messages=error it sends no warning, but the driver must still return
 // ErrOutcomeUnknown.
 func TestACancelledWaitForAStandbyIsUnknownWithoutWarningsToo(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t (n int);

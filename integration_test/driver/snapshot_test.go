@@ -6,13 +6,15 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // With repeatable read and serializable, the first query of a transaction takes the transaction's
 // snapshot. SET and LOCK take no snapshot. So the first query after a LOCK sees everything that was
 // committed before the transaction got the lock.
 func TestWhatTakesNoSnapshotInPostgreSQLTakesNoneInTheDriver(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	db := open(t, c)
 	ctx := pgtest.Context(t)
 	harness.Exec(t, ctx, db, "CREATE TABLE t (n int)")

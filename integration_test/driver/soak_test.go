@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // shortSoak is the duration of the soak test if HELIOS_SOAK does not set another one, such as 10m.
@@ -32,9 +33,7 @@ type soak struct {
 // added repeatedly. No acknowledged write is lost, no call is executed twice, no read is older than
 // what its session has seen, and the driver's resource use does not grow.
 func TestSoak(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make soak runs it")
-	}
+	tier.Nightly(t)
 	life := shortSoak
 	if text := os.Getenv("HELIOS_SOAK"); text != "" {
 		var err error

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // awaitRefused returns when the driver refuses a node. The parameter why is a part of the expected
@@ -53,6 +54,7 @@ func idsOn(t testing.TB, n *pgtest.Node, id int) int {
 // Two replicas are promoted when the primary crashes. Both are primaries on the same timeline, so
 // the driver cannot know which one is right. Neither gets a write until one is removed or stopped.
 func TestTwoPrimariesOfOneTimelineGetNoWrites(t *testing.T) {
+	tier.Nightly(t)
 	for name, decide := range map[string]func(*pgtest.Cluster, *helios.Cluster) error{
 		"one is removed": func(c *pgtest.Cluster, known *helios.Cluster) error {
 			return known.RemoveReplica(context.Background(), c.Nodes[2].Addr())
@@ -139,6 +141,7 @@ func refusesWrites(t testing.TB, db *sql.DB, known *helios.Cluster, n *pgtest.No
 // The promoted replica had less WAL than the other replica. The other replica shows rows that the
 // new timeline does not have, so the driver must not read from it.
 func TestAReplicaPastTheForkIsNotRead(t *testing.T) {
+	tier.CI(t)
 	for name, attributes := range map[string]string{
 		"by a superuser":            "SUPERUSER",
 		"by a member of pg_monitor": "IN ROLE pg_monitor",
@@ -197,6 +200,7 @@ func pastTheFork(t *testing.T, attributes string) {
 // The driver does not use a server of another cluster, whether the DSN names it first or AddReplica
 // adds it later.
 func TestANodeOfAnotherClusterIsNotUsed(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	foreign := pgtest.New(t, pgtest.Options{Foreign: true})
 	ctx := pgtest.Context(t)
@@ -234,6 +238,7 @@ func TestANodeOfAnotherClusterIsNotUsed(t *testing.T) {
 // A primary was fenced for a switchover. After another node was promoted, the fence of the old
 // primary is removed. The old primary gets no statements.
 func TestAFencedPrimaryThatIsUnfencedLaterGetsNoWrites(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "probe_interval=50ms")

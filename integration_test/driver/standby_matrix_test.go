@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // onPrimary are statements that must run on the primary. A standby would accept some of them, and
@@ -141,6 +142,7 @@ func matrixCluster(t *testing.T) *pgtest.Cluster {
 
 // No statement of onPrimary is executed on a replica, and each succeeds on the primary.
 func TestWhatBelongsOnThePrimaryRunsThere(t *testing.T) {
+	tier.Quick(t)
 	c := matrixCluster(t)
 	db := open(t, c)
 	known := harness.ClusterOf(t, db)
@@ -216,6 +218,7 @@ func runAlone(ctx context.Context, db *sql.DB, query string) error {
 
 // Reads run on replicas, both directly and as prepared statements.
 func TestReadsRunOnReplicas(t *testing.T) {
+	tier.Quick(t)
 	c := matrixCluster(t)
 	db := open(t, c)
 	known := harness.ClusterOf(t, db)

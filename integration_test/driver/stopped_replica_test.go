@@ -9,11 +9,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Open transactions look like commits that the primary hides. When the replica has stopped, only the
 // primary can tell that they are not.
 func TestSessionUsesThePrimaryAfterItsReplicaHasStopped(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, replica := c.Primary(), c.Replicas()[0]
@@ -52,6 +54,7 @@ func TestSessionUsesThePrimaryAfterItsReplicaHasStopped(t *testing.T) {
 }
 
 func TestSessionWaitsForAHiddenCommitAfterItsReplicaHasStopped(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary := c.Primary()

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The next test makes strongReads reads. $HELIOS_TEST_STRONG_READS sets another number.
@@ -23,6 +24,7 @@ const (
 // It also sees what earlier strong reads have seen. The only replica replays everything late. Most
 // readers wait for it, and one asks the primary.
 func TestStrongReadsSeeTheWritesOfOtherPrograms(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	writer, direct := open(t, c), open(t, c, "consistency=strong")
 	waiting := open(t, c, "consistency=strong", "catch_up=1s", "pool_min_conns=10", "pool_max_conns=10")
@@ -37,12 +39,14 @@ func TestStrongReadsSeeTheWritesOfOtherPrograms(t *testing.T) {
 	total := int64(workload(t, "HELIOS_TEST_STRONG_READS", strongReads, strongReadsInShort))
 	var clients sync.WaitGroup
 	clients.Go(func() {
+		pace := time.Tick(time.Millisecond)
 		for n := int64(1); reads.Load() < total && !t.Failed(); n++ {
 			if _, err := writer.ExecContext(t.Context(), "UPDATE counter SET n = $1", n); err != nil {
 				t.Errorf("write: %v", err)
 				return
 			}
 			raiseTo(&acknowledged, n)
+			<-pace
 		}
 	})
 	for i := range strongReaders {
@@ -89,6 +93,7 @@ func raiseTo(v *atomic.Int64, n int64) {
 // The commit waits for a synchronous standby that does not exist. Meanwhile the replica shows it, but the
 // primary does not. Open transactions look the same on the primary, but must not keep reads off the replica.
 func TestStrongReadsDoNotShowACommitThatWaitsForAStandby(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "consistency=strong", "catch_up=1s")

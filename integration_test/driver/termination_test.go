@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // slowCommits are server settings that delay every commit after its record is written: the server
@@ -37,6 +38,7 @@ func linger(t testing.TB, primary *pgtest.Node) {
 // Backends are terminated and statements cancelled at random while programs write. Each call is
 // executed at most once.
 func TestNoCallIsExecutedTwiceWhenBackendsAreTerminated(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Settings: slowCommits})
 	all := newCalls(t, c.Primary())
 	linger(t, c.Primary())
@@ -44,7 +46,7 @@ func TestNoCallIsExecutedTwiceWhenBackendsAreTerminated(t *testing.T) {
 	killer := c.Primary().Conn(t)
 	all.start(t, dbs, 8)
 	did := map[string]int{}
-	for all.done.Load() < 2000 {
+	for all.done.Load() < int64(harness.Size(1000, 2000)) {
 		all.awaitDone(t, 1+rand.Int64N(10))
 		name, signal, which := "terminated", "pg_terminate_backend", "state = 'active'"
 		switch rand.IntN(8) {
@@ -78,6 +80,7 @@ func TestNoCallIsExecutedTwiceWhenBackendsAreTerminated(t *testing.T) {
 // Commits wait for a frozen standby, and the wait is cancelled. A commit that only the primary has
 // must not return success.
 func TestAnInterruptedWaitForAStandbyIsNotASuccess(t *testing.T) {
+	tier.CI(t)
 	const clients = 8
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	all := newCalls(t, c.Primary())
@@ -88,7 +91,7 @@ func TestAnInterruptedWaitForAStandbyIsNotASuccess(t *testing.T) {
 	t.Cleanup(func() { c.Thaw(standby) }) // runs before the cleanup that waits for the clients
 	t.Cleanup(func() { listWaits(t, c.Primary()) })
 	signals := 0
-	for range 15 {
+	for range harness.Size(6, 15) {
 		pgtest.OK(t, c.Freeze(standby))
 		frozen := all.next.Load() // the standby cannot receive the writes of calls that begin later
 		for range 3 {
@@ -114,6 +117,7 @@ func TestAnInterruptedWaitForAStandbyIsNotASuccess(t *testing.T) {
 // A program sets synchronous_commit for a transaction or a session. The default level here does not
 // wait for standbys. When the driver resolves the outcome, it must use the level of the program.
 func TestACommitThatWaitedByItsOwnSettingIsUnknownWithoutAStandby(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (n int)"))
@@ -229,7 +233,8 @@ func awaitGone(t testing.TB, ctx context.Context, killer *pgx.Conn, pid int, at 
 // Idle backends are terminated. The driver notices that before it uses their connections, so no
 // call fails.
 func TestIdleBackendsAreTerminatedWithoutErrors(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{Replicas: 1})
+	tier.Nightly(t)
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true})
 	all := newCalls(t, c.Primary())
 	dbs, closeAll := openAllModes(t, c)
 	killed := 0

@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology/watch"
 )
 
@@ -32,6 +33,7 @@ const driverNames = `SELECT array_agg(DISTINCT application_name ORDER BY applica
 // With a DSN that requires TLS, every connection of the driver to every node is encrypted, also
 // through proxies and after a failover.
 func TestEveryConnectionOfTheDriverIsEncrypted(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true, TLS: true})
 	db := open(t, c, "application_name=shop", "probe_interval=100ms")
 	known := harness.ClusterOf(t, db)
@@ -74,6 +76,7 @@ var (
 // Cancel requests use their own connections. They contain a key with which anybody could cancel the
 // session's statements, so they must be encrypted too.
 func TestCancelRequestsAreEncrypted(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, TLS: true})
 	for params, since := range map[string]int{
 		"probe_interval=1s":           13,

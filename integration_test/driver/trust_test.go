@@ -15,12 +15,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A server does not match the TLS settings or the password in the DSN. The driver does not use this
 // server. The program receives an error with the reason at once. The error does not contain the
 // password.
 func TestAnUntrustedServerIsRefused(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, TLS: true})
 	stranger, err := pgtest.NewAuthority()
 	pgtest.OK(t, err)
@@ -41,6 +43,7 @@ func TestAnUntrustedServerIsRefused(t *testing.T) {
 // Channel binding works only with SCRAM over TLS. With channel_binding=require, the driver sends no
 // password to servers that ask for it in another way, and refuses servers that do not ask for one.
 func TestAServerWithoutChannelBindingIsRefused(t *testing.T) {
+	tier.CI(t)
 	if os.Getenv("HELIOS_TEST_POSTGRES") == "docker" {
 		t.Skip("servers in containers cannot read this test's pg_hba.conf")
 	}
@@ -102,6 +105,7 @@ func wantRejected(t *testing.T, c *pgtest.Cluster, dsn, want string) {
 // traffic of both sides. SCRAM hides the password from this server, but not the statements. With
 // channel_binding=require the connection fails.
 func TestAManInTheMiddleWithATrustedCertificateIsDetected(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{TLS: true})
 	middle := startForwarder(t, c)
 	dsn := func(params ...string) string {

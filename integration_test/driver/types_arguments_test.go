@@ -22,6 +22,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // parameterTypes are types of statement parameters. Each argument is passed for all of them,
@@ -317,7 +318,8 @@ func arguments() []argument {
 }
 
 func TestArgumentsAreSentAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	harness.Exec(t, ctx, d.ours, specialTypes)

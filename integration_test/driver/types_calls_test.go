@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // call is a query with its arguments.
@@ -75,7 +76,8 @@ var comparedCalls = []call{
 }
 
 func TestCallsAreAnsweredAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	harness.Exec(t, ctx, d.ours, "CREATE TYPE mood AS ENUM ('sad', 'happy')")
@@ -114,7 +116,8 @@ var affecting = []string{
 }
 
 func TestAffectedRowsAreCountedAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	got, want := affected(ctx, d.ours, affecting), affected(ctx, d.theirs, affecting)
@@ -148,7 +151,8 @@ func (panicking) Value() (driver.Value, error) { panic("a mistake") }
 // A program may continue after a panic, as net/http does. Then only the driver can return the
 // connection that the call had taken from the pool.
 func TestAnArgumentThatPanicsCostsNoConnection(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	db := open(t, c, "pool_max_conns=1")
 	for range 3 {

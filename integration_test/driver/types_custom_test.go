@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // decimal is a decimal number like those of common packages, with its own codec for pgx.
@@ -150,7 +151,8 @@ func ownArguments() []argument {
 }
 
 func TestTypesOfTheProgramAreAsInStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, specialTypes))
 	var prepared atomic.Int32
@@ -219,7 +221,8 @@ func leaveState(t *testing.T, ctx context.Context, db *sql.DB) {
 // A type that a program registers within a session is used at once, also for statements that were
 // prepared before. The next session on the connection does not have the type.
 func TestATypeRegisteredInASessionIsUsedAtOnceAndOnlyThere(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	d.ours = open(t, c, "pool_max_conns=1")

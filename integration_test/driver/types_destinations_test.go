@@ -21,6 +21,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // destination is a Go type that programs scan columns into.
@@ -128,7 +129,8 @@ var destinations = []destination{
 const chunk = 8
 
 func TestEveryGoTypeIsFilledAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	harness.Exec(t, ctx, d.ours, specialTypes)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // difference is a call with different results in the two drivers.
@@ -55,8 +56,8 @@ func (askedConn) RewriteQuery(_ context.Context, conn *pgx.Conn, _ string, _ []a
 	return "SELECT $1::bool", []any{conn != nil}, nil
 }
 
-// fetched reads a number from a cursor in a transaction with a low extra_float_digits.
-func fetched(ctx context.Context, db *sql.DB) (v any, err error) {
+// fromCursor reads a number from a cursor in a transaction with a low extra_float_digits.
+func fromCursor(ctx context.Context, db *sql.DB) (v any, err error) {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -74,7 +75,8 @@ func fetched(ctx context.Context, db *sql.DB) (v any, err error) {
 // The drivers differ exactly as docs/reference/values.md says. The test also fails if a difference on that
 // page does not exist.
 func TestDifferencesFromStdlibAreAsDocumented(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	const simple = pgx.QueryExecModeSimpleProtocol
@@ -110,7 +112,7 @@ func TestDifferencesFromStdlibAreAsDocumented(t *testing.T) {
 			executed("SELECT 1", pgx.QueryResultFormats{0}), "done", "mismatched param and argument count",
 		},
 		"rows of a cursor that the server rounds": {
-			fetched, "0.0333", "0.03333333333333333",
+			fromCursor, "0.0333", "0.03333333333333333",
 		},
 		"a rewriter": {
 			asked("", askedConn{}), "false", "true",
@@ -140,7 +142,8 @@ func outcome(v any, err error) string {
 
 // The error for a column that cannot be read names the column.
 func TestUnreadableColumnsAreNamed(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c, "datestyle=German")
 	ask := asked("SELECT 1, '2024-02-29'::date AS born", pgx.QueryExecModeExec)

@@ -16,11 +16,13 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Random values are stored and read as with pgx's own driver. The subtest's name contains the seed.
 func TestRandomValuesAreReadAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	names := slices.Sorted(maps.Keys(families))

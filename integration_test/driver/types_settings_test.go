@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // settings are DSN parameters that change how the server formats and reads values.
@@ -24,7 +25,8 @@ var settings = [][]string{
 }
 
 func TestSettingsOfTheDSNActAsInStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, specialTypes))
 	for _, params := range settings {
@@ -48,7 +50,8 @@ func TestSettingsOfTheDSNActAsInStdlib(t *testing.T) {
 // A timestamptz is returned in the program's time zone, with any time zone setting of the server.
 // Types without a time zone are returned in UTC.
 func TestTimesAreInTheLocationsOfStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c, "timezone=Asia/Tokyo")
 	query := "SELECT '2024-07-01 12:00+02'::timestamptz, '2024-07-01 12:00'::timestamp, '2024-07-01'::date"
@@ -70,7 +73,8 @@ func TestTimesAreInTheLocationsOfStdlib(t *testing.T) {
 // The driver has a different way to execute statements that change session state. The rows of these
 // statements must have the same values as with pgx's own driver.
 func TestRowsOfStatefulStatementsAreReadAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c, "datestyle=German", "extra_float_digits=-15")
 	const values = "'2024-02-29'::date AS day, '2024-02-29 12:00+00'::timestamptz AS at, 0.1::float8 / 3 AS third"

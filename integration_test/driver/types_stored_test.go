@@ -9,12 +9,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The driver sends writes in its own transaction block. Their arguments are stored as with pgx's
 // own driver.
 func TestArgumentsAreStoredAsByStdlib(t *testing.T) {
-	c := pgtest.New(t, pgtest.Options{})
+	tier.CI(t)
+	c := pgtest.New(t, pgtest.Options{Shared: true})
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	harness.Exec(t, ctx, d.ours, specialTypes)

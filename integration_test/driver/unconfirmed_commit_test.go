@@ -11,11 +11,13 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The context of a write ends while its commit waits for a standby. A cancel request would make the commit
 // visible, so none is sent. A write that has not reached its commit is still cancelled.
 func TestACancelledContextLeavesAWaitingCommitHidden(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx, primary := pgtest.Context(t), c.Primary()
 	pgtest.OK(t, primary.Exec(ctx, "CREATE TABLE t (n int)"))

@@ -11,11 +11,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // With track_activities off, PostgreSQL 13 does not show that a commit waits for a standby. The driver must
 // still keep such a commit hidden. Here only writes to the table t wait, and the replica tells when they do.
 func TestAnUntrackedCommitStaysHidden(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true, Settings: map[string]string{"track_activities": "off", "synchronous_commit": "local"}})
 	ctx, primary, replica := pgtest.Context(t), c.Primary(), c.Replicas()[0]
 	pgtest.OK(t, primary.Exec(ctx, `CREATE TABLE t (n int);

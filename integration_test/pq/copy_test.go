@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // beginCopy begins a transaction with a COPY into the table counter, and adds the row 1.
@@ -26,6 +27,7 @@ func beginCopy(t *testing.T, ctx context.Context, db *sql.DB) (*sql.Tx, *sql.Stm
 
 // lib/pq has no defined behaviour for these cases: two of its goroutines read the same connection.
 func TestPQAbandonedCopyStoresNothing(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db := open(t, c.DSN("pool_max_conns=1"))
 	db.SetMaxOpenConns(1)
@@ -53,6 +55,7 @@ func TestPQAbandonedCopyStoresNothing(t *testing.T) {
 }
 
 func TestPQCopyThatWaitsForALockEndsWithItsContext(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db := open(t, c.DSN())
 	harness.Exec(t, ctx, db, "CREATE UNIQUE INDEX ON counter (n)")

@@ -22,6 +22,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 const readCounter = "SELECT n FROM counter"
@@ -45,6 +46,7 @@ func wantCounter(t *testing.T, ctx context.Context, db harness.Executor, want in
 }
 
 func TestPQReadsSeeTheCommitsOfOtherProgramsByDefault(t *testing.T) {
+	tier.Quick(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db, other := openAs(t, "helios-pq", c.DSN()), openAs(t, "postgres", c.Primary().DSN())
 	n := 0
@@ -64,6 +66,7 @@ func TestPQReadsSeeTheCommitsOfOtherProgramsByDefault(t *testing.T) {
 }
 
 func TestPQHasSessionsOptionsAndTracers(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	var last atomic.Pointer[helios.Execution]
 	db := open(t, c.DSN("consistency=session", "max_lag=0"), helios.WithTracer(func(_ context.Context, e helios.Execution) { last.Store(&e) }))
@@ -93,6 +96,7 @@ func TestPQHasSessionsOptionsAndTracers(t *testing.T) {
 }
 
 func TestPQInTxRepeatsAfterASerializationFailure(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db := open(t, c.DSN())
 	var failures []error
@@ -112,6 +116,7 @@ func TestPQInTxRepeatsAfterASerializationFailure(t *testing.T) {
 }
 
 func TestPQListens(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db := open(t, c.DSN())
 	received := errors.New("received")
@@ -128,6 +133,7 @@ func TestPQListens(t *testing.T) {
 }
 
 func TestPQConcurrentReadsShareRoundTrips(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db := open(t, c.DSN("pool_max_conns=2", "timezone=Asia/Tokyo"))
 	var begun sync.Map // reads of one round trip have the same now()
@@ -158,6 +164,7 @@ func TestPQConcurrentReadsShareRoundTrips(t *testing.T) {
 }
 
 func TestPQReadsALoneStandby(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	p := &pair{want: client{db: openAs(t, "postgres", c.Nodes[1].DSN())}, got: client{db: open(t, c.Nodes[1].DSN())}}
 	pgtest.OK(t, p.got.db.PingContext(ctx))
@@ -166,6 +173,7 @@ func TestPQReadsALoneStandby(t *testing.T) {
 }
 
 func TestPQReturnsToReplicasWhenNoStateIsLeft(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newComparison(t), pgtest.Context(t)
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE counter AS SELECT 0 AS n;
 		CREATE FUNCTION bump() RETURNS void LANGUAGE plpgsql AS 'BEGIN UPDATE counter SET n = counter.n + 1; END';
@@ -201,6 +209,7 @@ func TestPQReturnsToReplicasWhenNoStateIsLeft(t *testing.T) {
 }
 
 func TestPQWorksBehindPgBouncer(t *testing.T) {
+	tier.CI(t)
 	c := newComparison(t)
 	if c.TLS() != nil {
 		t.Skip("the poolers of the tests do not use TLS")
@@ -219,6 +228,7 @@ func TestPQWorksBehindPgBouncer(t *testing.T) {
 }
 
 func TestPQConnectsOverTLS(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{TLS: true})
 	stranger, err := pgtest.NewAuthority()
 	pgtest.OK(t, err)
@@ -266,6 +276,7 @@ func TestPQConnectsOverTLS(t *testing.T) {
 }
 
 func TestPQOpensByNameInSqlx(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	for i, name := range []string{"helios-pq", "postgres-helios-pq"} {
 		db, err := sqlx.ConnectContext(ctx, name, forPQ(c.DSN()))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 var copyIn, copyInSchema = pq.CopyIn, pq.CopyInSchema //nolint:staticcheck // deprecated, but many programs use them
@@ -142,6 +143,7 @@ var stories = map[string][]step{
 }
 
 func TestPQStoriesEndAsWithLibPQ(t *testing.T) {
+	tier.CI(t)
 	c := newComparison(t)
 	p := c.pair(t, "helios-pq")
 	awaitReplica(t, p.got.db)
@@ -149,6 +151,7 @@ func TestPQStoriesEndAsWithLibPQ(t *testing.T) {
 }
 
 func TestPQStoriesEndAsWithLibPQOnOneServer(t *testing.T) {
+	tier.Nightly(t)
 	c := newComparison(t)
 	c.pairOn(t, c.Nodes[:1], "helios-pq").tellStories(t)
 }
@@ -165,6 +168,7 @@ func (p *pair) tellStories(t *testing.T) {
 }
 
 func TestPQIntendedDifferences(t *testing.T) {
+	tier.CI(t)
 	p, ctx := newComparison(t).pair(t, "helios-pq"), pgtest.Context(t)
 	for _, tc := range []struct {
 		name string
@@ -242,6 +246,7 @@ func (r chooser) transaction() []step {
 }
 
 func TestPQRandomProgramsEndAsWithLibPQ(t *testing.T) {
+	tier.CI(t)
 	c, r := newComparison(t), newChooser(t)
 	p := c.pair(t, "helios-pq")
 	awaitReplica(t, p.got.db)
@@ -266,6 +271,7 @@ func TestPQRandomProgramsEndAsWithLibPQ(t *testing.T) {
 }
 
 func TestPQRefusedLoginsAreErrorsOfLibPQ(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, TLS: true})
 	for name, change := range map[string]string{"wrong password": "password=wrong", "unknown user": "user=nobody", "missing database": "dbname=missing"} {

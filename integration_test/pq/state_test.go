@@ -11,11 +11,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A program with one connection could find its state by chance, on the only physical connection. Here a
 // second handle uses the same pool, and must not find it.
 func TestPQStateStaysWithItsConnection(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newComparison(t), pgtest.Context(t)
 	const (
 		hasTenant = "SELECT coalesce(current_setting('app.tenant', true), '') <> ''"
@@ -59,6 +61,7 @@ func TestPQStateStaysWithItsConnection(t *testing.T) {
 
 // Without a replica the driver looks up no names, so it cannot tell whether a statement has left a setting.
 func TestPQStatementsWithUnknownNamesKeepAConnectionOnlyUntilTheyAreKnown(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FUNCTION tenant(t text) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.tenant', t, false)$$;
 		CREATE FUNCTION increase() RETURNS void LANGUAGE sql AS 'UPDATE counter SET n = n + 1'`))
@@ -80,6 +83,7 @@ func TestPQStatementsWithUnknownNamesKeepAConnectionOnlyUntilTheyAreKnown(t *tes
 }
 
 func TestPQKeepsTheSettingOfAViewThatAWriteReads(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE VIEW tenant AS SELECT set_config('app.tenant', 'a', false); CREATE TABLE visits AS SELECT 0 AS n`))
 	connector, err := heliospq.NewConnector(forPQ(c.DSN("pool_max_conns=1")))
@@ -106,6 +110,7 @@ func TestPQKeepsTheSettingOfAViewThatAWriteReads(t *testing.T) {
 }
 
 func TestPQSetTransactionLeavesNoState(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newCluster(t, pgtest.Options{})
 	db := open(t, c.DSN())
 	db.SetMaxOpenConns(1)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 var seed = flag.Uint64("pq-seed", 1, "seed of the comparisons with lib/pq")
@@ -291,6 +292,7 @@ func (g *guardedHstore) Scan(src any) (err error) {
 var scanHstore = scan[guardedHstore]("SELECT 'a=>1, b=>NULL'::hstore")
 
 func TestPQValuesAreThoseOfLibPQ(t *testing.T) {
+	tier.CI(t)
 	c, r := newComparison(t), newChooser(t)
 	for i, params := range [][]string{{"timezone=America/New_York"}, {"binary_parameters=yes"}, {"bytea_output=escape", "extra_float_digits=0"}} {
 		t.Run(params[0], func(t *testing.T) {
@@ -315,6 +317,7 @@ func TestPQValuesAreThoseOfLibPQ(t *testing.T) {
 }
 
 func TestPQComparisonFindsTheDifferencesOfTheNameHelios(t *testing.T) {
+	tier.CI(t)
 	c, ctx := newComparison(t), pgtest.Context(t)
 	alike, p, r := c.pair(t, "helios-pq", "timezone=Asia/Tokyo"), c.pair(t, "helios", "timezone=Asia/Tokyo"), newChooser(t)
 	for name, s := range knownDifferences {
@@ -348,6 +351,7 @@ func TestPQComparisonFindsTheDifferencesOfTheNameHelios(t *testing.T) {
 
 // pq.EnableInfinityTs cannot be undone, so this test runs in a process of its own.
 func TestPQAppliesEnableInfinityTs(t *testing.T) {
+	tier.CI(t)
 	if os.Getenv("HELIOS_TEST_INFINITY") == "" {
 		child := osexec.CommandContext(pgtest.Context(t), os.Args[0], "-test.run=^"+t.Name()+"$")
 		child.Env = append(os.Environ(), "HELIOS_TEST_INFINITY=1")

@@ -19,12 +19,14 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // A standby logs in to a relay with a user name and a password, as to a server. A wrong password
 // fails with PostgreSQL's error, and no password appears in a log.
 func TestAStandbyLogsInWithAPassword(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
@@ -62,6 +64,7 @@ func TestAStandbyLogsInWithAPassword(t *testing.T) {
 // Two relays authenticate each other with certificates. A relay without a certificate, or with one
 // of another authority, is refused.
 func TestRelaysAuthenticateWithCertificates(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
@@ -136,6 +139,7 @@ func (p authorityFiles) server(t testing.TB) *tls.Config {
 
 // A relay without configured users accepts connections from its own machine only.
 func TestARelayWithoutUsersRefusesOtherMachines(t *testing.T) {
+	tier.CI(t)
 	w := startFakeSource(t)
 	cfg := relay.DefaultConfig()
 	var err error
@@ -168,6 +172,7 @@ func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 
 
 // A relay does not execute queries, and returns PostgreSQL's errors for them.
 func TestARelayRefusesQueries(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	r := startRelay(t, c.Primary().Server().Conninfo(""))

@@ -7,12 +7,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // The primary and the relay crash at the same moment under load. Every row that the primary has
 // acknowledged is on the standby that confirms commits.
 func TestNoAcknowledgedRowIsLostWithThePrimaryAndTheRelay(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 2)
 	ctx := pgtest.Context(t)
 	primary, n2, n3 := c.Primary(), c.Nodes[1], c.Nodes[2]

@@ -5,6 +5,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -14,6 +15,7 @@ import (
 // this position, and releases synchronous commits that no standby has. The relay ignores the
 // position.
 func TestADivergedStandbyNeverReleasesACommit(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 2)
 	ctx := pgtest.Context(t)
 	next, diverged := c.Nodes[1], c.Nodes[2]

@@ -5,12 +5,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // The relay confirms a commit to the primary when k of its standbys have flushed it, and not
 // before.
 func TestACommitReturnsWhenEnoughStandbysHaveFlushedIt(t *testing.T) {
+	tier.CI(t)
 	for policy, of := range map[string]struct{ enough, standbys int }{
 		"ANY 1 (n2, n3)":     {1, 2},
 		"ANY 2 (n2, n3, n4)": {2, 3},
@@ -52,6 +54,7 @@ func TestACommitReturnsWhenEnoughStandbysHaveFlushedIt(t *testing.T) {
 // A second relay is behind the first one. Each standby behind either relay counts for the quorum.
 // The second relay itself does not count, whatever it acknowledges.
 func TestEachStandbyBehindTwoRelaysCounts(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 3)
 	ctx := pgtest.Context(t)
 	primary, n2, n3, n4 := c.Primary(), c.Nodes[1], c.Nodes[2], c.Nodes[3]
@@ -84,6 +87,7 @@ func TestEachStandbyBehindTwoRelaysCounts(t *testing.T) {
 // Two connections with the same name count as one standby. Case does not matter, as in PostgreSQL's
 // comparison of application_name.
 func TestANameThatIsConnectedTwiceCountsOnce(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 0)
 	ctx := pgtest.Context(t)
 	primary := c.Primary()
@@ -114,6 +118,7 @@ func TestANameThatIsConnectedTwiceCountsOnce(t *testing.T) {
 // Each level of synchronous_commit waits until the standby has written, flushed or replayed the
 // commit.
 func TestLevelsOfSynchronousCommitPassThroughTheRelay(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 1)
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

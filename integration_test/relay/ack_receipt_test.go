@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/walfile"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -15,6 +16,7 @@ import (
 // A relay without a spool keeps WAL in memory only. With a policy that ignores the standbys, it
 // reports no flush position to the primary, and releases no commit.
 func TestARelayWithoutASpoolAcknowledgesNoFlush(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 1)
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
@@ -42,6 +44,7 @@ func TestARelayWithoutASpoolAcknowledgesNoFlush(t *testing.T) {
 
 // A relay with a spool acknowledges exactly the WAL that the spool has flushed.
 func TestARelayAcknowledgesWhatItsSpoolHasFlushed(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 0)
 	ctx := pgtest.Context(t)
 	primary, dir := c.Primary(), t.TempDir()
@@ -81,6 +84,7 @@ func inSpool(t testing.TB, r *relayUnderTest, dir string) func(wal.LSN) bool {
 // The gate decides which positions the relay reports to the primary, and when. Commits beyond the
 // reported positions wait.
 func TestTheGateDelaysAcknowledgements(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 1)
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

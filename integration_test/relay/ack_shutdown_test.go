@@ -11,12 +11,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // A walsender keeps its server running until the standby has confirmed all WAL. A relay that
 // reports less than it has must not prevent the primary's shutdown.
 func TestThePrimaryStopsWithoutAcknowledgements(t *testing.T) {
+	tier.Nightly(t)
 	for name, configure := range map[string]func(*relay.Config){
 		"nothing is ever acknowledged": acknowledging(t, "none"),
 		"receipt in memory":            acknowledging(t, "receipt"),
@@ -75,6 +77,7 @@ func stopInOrder(t testing.TB, c *pgtest.Cluster, n *pgtest.Node) {
 
 // A clean shutdown of the primary waits until the quorum of standbys has confirmed all WAL.
 func TestACleanShutdownWaitsForTheQuorum(t *testing.T) {
+	tier.CI(t)
 	c := newSyncCluster(t, 1)
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -28,6 +29,7 @@ func muchWAL() int64 {
 // has removed the WAL, the relay reads it from the pg_wal directory of a server on its machine, or
 // from its spool.
 func TestAStandbyBehindTheBufferIsServed(t *testing.T) {
+	tier.Nightly(t)
 	for name, tt := range map[string]struct {
 		edit    func(t *testing.T, c *pgtest.Cluster, cfg *relay.Config)
 		removed bool // true if the source has removed the WAL
@@ -63,6 +65,7 @@ func TestAStandbyBehindTheBufferIsServed(t *testing.T) {
 
 // If no source has the WAL any more, the standby receives PostgreSQL's error.
 func TestAStandbyIsRefusedRemovedWAL(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	near := startRelay(t, c.Primary().Server().Conninfo(""), smallBuffer)
@@ -76,6 +79,7 @@ func TestAStandbyIsRefusedRemovedWAL(t *testing.T) {
 // starts again with newer WAL. Standbys that need the removed WAL receive PostgreSQL's error. All
 // other standbys stream.
 func TestARelayStartsAgainAfterItsSourceRemovedWAL(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	primary, n2, n3 := c.Primary(), c.Nodes[1], c.Nodes[2]

@@ -6,12 +6,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The connection between two relays breaks anywhere: in the header of a frame, in its data, or
 // between two frames. The second relay keeps the complete frames and requests the rest again, and
 // every byte is right.
 func TestNoWALIsLostWhenALinkBreaksWithinFrames(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

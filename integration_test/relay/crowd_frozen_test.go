@@ -6,6 +6,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -13,6 +14,7 @@ import (
 // A subscriber that does not read its WAL takes one chunk of memory, does not slow down the others,
 // and is disconnected after the timeout. A frozen standby connects again when it thaws.
 func TestAFrozenSubscriberDoesNotDisturbTheOthers(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
@@ -63,6 +65,7 @@ func TestAFrozenSubscriberDoesNotDisturbTheOthers(t *testing.T) {
 // status before the timeout ends, also while WAL flows without a pause. Another such client is
 // pg_receivewal, which sends its status only every ten seconds.
 func TestTheRelayRequestsStatusBeforeTheTimeout(t *testing.T) {
+	tier.CI(t)
 	const timeout = time.Second
 	w := startFakeSource(t)
 	r := startRelay(t, w.conninfo(), func(cfg *relay.Config) {

@@ -8,10 +8,12 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A thousand subscribers that have all WAL take little more memory than their sockets.
 func TestAThousandIdleSubscribersTakeLittleMemory(t *testing.T) {
+	tier.CI(t)
 	crowd, most := 1000, int64(64<<10)
 	if testing.Short() {
 		crowd = 200

@@ -9,12 +9,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // A hundred subscribers of every kind receive all WAL, and the primary has only one walsender.
 func TestAHundredSubscribersShareOneWalsender(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	primary := c.Primary()
@@ -85,6 +87,7 @@ func sumOfPrimary(ctx context.Context, t testing.TB, primary *pgtest.Node, from,
 // The WAL goes several times around a relay's ring buffer under load. All readers receive the right
 // bytes: those that keep up, and late ones whose WAL the buffer has dropped.
 func TestEveryByteIsRightWhenTheBufferWraps(t *testing.T) {
+	tier.CI(t)
 	size, rounds, prompt := int64(1<<30), int64(3), 4
 	switch {
 	case testing.Short():

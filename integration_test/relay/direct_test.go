@@ -6,6 +6,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A standby has the relay and the primary in its primary_conninfo. When the relay fails, libpq
@@ -15,6 +16,7 @@ import (
 // first host, only when this connection ends or when its primary_conninfo changes. A reload with
 // the same primary_conninfo does not end the connection.
 func TestAStandbyStreamsFromThePrimaryWhileItsRelayIsDown(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

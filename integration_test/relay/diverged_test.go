@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -15,6 +16,7 @@ import (
 // refuses a standby that has this WAL with PostgreSQL's error, until the standby is rewound or
 // cloned again. A standby that was down at the time receives only WAL of the new timeline.
 func TestWhatAPromotedStandbyLackedIsDropped(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 3})
 	ctx := pgtest.Context(t)
 	n1, n2, n3, n4 := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]

@@ -7,6 +7,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // receiverPIDs identify a standby's postmaster and walreceiver.
@@ -50,6 +51,7 @@ func write(ctx context.Context, t testing.TB, primary *pgtest.Node, name string,
 // existing connection. It does not matter whether the relay's sources named both servers from the
 // beginning or are changed after the failover.
 func TestAStandbyBehindARelayFollowsAFailover(t *testing.T) {
+	tier.Nightly(t)
 	for name, both := range map[string]bool{"the sources name both": true, "the source is changed": false} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, pgtest.Options{Replicas: 2})
@@ -88,6 +90,7 @@ func TestAStandbyBehindARelayFollowsAFailover(t *testing.T) {
 // The relay's source is a standby that is promoted. The relay keeps its connection, and so do the
 // standbys behind it and behind a second relay.
 func TestARelayStaysWithASourceThatIsPromoted(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 3})
 	ctx := pgtest.Context(t)
 	n1, n2, n3, n4 := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3]
@@ -115,6 +118,7 @@ func TestARelayStaysWithASourceThatIsPromoted(t *testing.T) {
 // Two relays in a row follow two failovers. A standby that was down meanwhile goes from timeline 1
 // to 3.
 func TestTwoRelaysFollowTwoFailovers(t *testing.T) {
+	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 4})
 	ctx := pgtest.Context(t)
 	n1, n2, n3, n4, n5 := c.Nodes[0], c.Nodes[1], c.Nodes[2], c.Nodes[3], c.Nodes[4]
@@ -145,6 +149,7 @@ func TestTwoRelaysFollowTwoFailovers(t *testing.T) {
 // The old primary comes back after a failover and takes writes on its old timeline. The relay does
 // not follow it, even if no other source is available.
 func TestARelayDoesNotFollowAnOutdatedPrimary(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]

@@ -16,11 +16,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // pg_receivewal works with a relay as with a walsender. It writes the primary's WAL byte for byte,
 // over segment switches and a failover, and keeps its connection.
 func TestReceivewalWritesThePrimarysSegments(t *testing.T) {
+	tier.Nightly(t)
 	for name, slot := range map[string]string{"without a slot": "", "with a slot": "archive"} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, pgtest.Options{Replicas: 1})
@@ -163,6 +165,7 @@ func segmentBefore(ctx context.Context, t testing.TB, n *pgtest.Node) string {
 // A relay refuses a base backup with a hint that names the server behind it. A copy of that server
 // can stream from the relay at once.
 func TestABaseBackupIsMadeAtTheServerBehindTheRelay(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

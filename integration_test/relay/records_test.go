@@ -7,11 +7,13 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 // A Go program that runs a relay can subscribe to the WAL records as they arrive.
 func TestAProgramSubscribesToTheRecordsOfARelay(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	primary := c.Primary()

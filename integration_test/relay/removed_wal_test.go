@@ -7,12 +7,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // While a relay was cut off, its source has removed the WAL that the relay needs next. The relay
 // continues with the WAL that the source still has. Standbys can use it if they have received the
 // missing part from another server.
 func TestARelayContinuesAfterRemovedWAL(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1}) // n2 streams from the primary
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]

@@ -6,12 +6,14 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // A relay restarts and finds only an outdated primary. It keeps its spool, since the WAL in it may
 // have been acknowledged. It continues when a source has the following WAL.
 func TestARestartedRelayKeepsItsSpoolWithAnOutdatedPrimary(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	old, next := c.Nodes[0], c.Nodes[1]

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // twoRelays is a chain of two relays, each in its own process. The relay near streams from the
@@ -57,6 +58,7 @@ func (s *twoRelays) same(t testing.TB) {
 }
 
 func TestStandbysFollowAfterRestartsAndCrashesOfRelays(t *testing.T) {
+	tier.Nightly(t)
 	s := startTwoRelays(t)
 	for _, r := range []*relayProcess{s.near, s.far} {
 		s.disturb(t, "restart of "+r.settings.Name, func() { r.stop(); r.start() })
@@ -67,6 +69,7 @@ func TestStandbysFollowAfterRestartsAndCrashesOfRelays(t *testing.T) {
 }
 
 func TestStandbysBehindRelaysFollowAfterTheirOwnRestartAndCrash(t *testing.T) {
+	tier.Nightly(t)
 	s := startTwoRelays(t)
 	for _, n := range []*pgtest.Node{s.first, s.last} {
 		s.disturb(t, "restart of "+n.Name, func() { pgtest.OK(t, s.c.Restart(pgtest.Context(t), n)) })
@@ -79,6 +82,7 @@ func TestStandbysBehindRelaysFollowAfterTheirOwnRestartAndCrash(t *testing.T) {
 }
 
 func TestStandbysBehindRelaysFollowAfterRestartAndCrashOfThePrimary(t *testing.T) {
+	tier.Nightly(t)
 	s := startTwoRelays(t)
 	for range 2 {
 		s.disturb(t, "restart of the primary", func() { pgtest.OK(t, s.c.Restart(pgtest.Context(t), s.primary)) })

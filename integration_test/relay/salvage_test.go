@@ -7,6 +7,7 @@ import (
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -14,6 +15,7 @@ import (
 // rest from the server's disk, and sends it to the standbys. When the server is back, the standbys
 // continue to follow it.
 func TestARelaySalvagesUnsentWALOfACrashedServer(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, standby := c.Primary(), c.Nodes[1]

@@ -9,12 +9,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Hot standby feedback passes through one relay and through two, so the primary keeps the rows that
 // the oldest query on any standby needs. The primary can remove these rows when the query ends or
 // the standby disconnects.
 func TestThePrimaryKeepsRowsForTheOldestQueryOfAnyStandby(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Settings: map[string]string{
 		"hot_standby_feedback": "on", "wal_receiver_status_interval": "1s", "autovacuum": "off",
 	}})

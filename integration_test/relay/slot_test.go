@@ -15,12 +15,14 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // psql and pg_receivewal create, read and drop a relay's slots in the same way as a server's.
 func TestSlotsOfARelayWorkLikeThoseOfAServer(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	ctx := pgtest.Context(t)
 	r := startRelay(t, c.Primary().Server().Conninfo(""))
@@ -78,6 +80,7 @@ func wantSlots(t testing.TB, r *relayUnderTest, want ...string) {
 // can use the slot while the standby streams. If the relay has a spool, the slot still exists after
 // a restart.
 func TestAStandbysSlotOutlivesTheRelay(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
@@ -113,6 +116,7 @@ func TestAStandbysSlotOutlivesTheRelay(t *testing.T) {
 // A slot that the relay created for its standby exists after a crash of the relay, and keeps at
 // least the WAL that the standby needs.
 func TestAStandbysSlotOutlivesACrashOfTheRelay(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	primary, n2 := c.Primary(), c.Nodes[1]
@@ -150,6 +154,7 @@ func streamThrough(ctx context.Context, t testing.TB, n *pgtest.Node, r *relayUn
 // The relay creates its own slot on the primary, but streams without this slot. The slot keeps the
 // WAL that the slowest standby has not flushed, up to a limit.
 func TestTheRelaysSlotKeepsWhatItsStandbysNeed(t *testing.T) {
+	tier.Nightly(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2, Settings: map[string]string{"wal_keep_size": "0", "max_wal_size": "32MB", "min_wal_size": "32MB"}})
 	ctx := pgtest.Context(t)
 	primary, n2, n3 := c.Primary(), c.Nodes[1], c.Nodes[2]

@@ -7,11 +7,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // One standby is behind one relay, and another standby is behind two relays with LZ4 between them.
 // Both have the same position, rows, indexes and pages as the primary.
 func TestStandbysBehindRelaysHaveEveryRow(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 2})
 	ctx := pgtest.Context(t)
 	withChecksums(ctx, t, c)

@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/testkit/walfake"
 	"github.com/heliosdb/helios/wal"
 )
@@ -33,6 +34,7 @@ func simply(t testing.TB, ctx context.Context, conn *pgx.Conn, statements ...str
 // A server writes WAL records of as many kinds as possible. helios and the server's own pg_waldump
 // must decode them in the same way.
 func TestTheLogIsReadAsItsServerReadsIt(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Settings: map[string]string{
 		"wal_level": "logical", "max_prepared_transactions": "10", "track_commit_timestamp": "on", "autovacuum": "off",
 		"shared_buffers": "64MB", "synchronous_commit": "off",
@@ -172,6 +174,7 @@ func sameRecord(r *wal.Record, line string) bool {
 // The test writes WAL records with every manager and info value. helios must use the same names for
 // their operations as pg_waldump.
 func TestEveryOperationHasTheNameThatPgWaldumpUses(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{})
 	server := harness.OwnServer(t, c.Primary())
 	log := walfake.New(harness.Major, 0x1000000)

@@ -11,10 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestOnlyARefusalOfEveryClientCountsAgainstAServer(t *testing.T) {
+	tier.Quick(t)
 	for code, want := range map[string]bool{"57P03": true, "58P01": true, "53100": true, "53300": false, "28000": false, "28P01": false, "3D000": false} {
 		got, ok := admissionOf(fmt.Errorf("connect: %w", &pgconn.PgError{Code: code, Message: "no"}))
 		if !ok || (got.refusal != "") != want || (got.denial != "") == want {
@@ -27,6 +29,7 @@ func TestOnlyARefusalOfEveryClientCountsAgainstAServer(t *testing.T) {
 }
 
 func TestCommitsAreStalledWhenStandbysConfirmNothing(t *testing.T) {
+	tier.Quick(t)
 	type look struct {
 		head, flushed wal.LSN
 		want          bool
@@ -48,6 +51,7 @@ func TestCommitsAreStalledWhenStandbysConfirmNothing(t *testing.T) {
 }
 
 func TestAMissingWALDirectoryMakesANodeUnusable(t *testing.T) {
+	tier.Quick(t)
 	dir := t.TempDir()
 	pgtest.OK(t, os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600))
 	pgtest.OK(t, os.Symlink(filepath.Join(dir, "gone"), filepath.Join(dir, "pg_wal")))

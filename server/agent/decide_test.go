@@ -5,9 +5,11 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestDecide(t *testing.T) {
+	tier.Quick(t)
 	ready := func(epoch failover.Epoch, primary string) func(*view) {
 		return func(v *view) {
 			v.assignment = failover.Assignment{Epoch: epoch, Phase: failover.PhaseReady, Primary: failover.Member{Name: primary}}

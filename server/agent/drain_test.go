@@ -14,11 +14,13 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A client with an open transaction may finish it soon after the stop was ordered. A client that
 // does not finish is disconnected.
 func TestAPlannedStopLetsClientsFinish(t *testing.T) {
+	tier.CI(t)
 	_, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	soon, err := n1.pg.Connect(t.Context())
@@ -52,6 +54,7 @@ func TestAPlannedStopLetsClientsFinish(t *testing.T) {
 // disconnected between two writes. No write has an unknown outcome. The server takes writes when it
 // is the primary again.
 func TestAPlannedStopInterruptsNoWrite(t *testing.T) {
+	tier.CI(t)
 	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	var clients sync.WaitGroup
@@ -98,6 +101,7 @@ func TestAPlannedStopInterruptsNoWrite(t *testing.T) {
 // On a busy machine, a commit that began long before the stop may still wait for its confirmation.
 // The stop waits for it too.
 func TestAPlannedStopWaitsForOldCommits(t *testing.T) {
+	tier.CI(t)
 	_, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	client, observer := n1.conn(), n1.conn()
@@ -125,6 +129,7 @@ func TestAPlannedStopWaitsForOldCommits(t *testing.T) {
 // A stop may fail after the server began to refuse writes. After its next election, the server
 // accepts writes again, even if it has ended in between.
 func TestWritesAreAcceptedAfterAFailedStop(t *testing.T) {
+	tier.CI(t)
 	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	for name, end := range map[string]func() error{

@@ -8,10 +8,12 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestAServerLacksOnlyMarksThatAreNotInItsHistory(t *testing.T) {
+	tier.Quick(t)
 	const size, at = wal.SegmentSize(1 << 20), wal.LSN(3<<20 + 200)
 	segment := func(start wal.LSN, content byte) string {
 		data := make([]byte, size)

@@ -5,11 +5,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // After a standby followed a promotion, its control file shows the new timeline only from the next
 // restartpoint on. A standby that receives no more WAL must not count as diverged because of that.
 func TestAStandbyWithoutASourceKnowsItsTimeline(t *testing.T) {
+	tier.CI(t)
 	ctx, c := pgtest.Context(t), pgtest.New(t, pgtest.Options{Replicas: 2})
 	next, other := c.Replicas()[0], c.Replicas()[1]
 	pgtest.OK(t, c.Kill(c.Primary()))

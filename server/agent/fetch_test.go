@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -31,6 +32,7 @@ func (c slowConn) Read(p []byte) (int, error) {
 // With archive_mode = on, almost a segment of padding precedes the last record of a stopped primary.
 // The standby's position does not change while it arrives.
 func TestAPromotionWaitsForThePaddingOfTheLastSegment(t *testing.T) {
+	tier.Nightly(t)
 	m := newCluster(t)
 	n1 := m.add("n1", func(c *Config) {
 		c.Settings = map[string]string{"archive_mode": "on", "archive_command": "true"}

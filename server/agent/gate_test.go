@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -59,6 +60,7 @@ func (g *gateTest) ask() wal.LSN {
 }
 
 func TestTheGateConfirmsWhileTheLeaseHolds(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		edit func(*gateTest)
 		want wal.LSN
@@ -99,6 +101,7 @@ func TestTheGateConfirmsWhileTheLeaseHolds(t *testing.T) {
 }
 
 func TestTheConfirmedPositionNeverGoesBack(t *testing.T) {
+	tier.Quick(t)
 	g := newGateTest()
 	g.setSyncSet(1, async)
 	if got := g.ask(); got != 1000 {
@@ -127,6 +130,7 @@ func TestTheConfirmedPositionNeverGoesBack(t *testing.T) {
 }
 
 func TestASetSettlesWhenItHasAllEarlierWAL(t *testing.T) {
+	tier.Quick(t)
 	g := newGateTest()
 	if got := g.state(); got.Settled || got.Set.K != 0 {
 		t.Errorf("state before there is a set = %+v", got)

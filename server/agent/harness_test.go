@@ -22,6 +22,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -126,11 +127,11 @@ func endServersOnExit(t *testing.T, dir string) {
 // add makes a node and starts its agent.
 func (m *cluster) add(name string, edit ...func(*Config)) *testNode {
 	m.t.Helper()
-	port, err := pgtest.TakePort(m.t.Context())
+	port, err := ports.Take()
 	pgtest.OK(m.t, err)
-	own, err := pgtest.TakePort(m.t.Context())
+	own, err := ports.Take()
 	pgtest.OK(m.t, err)
-	m.t.Cleanup(func() { pgtest.GivePort(port); pgtest.GivePort(own) })
+	m.t.Cleanup(func() { ports.Give(port); ports.Give(own) })
 	n := &testNode{t: m.t, member: failover.Member{Name: name, Companion: fmt.Sprintf("127.0.0.1:%d", own), Postgres: fmt.Sprintf("127.0.0.1:%d", port)}}
 	n.cfg = Config{
 		Name: name, DataDir: filepath.Join(m.dir, name), SocketDir: m.dir, Port: port, Self: n.member, RelayAddr: n.member.Companion,

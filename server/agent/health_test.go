@@ -11,10 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestAServerIsHungAfterTwoFailedProbesWithoutWAL(t *testing.T) {
+	tier.Quick(t)
 	type look struct {
 		answered bool
 		at       wal.LSN
@@ -49,6 +51,7 @@ func TestAServerIsHungAfterTwoFailedProbesWithoutWAL(t *testing.T) {
 }
 
 func TestOnlyAMissingAnswerIsSilence(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		err  error
 		want bool
@@ -69,6 +72,7 @@ func TestOnlyAMissingAnswerIsSilence(t *testing.T) {
 }
 
 func TestAssignmentsAreOrderedByTermAndNumber(t *testing.T) {
+	tier.Quick(t)
 	base := failover.Assignment{Term: 5, Number: 9, Epoch: 7, Phase: failover.PhaseElected}
 	for name, tt := range map[string]struct {
 		edit func(*failover.Assignment)
@@ -92,6 +96,7 @@ func TestAssignmentsAreOrderedByTermAndNumber(t *testing.T) {
 }
 
 func TestRequestsForALeaseAreRemembered(t *testing.T) {
+	tier.Quick(t)
 	var r requests
 	for i := range uint64(200) {
 		if got := r.add(100, i%2 == 0); got != i+1 {
@@ -106,6 +111,7 @@ func TestRequestsForALeaseAreRemembered(t *testing.T) {
 }
 
 func TestAStartedServerHasTimeToAnswer(t *testing.T) {
+	tier.Quick(t)
 	var g startupGrace
 	for i, step := range []struct {
 		answered bool

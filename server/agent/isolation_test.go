@@ -4,9 +4,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestIsolationOfAPrimaryWithoutALease(t *testing.T) {
+	tier.Quick(t)
 	const s = time.Second
 	silent := func(n, of int) Around { return Around{Voters: of, Silent: n} }
 	stopped := func(n int) Around { return Around{Voters: 3, Silent: 2, Stopped: n} }

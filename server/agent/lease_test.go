@@ -5,9 +5,11 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestOnlyNewerRequestsExtendALease(t *testing.T) {
+	tier.Quick(t)
 	type grant struct {
 		sent, d time.Duration
 		epoch   failover.Epoch
@@ -60,6 +62,7 @@ func TestOnlyNewerRequestsExtendALease(t *testing.T) {
 }
 
 func TestBoottimeAdvances(t *testing.T) {
+	tier.Quick(t)
 	before := Boottime()
 	if before <= 0 {
 		t.Fatalf("Boottime() = %v, want more than 0", before)

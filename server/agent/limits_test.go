@@ -5,10 +5,12 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
 func TestPausedStandbysRestartInTurn(t *testing.T) {
+	tier.Quick(t)
 	paused := topology.Reported{State: "up", Streaming: true, ReplayLSN: 100}
 	for name, tt := range map[string]struct {
 		n2      topology.Reported

@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestAPromiseSurvivesARestart(t *testing.T) {
+	tier.Quick(t)
 	dir := filepath.Join(t.TempDir(), "state")
 	p, err := openPromises(dir)
 	must.OK(t, err)
@@ -29,6 +31,7 @@ func TestAPromiseSurvivesARestart(t *testing.T) {
 }
 
 func TestAPromiseThatCannotBeWrittenIsNotMade(t *testing.T) {
+	tier.Quick(t)
 	dir := filepath.Join(t.TempDir(), "state")
 	p, err := openPromises(dir)
 	must.OK(t, err)
@@ -42,6 +45,7 @@ func TestAPromiseThatCannotBeWrittenIsNotMade(t *testing.T) {
 }
 
 func TestADamagedPromiseFileIsAnError(t *testing.T) {
+	tier.Quick(t)
 	dir := t.TempDir()
 	must.OK(t, os.WriteFile(filepath.Join(dir, promiseFile), []byte(`{"sealed":`), 0o600))
 	if _, err := openPromises(dir); err == nil {

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A step that keeps failing is repeated once a second and logged once. Another step is not delayed.
 func TestAFailedStepIsRepeatedAfterAPause(t *testing.T) {
+	tier.Quick(t)
 	var last failure
 	rejoin := attempt{stepRejoin, 2, failover.PhaseReady, "n1"}
 	refused := errors.New("refused\nFATAL: at 12:00")

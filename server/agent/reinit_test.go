@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A companion that is restarted during a clone must clone again. Otherwise the node would come back with the
 // data that an operator wanted to replace.
 func TestAReinitIsRememberedByTheNextCompanion(t *testing.T) {
+	tier.Quick(t)
 	dir := t.TempDir()
 	p, err := openPromises(dir)
 	must.OK(t, err)

@@ -9,10 +9,12 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A switchover waits neither for the archiver, nor for a client that has stopped reading WAL.
 func TestAPlannedStopWaitsForNoOtherProgram(t *testing.T) {
+	tier.Nightly(t)
 	for name, block := range map[string]func(*testNode){
 		"slow archive_command": func(n *testNode) { n.exec("SELECT pg_switch_wal()") },
 		"client that does not read": func(n *testNode) {
@@ -59,6 +61,7 @@ func TestAPlannedStopWaitsForNoOtherProgram(t *testing.T) {
 // PostgreSQL is stopped before its archiver has archived all WAL. No WAL is missing in the
 // archive.
 func TestAPlannedStopLeavesNoGapInTheArchive(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	archive := filepath.Join(m.dir, "archive")
 	pgtest.OK(t, pgctl.MakeDir(archive))
@@ -82,6 +85,7 @@ func TestAPlannedStopLeavesNoGapInTheArchive(t *testing.T) {
 
 // The shutdown of the primary hangs. When the switchover is given up, the primary takes writes again.
 func TestThePrimaryContinuesAfterAStopThatHangs(t *testing.T) {
+	tier.CI(t)
 	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	var checkpointer int

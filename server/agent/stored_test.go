@@ -7,9 +7,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stored"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestPromisesOfEarlierReleasesAreRead(t *testing.T) {
+	tier.Quick(t)
 	stored.Each(t, func(t *testing.T, files string) {
 		text := must.ReadFile(t, filepath.Join(files, promiseFile))
 		dir := t.TempDir()

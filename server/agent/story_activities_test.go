@@ -1,9 +1,14 @@
 package agent
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
+)
 
 // Without track_activities the guard ends no busy writer, and in PostgreSQL 13 it finds no waiting commit.
 func TestTheServerTracksActivities(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.found(async)
 	n := m.nodes[0]

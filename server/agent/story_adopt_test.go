@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // refuseGate removes the lines for replication through the socket from pg_hba.conf, as in a file
@@ -38,6 +39,7 @@ func refuseGate(t *testing.T, n *testNode) (restore func()) {
 // A standby whose server refuses the commit gate still answers all queries. As the primary it
 // would acknowledge no commit.
 func TestAStandbyThatRefusesTheCommitGateIsNotPromoted(t *testing.T) {
+	tier.CI(t)
 	m, _, n2 := foundTwo(t, async)
 	restore := refuseGate(t, n2)
 	await(t, "n2 reports the problem", func() bool {
@@ -120,6 +122,7 @@ func configuration(t *testing.T, n *testNode) map[string]string {
 }
 
 func TestARefusedAdoptionChangesNothing(t *testing.T) {
+	tier.Nightly(t)
 	for name, tt := range map[string]struct {
 		conf, sql, want string
 		refuse, stopped bool
@@ -175,6 +178,7 @@ func TestARefusedAdoptionChangesNothing(t *testing.T) {
 }
 
 func TestAReplicaRestartedByHandStreamsAgain(t *testing.T) {
+	tier.CI(t)
 	_, _, n2 := foundTwo(t, async)
 	for range 3 {
 		was := n2.Report().StartedAt
@@ -188,6 +192,7 @@ func TestAReplicaRestartedByHandStreamsAgain(t *testing.T) {
 
 // While n1 does not hear of its replacement, an operator restarts its server.
 func TestAPrimaryRestartedByHandGivesWayToItsSuccessor(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	m.cut("n1", true)
 	restartByHand(t, n1)
@@ -198,6 +203,7 @@ func TestAPrimaryRestartedByHandGivesWayToItsSuccessor(t *testing.T) {
 }
 
 func TestANodeWhoseDirectoriesWereMovedStarts(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	n1 := m.add("n1", func(c *Config) { c.SocketDir = "" })
 	m.found(async)
@@ -227,6 +233,7 @@ func TestANodeWhoseDirectoriesWereMovedStarts(t *testing.T) {
 
 // By mistake, the companion of a primary was started as a member of another cluster.
 func TestTheServerOfAnotherClusterIsLeftAlone(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.found(async)
 	other := m.add("n2", func(c *Config) {
@@ -249,6 +256,7 @@ func TestTheServerOfAnotherClusterIsLeftAlone(t *testing.T) {
 
 // pg_hba.conf is changed on a running primary, and the gate notices it only when it must reconnect.
 func TestAPrimaryWhoseGateCannotReconnectIsReported(t *testing.T) {
+	tier.CI(t)
 	m, n1 := foundOne(t)
 	restore := refuseGate(t, n1)
 	n1.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_replication")

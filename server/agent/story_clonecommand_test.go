@@ -9,11 +9,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A replica is cloned from a backup whose archive has a gap after one segment, so the copy passes all checks
 // and never catches up.
 func TestACopyFromABackupThatIsBehind(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2 := foundTwo(t, async)
 	backup := filepath.Join(filepath.Dir(n1.cfg.DataDir), "backup")
 	run := func(script string) {

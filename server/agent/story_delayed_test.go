@@ -5,11 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
 // A delayed standby starts no walreceiver while its replay waits, so its companion receives the WAL.
 func TestLogicalSubscribersDoNotWaitForTheStandInOfADelayedStandby(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	k := n1.slots
 	await(t, "subscribers wait for n2", func() bool { return k.flushed()["n2"] != 0 })

@@ -6,11 +6,13 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The clone of a new node is not complete when the cluster changes its system. The relay would refuse the
 // primary of the other system for ever.
 func TestANodeWithoutDataGivesUpTheRelayOfARetiredSystem(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.found(async)
 	n1, ctx := m.nodes[0], pgtest.Context(t)

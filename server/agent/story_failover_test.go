@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/walfile"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -122,6 +123,7 @@ func (m *cluster) wantRows(primary *testNode, want int) {
 // A standby may be busy when it is to be promoted, for example with a new WAL segment. The
 // promotion waits until the standby has flushed the WAL that its companion holds for it.
 func TestAPromotionWaitsForAStandbyThatIsSlowToFlush(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (id int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
@@ -147,6 +149,7 @@ func TestAPromotionWaitsForAStandbyThatIsSlowToFlush(t *testing.T) {
 // A switchover under load loses no acknowledged write. The old primary follows without pg_rewind,
 // and then becomes the primary again.
 func TestTwoNodesSwitchOverAndBack(t *testing.T) {
+	tier.Nightly(t)
 	for name, set := range map[string]failover.SyncSet{"async": async, "semisync": {Members: []string{"n1", "n2"}, K: 1}} {
 		t.Run(name, func(t *testing.T) {
 			m := newCluster(t, "n1", "n2")
@@ -187,6 +190,7 @@ func TestTwoNodesSwitchOverAndBack(t *testing.T) {
 // A switchover is given up after the old primary has stopped. The old primary continues on its
 // timeline.
 func TestTheOldPrimaryContinuesAfterAFailedSwitchover(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	epoch := m.fence()
@@ -216,6 +220,7 @@ func TestTheOldPrimaryContinuesAfterAFailedSwitchover(t *testing.T) {
 // An isolated primary has written rows that no other node has. When it learns of its successor it
 // is stopped, rewound, and follows. Its own rows are saved.
 func TestAnIsolatedPrimaryIsRewound(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1", "n2")
 	m.leaseDuration = time.Minute
 	m.found(async)
@@ -242,6 +247,7 @@ func TestAnIsolatedPrimaryIsRewound(t *testing.T) {
 // A standby that was not sealed has received more WAL than the standby that was promoted. The
 // unsealed standby is rewound. Before that, its flushes do not count for commits.
 func TestAStandbyPastTheForkIsRewound(t *testing.T) {
+	tier.Nightly(t)
 	m := newCluster(t, "n1", "n2", "n3")
 	m.leaseDuration = time.Minute
 	m.found(async)
@@ -278,6 +284,7 @@ func TestAStandbyPastTheForkIsRewound(t *testing.T) {
 // PostgreSQL hangs, but its companion runs. The companion gives the lease back and kills the
 // server, so that it cannot continue later.
 func TestAHungServerIsKilledAndReplaced(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	for _, name := range []string{"n1", "n2"} {
 		m.add(name, func(c *Config) { c.HealthInterval, c.HealthTimeout = 200*time.Millisecond, 500*time.Millisecond })
@@ -302,6 +309,7 @@ func TestAHungServerIsKilledAndReplaced(t *testing.T) {
 // A primary has crashed or was stopped by hand, and no other node took over. It is started again,
 // and takes writes once it has a lease.
 func TestAPrimaryIsStartedAgainWhenNobodyTakesOver(t *testing.T) {
+	tier.Nightly(t)
 	for name, end := range map[string]func(*pgctl.Instance) error{
 		"kill -9":        (*pgctl.Instance).Kill,
 		"a stop by hand": func(i *pgctl.Instance) error { return i.Stop(context.Background(), pgctl.Fast) },
@@ -328,6 +336,7 @@ func TestAPrimaryIsStartedAgainWhenNobodyTakesOver(t *testing.T) {
 
 // The servers keep running while their companions restart, and are adopted as they are.
 func TestServersOutliveTheirCompanions(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2 := foundTwo(t, semisync("n2"))
 	n1.exec("CREATE TABLE t (i int)")
 	one, two := n1.pg.PID(), n2.pg.PID()
@@ -388,6 +397,7 @@ func (m *cluster) promoteWith(n *testNode, epoch failover.Epoch, from *testNode,
 // The primary of a closed epoch may still write. A standby that has sealed the epoch does not
 // connect to it, even if its relay is away or it is started for a promotion.
 func TestASealedStandbyForgetsTheOldPrimary(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	way := fmt.Sprintf("port=%s,%s ", portOf(t, n2.member.Companion), portOf(t, n1.member.Postgres))
 	knows := func() bool {
@@ -423,6 +433,7 @@ func portOf(t *testing.T, addr string) string {
 // The elected node lacks WAL that another standby has received. It fetches that WAL before its
 // promotion.
 func TestMissingWALIsFetchedBeforeAPromotion(t *testing.T) {
+	tier.CI(t)
 	m, epoch, short := sealEarly(t)
 	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
 	n1.exec("INSERT INTO t SELECT generate_series(1, 50000)")
@@ -442,6 +453,7 @@ func TestMissingWALIsFetchedBeforeAPromotion(t *testing.T) {
 
 // No node sends the missing WAL. The promotion fails by itself, so that another node can be elected.
 func TestAPromotionFailsWhenNoNodeSendsTheMissingWAL(t *testing.T) {
+	tier.Nightly(t)
 	m, epoch, short := sealEarly(t)
 	n2, n3 := m.nodes[1], m.nodes[2]
 	m.elect(n2, async)
@@ -456,6 +468,7 @@ func TestAPromotionFailsWhenNoNodeSendsTheMissingWAL(t *testing.T) {
 // The primary crashes, but its companion runs. The companion has all WAL of the server, including
 // the WAL that the server had not sent.
 func TestWALOfACrashedPrimaryIsFetchedFromItsCompanion(t *testing.T) {
+	tier.Nightly(t)
 	m, epoch, short := sealEarly(t)
 	n1, n2, n3 := m.nodes[0], m.nodes[1], m.nodes[2]
 	m.seal(n3, epoch)
@@ -480,6 +493,7 @@ func TestWALOfACrashedPrimaryIsFetchedFromItsCompanion(t *testing.T) {
 // A promotion ends too late, and another node is promoted in the next epoch. Both timelines have
 // the same number and the same switch point.
 func TestAPrimaryThatNeverBecameReadyIsCloned(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t (i int)")
 	for _, n := range []*testNode{n2, n3} {
@@ -526,6 +540,7 @@ func TestAPrimaryThatNeverBecameReadyIsCloned(t *testing.T) {
 // like those of a primary on the old timeline. Its companion has crashed too, and does not have the
 // log yet.
 func TestAPromotionInterruptedByACrashIsRepeated(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t AS SELECT generate_series(1, 100) i")
 	for _, n := range []*testNode{n2, n3} {
@@ -554,6 +569,7 @@ func TestAPromotionInterruptedByACrashIsRepeated(t *testing.T) {
 // A user has promoted a standby by hand. It is on a timeline that the cluster does not know, and is
 // left alone until an operator requests a clone. The old data is kept.
 func TestAStandbyPromotedByHandIsClonedOnlyOnRequest(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
@@ -580,6 +596,7 @@ func (m *cluster) writeWhileAway(standby, primary *testNode, write func()) {
 
 // A standby was away for longer than the primary keeps WAL. It is cloned again without an operator.
 func TestAStandbyWhoseWALWasRemovedIsCloned(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
@@ -605,6 +622,7 @@ func TestAStandbyWhoseWALWasRemovedIsCloned(t *testing.T) {
 // A standby crashes within a WAL segment while the primary continues. The unused rest of its
 // segment file must not be taken for WAL.
 func TestAStandbyThatCrashedWithinASegmentComesBack(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
@@ -626,6 +644,7 @@ func TestAStandbyThatCrashedWithinASegmentComesBack(t *testing.T) {
 // received position. Until the replay is complete, it has no position in an election, because it
 // may hold the only copy of a commit.
 func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	await(t, "n2 has the table", func() bool { return n2.count("t") == 0 })
@@ -675,6 +694,7 @@ func TestAStandbyThatStillReplaysIsNotSealed(t *testing.T) {
 // The WAL files of a server are missing. It is cloned again, and the old directory is kept. Until
 // then it has no position in an election.
 func TestAServerWithUnreadableWALIsCloned(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t AS SELECT generate_series(1, 10) i")
 	m.cut("n2", true)

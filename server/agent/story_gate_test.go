@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A commit is an INSERT in progress.
@@ -71,6 +72,7 @@ func (n *testNode) commits(count int) time.Duration {
 // In async mode commits wait only for the lease. When the lease ends, new commits wait at once.
 // The next lease releases them.
 func TestCommitsWaitForTheLease(t *testing.T) {
+	tier.Quick(t)
 	m, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	t.Logf("FIGURES a commit through the gate: %v", n1.commits(200))
@@ -106,6 +108,7 @@ func TestCommitsWaitForTheLease(t *testing.T) {
 // The companion was frozen, or the machine was suspended. The lease ended meanwhile, and the
 // companion must notice that by its clock.
 func TestAFrozenCompanionConfirmsNothingWhenItContinues(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.leaseDuration = time.Hour
 	m.found(async)
@@ -132,6 +135,7 @@ func TestAFrozenCompanionConfirmsNothingWhenItContinues(t *testing.T) {
 
 // A commit returns when a standby of the set has flushed it, and waits while there is none.
 func TestCommitsWaitForAStandbyOfTheSet(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2, _ := foundThree(t)
 	n1.exec("CREATE TABLE t (i int)")
 	changed := n1.Changed()
@@ -155,6 +159,7 @@ func TestCommitsWaitForAStandbyOfTheSet(t *testing.T) {
 // While the primary's companion is away, the relay of another node connects to the primary's own
 // walsender. The confirmations of that relay do not count for commits.
 func TestTheRelayOfAnotherNodeReleasesNoCommits(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	n1.halt()
@@ -174,6 +179,7 @@ func TestTheRelayOfAnotherNodeReleasesNoCommits(t *testing.T) {
 
 // With fencing=relaxed, commits continue while the companion restarts.
 func TestRelaxedFencingAllowsCommitsWithoutTheCompanion(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t)
 	n1 := m.add("n1", func(c *Config) { c.Fencing = FencingRelaxed })
 	m.found(async)
@@ -193,6 +199,7 @@ func TestRelaxedFencingAllowsCommitsWithoutTheCompanion(t *testing.T) {
 // A standby's relay was away for so long that the standby connected to the primary itself. It must
 // return to its relay, because only this relay reports its position to the primary's commit gate.
 func TestAStandbyReturnsToItsOwnRelay(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	n2.halt()
@@ -218,6 +225,7 @@ func TestAStandbyReturnsToItsOwnRelay(t *testing.T) {
 
 // A user removes the gate with ALTER SYSTEM, which overrides the companion's settings.
 func TestAGateRemovedByHandIsRestored(t *testing.T) {
+	tier.CI(t)
 	_, n1 := foundOne(t)
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("ALTER SYSTEM SET synchronous_standby_names = ''")

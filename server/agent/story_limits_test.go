@@ -6,11 +6,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary was restarted with a higher limit than its standby has. PostgreSQL then pauses the replay on the
 // standby until that is restarted too.
 func TestAStandbyWithALowerLimitThanThePrimaryIsRestarted(t *testing.T) {
+	tier.CI(t)
 	_, n1, n2 := foundTwo(t, semisync("n2"))
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("ALTER SYSTEM SET max_connections = 150")

@@ -5,11 +5,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // Only the first primary allows prepared transactions by its own configuration. Its standby gets the limit
 // from the companion, and is promoted. It needs the limit for as long as it has a prepared transaction.
 func TestAPromotedStandbyKeepsTheLimitsThatItsPreparedTransactionsNeed(t *testing.T) {
+	tier.Nightly(t)
 	m := newCluster(t, "n1", "n2")
 	m.found(async)
 	ctx, n1, n2 := pgtest.Context(t), m.nodes[0], m.nodes[1]

@@ -8,10 +8,12 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The relay may still be working on the last request of a standby when the clone begins.
 func TestALateRequestOfReplacedDataCausesNoSecondClone(t *testing.T) {
+	tier.Nightly(t)
 	m := newCluster(t, "n1", "n2")
 	m.found(async)
 	n1, n2, ctx := m.nodes[0], m.nodes[1], pgtest.Context(t)

@@ -7,11 +7,13 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The primary crashes and its standby takes over. The old primary becomes a standby without
 // pg_rewind.
 func TestACrashedPrimaryIsReplacedAndComesBack(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2 := foundTwo(t, semisync("n2"))
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("INSERT INTO t SELECT generate_series(1, 100)")

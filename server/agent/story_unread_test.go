@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // holds reports whether a query on the node returns true.
@@ -28,6 +29,7 @@ func (n *testNode) keepNoWAL() {
 
 // The relay of the primary falls behind while checkpoints run, and wal_keep_size keeps nothing.
 func TestCheckpointsKeepTheWALThatTheRelayHasNotRead(t *testing.T) {
+	tier.Nightly(t)
 	_, n1, n2 := foundTwo(t, async)
 	n1.exec("CREATE TABLE t (i int)")
 	n1.exec("ALTER SYSTEM SET wal_keep_size = 0")

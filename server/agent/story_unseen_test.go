@@ -11,11 +11,13 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A standby is started while the primary has a transaction with more than 64 subtransactions. The
 // standby accepts no connections, and must still follow when the primary is replaced.
 func TestAStandbyThatAcceptsNoConnectionsFollowsTheNewPrimary(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t (a int)")
 	open := n1.conn()
@@ -39,6 +41,7 @@ func TestAStandbyThatAcceptsNoConnectionsFollowsTheNewPrimary(t *testing.T) {
 // A standby whose configuration has an error loads no new settings. It still follows another
 // primary, and can be promoted.
 func TestAStandbyWithAWrongLineInItsConfigurationIsPromoted(t *testing.T) {
+	tier.CI(t)
 	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t (a int)")
 	m.awaitSame(n1)
@@ -60,6 +63,7 @@ func TestAStandbyWithAWrongLineInItsConfigurationIsPromoted(t *testing.T) {
 // The primary hangs while a standby is copied from it. The copy is ended, and the standby is
 // copied from the next primary.
 func TestACopyOfAFrozenPrimaryIsGivenUp(t *testing.T) {
+	tier.Nightly(t)
 	m, n1, n2, n3 := foundThree(t)
 	n1.exec("CREATE TABLE t AS SELECT generate_series(1, 1000000)") // so that the copy takes a while
 	conn := n1.conn()

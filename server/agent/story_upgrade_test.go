@@ -9,11 +9,13 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 // The copy of the log may name a ready primary before the assignment shows that the upgrade has gone on.
 func TestACloneWaitsForAnUpgrade(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.found(async)
 	n1, n2 := m.nodes[0], m.add("n2")
@@ -33,6 +35,7 @@ func TestACloneWaitsForAnUpgrade(t *testing.T) {
 }
 
 func TestAFailedFirstCloneIsNoEndOfPostgres(t *testing.T) {
+	tier.Quick(t)
 	m := newCluster(t, "n1", "n2")
 	n1, n2 := m.nodes[0], m.nodes[1]
 	if err := n2.CloneFrom(pgtest.Context(t), n1.member); err == nil || !strings.Contains(err.Error(), "timeline history") {
@@ -47,6 +50,7 @@ func TestAFailedFirstCloneIsNoEndOfPostgres(t *testing.T) {
 
 // A replica was cloned by clone_command in the new version, and has not caught up.
 func TestARollbackForgetsTheGoalOfAClone(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.found(async)
 	n, ctx := m.nodes[0], pgtest.Context(t)

@@ -4,10 +4,12 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A commit waits when the primary is to be shut down. The other sessions end while it still waits.
 func TestReadersEndBeforeAWaitingCommit(t *testing.T) {
+	tier.CI(t)
 	m := newCluster(t, "n1")
 	m.found(async)
 	ctx, n1 := pgtest.Context(t), m.nodes[0]

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -57,6 +58,7 @@ func outline(findings []Finding) string {
 }
 
 func TestTheCauseComesFirst(t *testing.T) {
+	tier.Quick(t)
 	const full = "the disk of the data directory (/data) is full"
 	for _, tt := range []struct {
 		name    string
@@ -167,6 +169,7 @@ func TestTheCauseComesFirst(t *testing.T) {
 }
 
 func TestNoRemedyDeletesDataWhileNoPrimaryIsUp(t *testing.T) {
+	tier.Quick(t)
 	p := healthyPicture()
 	p.killPrimary()
 	p.Overview.Paused, p.Overview.Bulletin.Nodes[1].State = true, "diverged"

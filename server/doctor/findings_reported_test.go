@@ -8,11 +8,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestWhatCompanionsReportIsFoundOnce(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		spoil func(p *picture, n2 *topology.Reported)
 		code  string
@@ -61,6 +63,7 @@ func TestWhatCompanionsReportIsFoundOnce(t *testing.T) {
 }
 
 func TestAFailingArchiveAfterAMajorUpgradeNamesTheStanza(t *testing.T) {
+	tier.Quick(t)
 	for source, spoil := range map[string]func(*picture){
 		"the server":    func(p *picture) { p.Servers[0].Unarchived = "000000010000000000000005" },
 		"the companion": func(p *picture) { p.Overview.Bulletin.Nodes[0].Archive = &wal.Archive{Mode: "on", Problem: "it fails"} },
@@ -79,6 +82,7 @@ func TestAFailingArchiveAfterAMajorUpgradeNamesTheStanza(t *testing.T) {
 }
 
 func TestNoRemedyDiscardsTheDataOfANodeThatIsAhead(t *testing.T) {
+	tier.Quick(t)
 	const reason = "it has WAL up to 0/9: run helios promote n2"
 	for name, spoil := range map[string]func(p *picture, n2 *topology.Reported){
 		"it does not stream":   func(_ *picture, n2 *topology.Reported) { n2.Streaming = false },

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/topology"
@@ -61,12 +62,14 @@ func refusedPassword() error {
 }
 
 func TestAHealthyClusterHasNoFindings(t *testing.T) {
+	tier.Quick(t)
 	if found := healthyPicture().findings(); len(found) > 0 {
 		t.Errorf("Findings = %+v, want none", found)
 	}
 }
 
 func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		spoil func(p *picture)
 		code  string
@@ -375,6 +378,7 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 }
 
 func TestCopiesOfLogicalSlotsAreNoFault(t *testing.T) {
+	tier.Quick(t)
 	p := healthyPicture()
 	p.Servers[0].Slots[1] = slotAnswer{Name: "events", Active: true, Logical: true, Failover: true, CanFailover: true}
 	p.Servers[1].Slots[1] = slotAnswer{Name: "events", Status: "extended", Held: 20 << 30, Logical: true, Failover: true, Synced: true, CanFailover: true}
@@ -384,6 +388,7 @@ func TestCopiesOfLogicalSlotsAreNoFault(t *testing.T) {
 }
 
 func TestOneFaultIsOneFinding(t *testing.T) {
+	tier.Quick(t)
 	p := healthyPicture()
 	p.Servers[1].Err = refusedPassword()
 	p.Companions[0].Sight = sight("primary", 0, 900*time.Millisecond) // less than one second can come from rounding
@@ -407,6 +412,7 @@ func TestOneFaultIsOneFinding(t *testing.T) {
 }
 
 func TestOwnWrongClockIsNotBlamedOnCompanions(t *testing.T) {
+	tier.Quick(t)
 	p := healthyPicture()
 	for i := range p.Companions {
 		p.Companions[i].Sight, p.Companions[i].Later = sight("replica", 0, time.Hour), nil
@@ -420,6 +426,7 @@ func TestOwnWrongClockIsNotBlamedOnCompanions(t *testing.T) {
 }
 
 func TestServersAreIdentifiedByTheirStartTime(t *testing.T) {
+	tier.Quick(t)
 	p := healthyPicture()
 	for i := range p.Overview.Bulletin.Nodes {
 		p.Overview.Bulletin.Nodes[i].StartedAt = noon.Add(time.Duration(i) * time.Minute)
@@ -443,6 +450,7 @@ func TestServersAreIdentifiedByTheirStartTime(t *testing.T) {
 }
 
 func TestFindingsContainNoSecrets(t *testing.T) {
+	tier.Quick(t)
 	p := healthyPicture()
 	p.secrets = []string{"", "sesame"}
 	p.Servers[1].Err = errors.New("cannot parse `password=sesame`")

@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/client"
 	"github.com/heliosdb/helios/server/internal/apifake"
@@ -64,6 +65,7 @@ func request(addrs ...string) Request {
 }
 
 func TestEveryCompanionIsQueried(t *testing.T) {
+	tier.Quick(t)
 	addrs, clusters := companions(t)
 	if got, want := codes(look(t.Context(), request(addrs[0]))), []string{"not_asked"}; !slices.Equal(got, want) {
 		t.Errorf("findings for a healthy cluster: %q, want %q", got, want)
@@ -78,6 +80,7 @@ func TestEveryCompanionIsQueried(t *testing.T) {
 }
 
 func TestFilesOfThisMachineAreChecked(t *testing.T) {
+	tier.Quick(t)
 	dir := t.TempDir()
 	r := certs.Request{Dir: filepath.Join(dir, "ca"), Name: "n1", Hosts: []string{"n1"}, Days: 3, Now: time.Now()}
 	pgtest.OK(t, certs.Init(r))
@@ -101,6 +104,7 @@ func without(codes []string, code string) []string {
 }
 
 func TestServersAreCheckedOverSQL(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{Settings: map[string]string{
 		"wal_log_hints": "off", "max_slot_wal_keep_size": "1MB", "max_wal_senders": "3", "wal_keep_size": "0",
 	}}).Primary()
@@ -150,6 +154,7 @@ func TestServersAreCheckedOverSQL(t *testing.T) {
 }
 
 func TestStatisticsAndCollationsAreCheckedInEachDatabase(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{Settings: map[string]string{"autovacuum": "off"}}).Primary()
 	pgtest.OK(t, n.Exec(t.Context(), "CREATE DATABASE shop"))
 	conf, err := pgx.ParseConfig(n.DSN())

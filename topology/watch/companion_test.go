@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/testkit/watchfake"
 	"github.com/heliosdb/helios/topology"
 )
@@ -174,6 +175,7 @@ func at(term, seq uint64) topology.Bulletin {
 }
 
 func TestBulletinsArriveAtOnce(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 1, func(a *audience) {
 		c := a.companions[0]
 		c.Say(at(1, 1))
@@ -197,6 +199,7 @@ func TestBulletinsArriveAtOnce(t *testing.T) {
 }
 
 func TestNextCompanionIsUsedWhenAStreamEnds(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 3, func(a *audience) {
 		for _, c := range a.companions {
 			c.Say(at(1, 1))
@@ -216,6 +219,7 @@ func TestNextCompanionIsUsedWhenAStreamEnds(t *testing.T) {
 }
 
 func TestNextCompanionIsUsedWhenOneSendsNothingNew(t *testing.T) {
+	tier.Quick(t)
 	for name, silent := range map[string]func(c *watchfake.Companion){
 		"nothing":         func(c *watchfake.Companion) { c.Mute(true) },
 		"older bulletins": func(c *watchfake.Companion) { c.Say(at(1, 4)) },
@@ -249,6 +253,7 @@ func TestNextCompanionIsUsedWhenOneSendsNothingNew(t *testing.T) {
 }
 
 func TestOlderBulletinsAreIgnored(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 2, func(a *audience) {
 		for _, c := range a.companions {
 			c.Say(at(3, 7))
@@ -270,6 +275,7 @@ func TestOlderBulletinsAreIgnored(t *testing.T) {
 }
 
 func TestAwayIsCalledOnce(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 3, func(a *audience) {
 		for _, c := range a.companions {
 			c.Say(at(1, 1))
@@ -304,6 +310,7 @@ func TestAwayIsCalledOnce(t *testing.T) {
 
 // After any wrong answer, the listener goes on with the next companion.
 func TestWrongAnswersDoNotStopTheListener(t *testing.T) {
+	tier.CI(t)
 	const ok = "HTTP/1.1 200 OK\r\n\r\n"
 	for name, tt := range map[string]struct{ answer, want string }{
 		"not HTTP":       {"EFATAL\x00SHint: " + hush + "\r\n\r\n", "unexpected answer: not HTTP"},
@@ -344,6 +351,7 @@ func TestWrongAnswersDoNotStopTheListener(t *testing.T) {
 }
 
 func TestNoRequestIsSentWithoutTheToken(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 1, func(a *audience) {
 		a.companions[0].Cut()
 		missing := errors.New("no such file")
@@ -357,6 +365,7 @@ func TestNoRequestIsSentWithoutTheToken(t *testing.T) {
 }
 
 func TestErrorsDoNotQuoteTheResponse(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 1, func(a *audience) {
 		a.companions[0].Answer(http.StatusUnauthorized)
 		a.companions[0].Cut()
@@ -368,6 +377,7 @@ func TestErrorsDoNotQuoteTheResponse(t *testing.T) {
 }
 
 func TestHungCompanionIsLeftAfterTheTimeout(t *testing.T) {
+	tier.Quick(t)
 	listening(t, 2, func(a *audience) {
 		for _, c := range a.companions {
 			c.Say(at(1, 1))

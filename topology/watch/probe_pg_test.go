@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/topology/watch"
 	"github.com/heliosdb/helios/wal"
@@ -117,6 +118,7 @@ func historyFile(t *testing.T, n *pgtest.Node) wal.History {
 }
 
 func TestOrdinaryUserFollowsAFailover(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	c := newCluster(t)
 	ctx := pgtest.Context(t)
@@ -161,6 +163,7 @@ func TestOrdinaryUserFollowsAFailover(t *testing.T) {
 }
 
 func TestDivergedReplicaIsRefused(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	c := newCluster(t)
 	ctx := pgtest.Context(t)
@@ -189,6 +192,7 @@ func TestDivergedReplicaIsRefused(t *testing.T) {
 }
 
 func TestSwitchPointStaysAfterACrashOfThePrimary(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	c := newCluster(t)
 	ctx := pgtest.Context(t)
@@ -213,6 +217,7 @@ func TestSwitchPointStaysAfterACrashOfThePrimary(t *testing.T) {
 }
 
 func TestReadOnlyPrimaryIsNotThePrimaryForWrites(t *testing.T) {
+	tier.CI(t)
 	t.Parallel()
 	c := newCluster(t)
 	ctx := pgtest.Context(t)

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -114,6 +115,7 @@ func (b *bench) view(d time.Duration) *topology.View {
 }
 
 func TestProbeFindsRolePositionsAndSettings(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		v := b.view(100 * time.Millisecond)
 		if v.Primary != 0 || !v.Settled || v.SystemID != b.SystemID || v.Timeline != 1 {
@@ -133,6 +135,7 @@ func TestProbeFindsRolePositionsAndSettings(t *testing.T) {
 }
 
 func TestProbeIsOneRoundTripOnAnOpenConnection(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 1, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.ResetLog()
@@ -145,6 +148,7 @@ func TestProbeIsOneRoundTripOnAnOpenConnection(t *testing.T) {
 }
 
 func TestKickProbesAtOnce(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.ResetLog()
@@ -165,6 +169,7 @@ func TestKickProbesAtOnce(t *testing.T) {
 }
 
 func TestNodeThatDoesNotAnswerIsDownAfterTheTimeout(t *testing.T) {
+	tier.Quick(t)
 	for name, fall := range map[string]func(*pgfake.Node){
 		"frozen":  (*pgfake.Node).Hang,
 		"cut off": (*pgfake.Node).BlackHole,
@@ -187,6 +192,7 @@ func TestNodeThatDoesNotAnswerIsDownAfterTheTimeout(t *testing.T) {
 }
 
 func TestCrashedNodeIsDownUntilItIsStarted(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.Node(1).Kill()
@@ -202,6 +208,7 @@ func TestCrashedNodeIsDownUntilItIsStarted(t *testing.T) {
 }
 
 func TestPromotionIsSeenQuicklyWithItsSwitchPoint(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 3, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.Node(1).Kill()
@@ -219,6 +226,7 @@ func TestPromotionIsSeenQuicklyWithItsSwitchPoint(t *testing.T) {
 }
 
 func TestSwitchPointIsUnknownToConnectionsMadeAfterThePromotion(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.Node(1).Kill()
@@ -236,6 +244,7 @@ func TestSwitchPointIsUnknownToConnectionsMadeAfterThePromotion(t *testing.T) {
 }
 
 func TestProbesSlowDownWhenThereIsNoPrimaryForLong(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 1, func(b *bench) {
 		b.Node(1).Refuse()
 		b.Node(1).Terminate()
@@ -256,6 +265,7 @@ func TestProbesSlowDownWhenThereIsNoPrimaryForLong(t *testing.T) {
 }
 
 func TestNodeWithoutFreeConnectionsIsNotDown(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.Node(1).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: "53300", Message: "sorry, too many clients already"})
@@ -273,6 +283,7 @@ func TestNodeWithoutFreeConnectionsIsNotDown(t *testing.T) {
 }
 
 func TestTerminatedProbeSessionChangesNothing(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 1, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		changed := b.board.Changed()
@@ -287,6 +298,7 @@ func TestTerminatedProbeSessionChangesNothing(t *testing.T) {
 }
 
 func TestProberFollowsAddedAndRemovedNodes(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 3, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		two := b.Node(2).Address()
@@ -308,6 +320,7 @@ func TestProberFollowsAddedAndRemovedNodes(t *testing.T) {
 }
 
 func TestRunReturnsWhileProbesWait(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 3, func(b *bench) {
 		b.view(500 * time.Millisecond)
 		b.Node(2).Hang()
@@ -328,6 +341,7 @@ func TestRunReturnsWhileProbesWait(t *testing.T) {
 }
 
 func TestProbesWorkWithoutTheControlFile(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		for _, n := range b.Nodes() {
 			n.Inject("~pg_control_system", 0, pgfake.Fail("42501", "permission denied for function pg_control_system"))
@@ -345,6 +359,7 @@ func TestProbesWorkWithoutTheControlFile(t *testing.T) {
 }
 
 func TestReasonContainsNoPassword(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 1, func(b *bench) {
 		b.Node(1).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: "28P01", Message: "password authentication failed"})
 		b.Node(1).Terminate()
@@ -356,6 +371,7 @@ func TestReasonContainsNoPassword(t *testing.T) {
 }
 
 func TestInvalidColumnsAreErrors(t *testing.T) {
+	tier.Quick(t)
 	for name, alter := range map[string]map[int]any{
 		"no LSN":      {colFlush: "nowhere"},
 		"no timeline": {colTimeline: "gggg"},
@@ -385,6 +401,7 @@ func askOnce(t *testing.T, c *pgfake.Cluster, i int) (topology.Observation, erro
 }
 
 func TestReplicaTimelineIsTheHighestProven(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		columns map[int]any
 		want    wal.Position
@@ -415,6 +432,7 @@ func TestReplicaTimelineIsTheHighestProven(t *testing.T) {
 }
 
 func TestHistoryFileIsReadOncePerTimeline(t *testing.T) {
+	tier.Quick(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := pgfake.NewCluster(1)
 		defer c.Close()
@@ -436,6 +454,7 @@ func TestHistoryFileIsReadOncePerTimeline(t *testing.T) {
 }
 
 func TestBriefErrorHasOneLineAndNoUser(t *testing.T) {
+	tier.Quick(t)
 	refused := &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
 	for want, err := range map[string]error{
 		"dial tcp: connection refused": errors.Join(errors.New("user=app"), refused),

@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
 
 // Sessions of a role may be serializable by default. PostgreSQL refuses queries of such sessions
 // on a standby.
 func TestStandbyIsUpIfSessionsAreSerializableByDefault(t *testing.T) {
+	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		var mu sync.Mutex
 		changed := map[int]bool{} // by connection; true if it names an isolation level

@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/bench/shop"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
 
 // PgBouncer does not look at statements, so it has a database for each node. It pools by
@@ -101,11 +102,11 @@ func (s *setup) start(ctx context.Context, program, config string, args ...strin
 		return nil, err
 	}
 	s.closers = append(s.closers, func() error { return os.RemoveAll(dir) })
-	port, err := pgtest.TakePort(ctx)
+	port, err := ports.Take()
 	if err != nil {
 		return nil, err
 	}
-	s.closers = append(s.closers, func() error { pgtest.GivePort(port); return nil })
+	s.closers = append(s.closers, func() error { ports.Give(port); return nil })
 	config = strings.NewReplacer("{dir}", dir, "{port}", strconv.Itoa(port), "{conns}", strconv.Itoa(conns),
 		"{primary}", portOf(s.cluster.Primary()), "{replica}", portOf(s.cluster.Replicas()[0])).Replace(config)
 	file := filepath.Join(dir, "config")

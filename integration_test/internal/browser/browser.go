@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
@@ -35,7 +36,7 @@ func Start(t testing.TB) *Browser {
 	t.Helper()
 	program, err := exec.LookPath("chromium")
 	pgtest.OK(t, err)
-	port, err := pgtest.TakePort(t.Context())
+	port, err := ports.Take()
 	pgtest.OK(t, err)
 	dir, err := os.MkdirTemp("", "browser") //nolint:usetesting // the path of t.TempDir is too long for the browser's Unix socket
 	pgtest.OK(t, err)
@@ -47,7 +48,7 @@ func Start(t testing.TB) *Browser {
 		_ = syscall.Kill(-driver.Process.Pid, syscall.SIGKILL) // the browser is in the same group
 		_ = driver.Wait()
 		_ = os.RemoveAll(dir)
-		pgtest.GivePort(port)
+		ports.Give(port)
 	})
 	b := &Browser{t: t, url: "http://127.0.0.1:" + strconv.Itoa(port)}
 	b.retry(func() error { return b.call(http.MethodGet, "/status", nil, nil) })

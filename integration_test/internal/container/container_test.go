@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // requireDocker skips the test unless HELIOS_TEST_POSTGRES=docker is set, because the test takes
@@ -29,6 +30,7 @@ func rows(t *testing.T, n *pgtest.Node) int {
 }
 
 func TestAClusterOfContainersFailsOverAndRejoinsTheOldPrimary(t *testing.T) {
+	tier.Nightly(t)
 	requireDocker(t)
 	begin := time.Now()
 	ctx, c := pgtest.Context(t), pgtest.New(t, pgtest.Options{Replicas: 2, Proxied: true, Database: "shop"})
@@ -52,6 +54,7 @@ func TestAClusterOfContainersFailsOverAndRejoinsTheOldPrimary(t *testing.T) {
 }
 
 func TestContainersUseTLS(t *testing.T) {
+	tier.Nightly(t)
 	requireDocker(t)
 	ctx, c := pgtest.Context(t), pgtest.New(t, pgtest.Options{Replicas: 1, TLS: true})
 	for _, n := range c.Nodes {
@@ -64,6 +67,7 @@ func TestContainersUseTLS(t *testing.T) {
 }
 
 func TestClusterMethodsWorkWithContainers(t *testing.T) {
+	tier.Nightly(t)
 	requireDocker(t)
 	ctx, c := pgtest.Context(t), pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"cluster_name": "it's"}})
 	replica := c.Nodes[1]

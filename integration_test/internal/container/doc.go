@@ -8,7 +8,8 @@
 // needs a shell, a user postgres, and PostgreSQL's programs on its PATH. Its entrypoint is not
 // used, so that primary and replicas are set up in the same way.
 //
-// The package is separate from pgtest, so that `helios demo` does not link testcontainers-go.
+// The package is separate from pgtest, so that `helios demo` does not link testcontainers-go. It needs
+// the build tag containers, because that library takes long to compile.
 //
 // # Differences from servers on this machine
 //

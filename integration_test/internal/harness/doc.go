@@ -1,7 +1,7 @@
 // Package harness has what the integration tests of the driver, the companion and the relay share.
 // A helper that only one of these packages needs belongs in that package.
 //
-// Every test starts its own cluster (see internal/lab/pgtest) and checks both sides: the results
+// Every test has a cluster to itself (see internal/lab/pgtest) and checks both sides: the results
 // that a program got, and the rows that the servers have. No test sleeps for a fixed time: each
 // waits for a condition, with a deadline. With -short the long tests execute fewer statements.
 //

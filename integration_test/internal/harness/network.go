@@ -4,14 +4,15 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
 
 // FreePort returns a port that no other test gets until the end of this one.
 func FreePort(t testing.TB) int {
 	t.Helper()
-	port, err := pgtest.TakePort(t.Context())
+	port, err := ports.Take()
 	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.GivePort(port) })
+	t.Cleanup(func() { ports.Give(port) })
 	return port
 }
 

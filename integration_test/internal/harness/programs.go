@@ -3,9 +3,9 @@ package harness
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -78,28 +78,14 @@ func BuildGo(t *testing.T, program, what string) string {
 	return program
 }
 
-// RunScript runs a script of the repository, and returns what it prints.
-func RunScript(ctx context.Context, name string, args ...string) (string, error) {
-	var said strings.Builder
-	cmd := exec.CommandContext(ctx, "../../scripts/"+name, args...)
-	cmd.Stderr = &said
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("scripts/%s: %w\n%s%s", name, err, out, &said)
-	}
-	return strings.TrimSpace(string(out)), nil
-}
-
-// GetPrograms runs a script that gets programs, and returns their place. If the script fails, the test is
-// skipped, but with CI=true it fails.
-func GetPrograms(t testing.TB, script string, args ...string) string {
+// Helios returns the path of the helios command of this checkout. scripts/test builds it once for
+// all tests. Without that script, each call builds it.
+func Helios(t *testing.T) string {
 	t.Helper()
-	place, err := RunScript(t.Context(), script, args...)
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip(err)
+	if built := os.Getenv("HELIOS_TEST_COMMAND"); built != "" {
+		return built
 	}
-	pgtest.OK(t, err)
-	return place
+	return BuildGo(t, filepath.Join(TempDirOfServers(t), "helios"), ModulePath+"/cmd/helios")
 }
 
 // NeedHistory skips the test if the checkout lacks the commit, as a shallow clone may.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
-	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
 
 // LoopWait is Patroni's default time between two checks of a node. With each check, the primary
@@ -66,7 +66,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	const nodes = 3
 	var addrs []string
 	for range 2 + 2*nodes {
-		port, err := pgtest.TakePort(ctx)
+		port, err := ports.Take()
 		if err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (c *Cluster) Close() (err error) {
 	c.etcd.reap()
 	err = errors.Join(err, pgctl.FreeSharedMemory(c.dir), os.RemoveAll(c.dir))
 	for _, port := range c.ports {
-		pgtest.GivePort(port)
+		ports.Give(port)
 	}
 	return err
 }

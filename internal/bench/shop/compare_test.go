@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // dsnsVariable makes the test program an instance, with a client for each of two DSNs.
@@ -35,6 +36,7 @@ func TestMain(m *testing.M) {
 
 // The level eventual reads from a replica that is behind, so it shows that the checks can fail.
 func TestInstancesNoticeAWriteOfAnotherProcess(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, Prepare(ctx, c, time.Hour))

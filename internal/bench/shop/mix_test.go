@@ -4,9 +4,12 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestRoundHasTheMixAndTheRate(t *testing.T) {
+	tier.Quick(t)
 	const rate, round = 500, 3
 	var requests, writes, afterWrite int
 	for _, p := range schedule(rand.New(rand.NewPCG(1, 2)), rate, round) {

@@ -3,9 +3,12 @@ package shop
 import (
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestAReadIsPossibleOnceItsWritesAreAsOldAsTheLag(t *testing.T) {
+	tier.Quick(t)
 	const lag = 50 * time.Millisecond
 	written := time.Unix(100, 0)
 	for name, tt := range map[string]struct {

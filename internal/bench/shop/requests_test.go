@@ -8,10 +8,12 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The figure "0 stale reads" means something only if each check can fail.
 func TestEachReadNoticesAMissingWrite(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, Prepare(ctx, c, time.Hour))

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
-	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
@@ -102,7 +102,7 @@ type relayProcess struct {
 
 // startRelay starts a relay and waits until it is connected to its source.
 func startRelay(ctx context.Context, want relayRequest) (_ *relayProcess, err error) {
-	port, err := pgtest.TakePort(ctx)
+	port, err := ports.Take()
 	if err != nil {
 		return nil, err
 	}

@@ -13,9 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestBackendIsNotAdoptedAsPostmaster(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	conn, err := i.Connect(ctx)
 	ok(t, err)
@@ -70,6 +72,7 @@ func killToZombie(t *testing.T) *Instance {
 
 // The lock file of the socket is outside the data directory, and stays when a disk is replaced.
 func TestANewDataDirectoryStartsDespiteTheOldLockOfItsSocket(t *testing.T) {
+	tier.CI(t)
 	ctx, i := testContext(t), killToZombie(t)
 	ok(t, i.HardStop(ctx, 0))
 	ok(t, os.RemoveAll(i.Dir()))
@@ -78,6 +81,7 @@ func TestANewDataDirectoryStartsDespiteTheOldLockOfItsSocket(t *testing.T) {
 }
 
 func TestZombieCountsAsEnded(t *testing.T) {
+	tier.CI(t)
 	ctx, i := testContext(t), killToZombie(t)
 	if found, err := i.Adopt(ctx); found || err != nil || i.Running() {
 		t.Errorf("Adopt of a zombie = %v, %v; want false", found, err)
@@ -88,6 +92,7 @@ func TestZombieCountsAsEnded(t *testing.T) {
 // TestACompanionThatIsProcess1ReapsItsServer makes this process a subreaper, which gets
 // orphans as children like process 1 of a container.
 func TestACompanionThatIsProcess1ReapsItsServer(t *testing.T) {
+	tier.CI(t)
 	ok(t, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 	t.Cleanup(func() { ok(t, unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)) })
 	ctx, i := initialised(t, newDetached(t, "n1"))
@@ -116,6 +121,7 @@ func TestACompanionThatIsProcess1ReapsItsServer(t *testing.T) {
 }
 
 func TestHardStopEndsAFrozenServer(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	ok(t, i.Freeze())
 	begin := time.Now()
@@ -129,6 +135,7 @@ func TestHardStopEndsAFrozenServer(t *testing.T) {
 }
 
 func TestStartKillsBackendsOfADeadPostmaster(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	tree, err := postmaster.Tree(i.PID())
 	ok(t, err)
@@ -148,6 +155,7 @@ func TestStartKillsBackendsOfADeadPostmaster(t *testing.T) {
 }
 
 func TestServerStartsDespiteAnEmptyLockFile(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, WriteFile(filepath.Join(i.Dir(), "postmaster.pid"), ""))
 	if found, err := i.Adopt(ctx); found || err != nil {

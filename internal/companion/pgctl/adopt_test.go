@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // newDetached returns a detached server in its own directory. It is stopped at the end of
@@ -60,6 +62,7 @@ func adopted(ctx context.Context, t testing.TB, i *Instance) *Instance {
 }
 
 func TestAdoptedServerCanBeControlled(t *testing.T) {
+	tier.CI(t)
 	ctx, first := started(t, newDetached(t, "n1"))
 	second := adopted(ctx, t, first)
 	if got, want := second.PID(), first.PID(); got != want || !second.Running() {
@@ -95,6 +98,7 @@ func TestAdoptedServerCanBeControlled(t *testing.T) {
 }
 
 func TestSettingsOfAnEarlierProcessAreKept(t *testing.T) {
+	tier.CI(t)
 	ctx, first := started(t, newDetached(t, "n1"))
 	ok(t, first.Configure(map[string]string{"helios.a": `it's a \ slash`, "helios.b": "old"}))
 	second := adopted(ctx, t, first)
@@ -106,6 +110,7 @@ func TestSettingsOfAnEarlierProcessAreKept(t *testing.T) {
 }
 
 func TestStaleLockFileIsNotAdopted(t *testing.T) {
+	tier.CI(t)
 	i := newDetached(t, "n1")
 	ok(t, MakeDir(i.Dir()))
 	gone := exec.Command("true")
@@ -125,6 +130,7 @@ func TestStaleLockFileIsNotAdopted(t *testing.T) {
 }
 
 func TestServerOfAnotherDirectoryIsNotAdopted(t *testing.T) {
+	tier.CI(t)
 	ctx, other := started(t, newInstance(t, "other"))
 	i := newDetached(t, "n1")
 	ok(t, MakeDir(i.Dir()))
@@ -137,6 +143,7 @@ func TestServerOfAnotherDirectoryIsNotAdopted(t *testing.T) {
 }
 
 func TestEndOfAKilledPostmasterIsDetected(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	second := adopted(ctx, t, i)
 	begin := time.Now()
@@ -147,6 +154,7 @@ func TestEndOfAKilledPostmasterIsDetected(t *testing.T) {
 }
 
 func TestStartFailsIfTheServerAlreadyRuns(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	other := detachedFrom(t, i.cfg)
 	if err := other.Start(ctx); !errors.Is(err, errRunning) {
@@ -160,6 +168,7 @@ func TestStartFailsIfTheServerAlreadyRuns(t *testing.T) {
 // If the sockets are in the data directory, a rewind leaves two socket lock files in it: that of the
 // source, and an empty one for our own socket. Neither is a configuration file.
 func TestServerStartsDespiteForeignSocketLocks(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"unix_socket_directories": i.Dir()}))
 	_, port := i.endpoint()
@@ -176,6 +185,7 @@ func TestServerStartsDespiteForeignSocketLocks(t *testing.T) {
 }
 
 func TestStartContinuesAfterItsContextEnds(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	short, cancel := context.WithCancelCause(ctx)
 	cancel(errors.New("cannot wait"))

@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/dsn"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestVersionIsReadAsServerVersionNum(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		text string
 		want int
@@ -29,6 +31,7 @@ func TestVersionIsReadAsServerVersionNum(t *testing.T) {
 }
 
 func TestNoOtherDirectoryIsTriedWithHELIOSPGBIN(t *testing.T) {
+	tier.CI(t)
 	found, err := FindBinaries()
 	if errors.Is(err, ErrNoPostgres) {
 		t.Skip(err)
@@ -45,6 +48,7 @@ func TestNoOtherDirectoryIsTriedWithHELIOSPGBIN(t *testing.T) {
 }
 
 func TestPostgresIsFoundWithoutPath(t *testing.T) {
+	tier.CI(t)
 	if _, err := FindBinaries(); err != nil {
 		t.Skip(err)
 	}
@@ -55,6 +59,7 @@ func TestPostgresIsFoundWithoutPath(t *testing.T) {
 }
 
 func TestConnectionStringValuesAreQuoted(t *testing.T) {
+	tier.Quick(t)
 	for value, want := range map[string]string{
 		"/tmp/x": "/tmp/x",
 		"":       "''",

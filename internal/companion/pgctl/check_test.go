@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // healthy returns settings without a problem.
@@ -18,6 +20,7 @@ func healthy() checkFacts {
 }
 
 func TestUnsuitableSettingsAreReportedWithAHint(t *testing.T) {
+	tier.CI(t)
 	opt := CheckOptions{Nodes: 3, Gate: "helios", Host: "10.0.0.1"}
 	if got := healthy().problems(opt); len(got) > 0 {
 		t.Fatalf("problems of a healthy server = %+v", got)
@@ -65,6 +68,7 @@ func TestUnsuitableSettingsAreReportedWithAHint(t *testing.T) {
 }
 
 func TestCheckOfARunningServer(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"wal_log_hints": "off", "max_wal_senders": "4"}))
 	ok(t, i.Start(ctx))
@@ -112,6 +116,7 @@ func wantProblems(t testing.TB, i *Instance, opt CheckOptions, want ...string) {
 }
 
 func TestMissingPrivilegesAreListedAsStatements(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	run(ctx, t, i, "CREATE ROLE watcher LOGIN")
 	cfg := i.cfg
@@ -139,6 +144,7 @@ func TestMissingPrivilegesAreListedAsStatements(t *testing.T) {
 // than PostgreSQL's own. The role's operator must not run with the rights of the superuser that
 // checks the server.
 func TestCheckIgnoresOperatorsOfOtherRoles(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	for _, sql := range []string{
 		"CREATE TABLE public.callers (name text)",

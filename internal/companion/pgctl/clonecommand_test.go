@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 // A copy that cannot follow the primary never replaces the old data.
 func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	ok(t, p.now.Configure(map[string]string{"wal_keep_size": "0"}))
@@ -63,6 +65,7 @@ func TestTheResultOfACloneCommandIsChecked(t *testing.T) {
 
 // A new server gets the present configuration of the primary, and keeps its place for WAL.
 func TestACloneCommandCopiesAReplica(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	addConf(t, p.now, "work_mem = 5MB\n")

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // addConf appends text to the postgresql.conf of a server.
@@ -22,6 +23,7 @@ func addConf(t testing.TB, i *Instance, text string) {
 }
 
 func TestConfigureOnlyRaisesWhatOthersNeed(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, os.Mkdir(filepath.Join(i.Dir(), "conf.d"), 0o755))
 	ok(t, os.WriteFile(filepath.Join(i.Dir(), "conf.d", "own.conf"), []byte("MAX_WAL_SENDERS 50 # for the replicas\n"), 0o644))
@@ -50,6 +52,7 @@ func TestConfigureOnlyRaisesWhatOthersNeed(t *testing.T) {
 
 // PostgreSQL does not start a replica if certain settings are lower than on its primary.
 func TestReplicaHasAtLeastTheValuesOfItsPrimary(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, map[string]string{"max_wal_senders": "50", "max_connections": "130"})
 	p.promote(ctx, t)
@@ -63,6 +66,7 @@ func TestReplicaHasAtLeastTheValuesOfItsPrimary(t *testing.T) {
 }
 
 func TestWithdrawRestoresTheConfiguration(t *testing.T) {
+	tier.CI(t)
 	cfg := newDetached(t, "n1").cfg
 	cfg.Original = cfg.Dir + ".original"
 	ctx, i := testContext(t), detachedFrom(t, cfg)
@@ -111,6 +115,7 @@ func TestWithdrawRestoresTheConfiguration(t *testing.T) {
 func sortedLines(text string) string { return pgconf.Text(pgconf.Parse(text)) }
 
 func TestRestoredBaseBackupDoesNotWaitForACompanion(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"synchronous_standby_names": "helios", "default_transaction_read_only": "on"}))
 	ok(t, i.Start(ctx))
@@ -131,6 +136,7 @@ func TestRestoredBaseBackupDoesNotWaitForACompanion(t *testing.T) {
 }
 
 func TestCopiedOrMovedDirectoryIsStartedWhereItIs(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"listen_addresses": "127.0.0.1", "work_mem": "5MB"}))
 	ok(t, i.Start(ctx))
@@ -152,6 +158,7 @@ func TestCopiedOrMovedDirectoryIsStartedWhereItIs(t *testing.T) {
 
 // On Debian the configuration is in /etc/postgresql, and a base backup does not contain it.
 func TestCloneHasTheConfigurationFromOutsideTheDataDirectory(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	etc := i.Dir() + ".etc"
 	ok(t, MakeDir(etc))
@@ -186,6 +193,7 @@ func TestCloneHasTheConfigurationFromOutsideTheDataDirectory(t *testing.T) {
 // Without a password, pg_basebackup must fail. By default it would ask for one again and again,
 // although there is no terminal.
 func TestCloneTakesThePasswordFromTheFile(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	cfg := newDetached(t, "n1").cfg
 	cfg.Password = "open-sesame"
@@ -209,6 +217,7 @@ func TestCloneTakesThePasswordFromTheFile(t *testing.T) {
 }
 
 func TestServerOfAnotherProgramIsEnded(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newDetached(t, "n1"))
 	if pid, err := i.EndIntruder(ctx); pid != 0 || err != nil || !i.Running() {
 		t.Errorf("EndIntruder of the own server = %d, %v", pid, err)
@@ -223,6 +232,7 @@ func TestServerOfAnotherProgramIsEnded(t *testing.T) {
 // Backup programs may read the data directory as members of the group. A file that they cannot read would
 // end the backup.
 func TestSettingsAreReadableForTheGroupIfTheDataAre(t *testing.T) {
+	tier.CI(t)
 	for dirMode, want := range map[os.FileMode]os.FileMode{0o700: 0o600, 0o750: 0o640} {
 		i := newDetached(t, "n1")
 		ok(t, errors.Join(MakeDir(i.Dir()), WriteFile(filepath.Join(i.Dir(), "postgresql.conf"), ""), os.Chmod(i.Dir(), dirMode)))

@@ -9,11 +9,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // The server has its configuration elsewhere, as on Debian, and it names files in subdirectories of the data
 // directory. The files of initdb would admit every local user to clones and restored backups.
 func TestUpgradedDataHasTheConfigurationFilesOfTheOld(t *testing.T) {
+	tier.CI(t)
 	i, newer := withNewerVersion(t)
 	ctx := t.Context()
 	initialise(ctx, t, i)
@@ -50,6 +52,7 @@ func TestUpgradedDataHasTheConfigurationFilesOfTheOld(t *testing.T) {
 }
 
 func TestARewindAndACloneKeepTheCertificatesInASubdirectory(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	p.diverge(ctx, t, stopFast)
@@ -70,6 +73,7 @@ func TestARewindAndACloneKeepTheCertificatesInASubdirectory(t *testing.T) {
 }
 
 func TestAServerWithFilesOfAnOperatorIsClonedAndTheyAreKept(t *testing.T) {
+	tier.Quick(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	p.diverge(ctx, t, stopFast)

@@ -7,10 +7,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestControlDataHasTheStateAfterAStopAndACrash(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	primary, replica := startedPair(ctx, t)
 	await(ctx, t, replica, "SELECT count(*)::text FROM t", "0")
@@ -36,6 +38,7 @@ func TestControlDataHasTheStateAfterAStopAndACrash(t *testing.T) {
 }
 
 func TestInvalidControlDataIsAnError(t *testing.T) {
+	tier.Quick(t)
 	ctx, i := initialised(t, newInstance(t, "n1"))
 	text, err := i.user.Output(ctx, i.Binaries().Program("pg_controldata"), i.Dir())
 	ok(t, err)
@@ -67,6 +70,7 @@ func walEndOf(ctx context.Context, t testing.TB, i *Instance) wal.Position {
 const streaming = "SELECT count(*)::text FROM pg_stat_replication WHERE state = 'streaming'"
 
 func TestFastStopReturnsTheEndOfTheWAL(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	primary, replica := startedPair(ctx, t)
 	await(ctx, t, primary, streaming, "1")
@@ -86,6 +90,7 @@ func TestFastStopReturnsTheEndOfTheWAL(t *testing.T) {
 }
 
 func TestWALEndOfACrashedServerMatchesRecovery(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	run(ctx, t, i, "CREATE TABLE t AS SELECT generate_series(1, 20000) AS x")
 	flushed := ask(ctx, t, i, "SELECT pg_current_wal_flush_lsn()::text")
@@ -106,6 +111,7 @@ func TestWALEndOfACrashedServerMatchesRecovery(t *testing.T) {
 }
 
 func TestWALEndsAtADamagedRecord(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	run(ctx, t, i, "CREATE TABLE t(x text); SELECT pg_switch_wal(); CHECKPOINT")
 	before := ask(ctx, t, i, "INSERT INTO t VALUES ('a') RETURNING pg_current_wal_insert_lsn()::text")
@@ -139,6 +145,7 @@ func startedBehind(ctx context.Context, t *testing.T, primary, replica *Instance
 // After a SWITCH record, the rest of the segment is empty, and the next timeline begins with a new
 // segment.
 func TestWALEndFollowsATimelineThatBeginsWithASegment(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	primary, replica := startedPair(ctx, t)
 	third := startedBehind(ctx, t, primary, replica)
@@ -157,6 +164,7 @@ func TestWALEndFollowsATimelineThatBeginsWithASegment(t *testing.T) {
 }
 
 func TestWALEndFollowsTheTimelineThatAReplicaHasReceived(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	primary, replica := startedPair(ctx, t)
 	third := startedBehind(ctx, t, primary, replica)
@@ -193,6 +201,7 @@ func TestWALEndFollowsTheTimelineThatAReplicaHasReceived(t *testing.T) {
 }
 
 func TestAReplicaTakesOverFromAFrozenPrimary(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	primary, replica := startedPair(ctx, t)
 	parked, err := replica.Connect(ctx)

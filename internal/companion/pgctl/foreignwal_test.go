@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -14,6 +15,7 @@ import (
 // continues on timeline 1. The other standby must follow the old primary, although timeline 2 is
 // newer.
 func TestReplicaLeavesATimelineThatWasGivenUp(t *testing.T) {
+	tier.Nightly(t)
 	for name, tt := range map[string]struct {
 		writes string // what the promoted standby executes
 		end    func(context.Context, *Instance) error
@@ -57,6 +59,7 @@ func TestReplicaLeavesATimelineThatWasGivenUp(t *testing.T) {
 }
 
 func TestForeignFiles(t *testing.T) {
+	tier.Quick(t)
 	const (
 		segment1, segment2, segment3 = "000000010000000000000005", "000000020000000000000005", "000000030000000000000005"
 		history2, history3           = "00000002.history", "00000003.history"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,7 +13,9 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // patience is the time limit for every wait for a server.
@@ -103,10 +104,10 @@ func TestMain(m *testing.M) {
 
 func freePort(t testing.TB) int {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	port, err := ports.Take()
 	ok(t, err)
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
+	t.Cleanup(func() { ports.Give(port) })
+	return port
 }
 
 func testContext(t testing.TB) context.Context {
@@ -173,6 +174,7 @@ func await(ctx context.Context, t testing.TB, i *Instance, sql, want string) {
 }
 
 func TestServerStartsStopsAndStartsAgain(t *testing.T) {
+	tier.CI(t)
 	ctx, i := testContext(t), newInstance(t, "n1")
 	ok(t, i.Init(ctx))
 	for _, mode := range []StopMode{Smart, Fast, Immediate} {
@@ -191,6 +193,7 @@ func TestServerStartsStopsAndStartsAgain(t *testing.T) {
 }
 
 func TestStartReturnsTheServersErrorMessage(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newInstance(t, "n1"))
 	ok(t, i.Configure(map[string]string{"shared_buffers": "plenty"}))
 	err := i.Start(ctx)
@@ -200,6 +203,7 @@ func TestStartReturnsTheServersErrorMessage(t *testing.T) {
 }
 
 func TestKillLeavesNoProcessAndTheServerRecovers(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	run(ctx, t, i, "CREATE TABLE t AS SELECT 1 AS x")
 	tree, err := postmaster.Tree(i.PID())
@@ -221,6 +225,7 @@ func TestKillLeavesNoProcessAndTheServerRecovers(t *testing.T) {
 }
 
 func TestFrozenServerAnswersOnlyAfterThaw(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	conn, err := i.Connect(ctx)
 	ok(t, err)
@@ -248,6 +253,7 @@ func TestFrozenServerAnswersOnlyAfterThaw(t *testing.T) {
 }
 
 func TestReplicaFollowsAndIsPromoted(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	primary, replica := startedPair(ctx, t)
 	run(ctx, t, primary, "INSERT INTO t VALUES (7)")
@@ -271,6 +277,7 @@ func TestReplicaFollowsAndIsPromoted(t *testing.T) {
 }
 
 func TestReloadReturnsWhenSettingsAreRead(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	for _, want := range []string{"it's", `back\slash`, ""} {
 		ok(t, i.Configure(map[string]string{"cluster_name": "n1", "helios.note": want}))
@@ -286,6 +293,7 @@ func TestReloadReturnsWhenSettingsAreRead(t *testing.T) {
 }
 
 func TestReloadReportsAWrongLineInTheConfiguration(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	path := filepath.Join(i.Dir(), "postgresql.conf")
 	before := must.ReadFile(t, path)
@@ -320,6 +328,7 @@ func TestReloadReportsAWrongLineInTheConfiguration(t *testing.T) {
 
 // After the clock was set back, the new load time is before the old one.
 func TestReloadEndsAfterTheClockWasSetBack(t *testing.T) {
+	tier.CI(t)
 	ctx, i := started(t, newInstance(t, "n1"))
 	conn, err := i.Connect(ctx)
 	ok(t, err)
@@ -328,6 +337,7 @@ func TestReloadEndsAfterTheClockWasSetBack(t *testing.T) {
 }
 
 func TestCloneOfStoppedServerKeepsItsOwnPort(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	a, b := newInstance(t, "a"), newInstance(t, "b")
 	initialise(ctx, t, a)
@@ -344,6 +354,7 @@ func TestCloneOfStoppedServerKeepsItsOwnPort(t *testing.T) {
 
 // The log contains statements with their values.
 func TestOnlyTheOwnerReadsTheLog(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newInstance(t, "n1"))
 	ok(t, os.WriteFile(i.Log(), nil, 0o644)) // as earlier releases did
 	ok(t, os.Chmod(i.Log(), 0o644))
@@ -356,6 +367,7 @@ func TestOnlyTheOwnerReadsTheLog(t *testing.T) {
 }
 
 func TestAFailedStartQuotesTheEndOfALongLog(t *testing.T) {
+	tier.CI(t)
 	i := &Instance{cfg: Config{Log: filepath.Join(t.TempDir(), "log")}}
 	ok(t, WriteFile(i.cfg.Log, strings.Repeat("LOG: restored a file\n", 100_000)+"FATAL: the cause\n"))
 	if got := i.logTail(0).Error(); !strings.HasSuffix(got, "\nFATAL: the cause") || strings.Count(got, "\n") != 12 {

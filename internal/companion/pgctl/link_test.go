@@ -8,11 +8,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // PostgreSQL's user owns the data directory and may make links there. A process of root must not
 // write to their targets.
 func TestFilesAreNotWrittenThroughLinks(t *testing.T) {
+	tier.CI(t)
 	owner, err := account.Server()
 	ok(t, err)
 	source := must.TempFile(t, "source", "new")

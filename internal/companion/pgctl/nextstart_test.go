@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestNextStartListsWhatARestartChanges(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	i.conf.SetCommandLine([]string{"-c", "max_files_per_process=500"})
 	auto := filepath.Join(i.Dir(), pgconf.AutoConf)
@@ -65,6 +67,7 @@ func TestNextStartListsWhatARestartChanges(t *testing.T) {
 }
 
 func TestHeldLimitsBelongToOneStart(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	auto := filepath.Join(i.Dir(), pgconf.AutoConf)
 	ok(t, i.user.Rewrite(auto, "max_connections = 40\n"))

@@ -8,9 +8,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestOverridesAreFoundAndRemoved(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
 	i.conf.SetCommandLine([]string{"-c", "max_connections=33", "--synchronous-standby-names=someone"})
@@ -48,6 +50,7 @@ func TestOverridesAreFoundAndRemoved(t *testing.T) {
 }
 
 func TestConfigurationOutsideTheDataDirectoryIsUsed(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	etc := filepath.Join(filepath.Dir(i.Dir()), "etc")
 	ok(t, MakeDir(etc))
@@ -83,6 +86,7 @@ func TestConfigurationOutsideTheDataDirectoryIsUsed(t *testing.T) {
 }
 
 func TestIncludeStaysTheLastLineOfPostgresqlConf(t *testing.T) {
+	tier.CI(t)
 	_, i := initialised(t, newDetached(t, "n1"))
 	conf := filepath.Join(i.Dir(), "postgresql.conf")
 	ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
@@ -96,6 +100,7 @@ func TestIncludeStaysTheLastLineOfPostgresqlConf(t *testing.T) {
 }
 
 func TestPasswordsInOverridesAreNotShown(t *testing.T) {
+	tier.CI(t)
 	for value, want := range map[string]string{
 		"host=a password=secret user=b":      "host=a password=… user=b",
 		`password = 'se\' cret' host=a`:      "password = … host=a",

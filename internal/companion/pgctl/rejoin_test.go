@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -93,6 +94,7 @@ func (p *pair) rejoin(ctx context.Context, t testing.TB, opt RejoinOptions, want
 }
 
 func TestServerThatHasNotDivergedFollowsAtOnce(t *testing.T) {
+	tier.CI(t)
 	for name, end := range map[string]func(context.Context, *Instance) error{
 		"stopped in order": stopFast,
 		"crashed":          crash,
@@ -112,6 +114,7 @@ func TestServerThatHasNotDivergedFollowsAtOnce(t *testing.T) {
 // An interrupted promotion leaves files of a timeline that has the same ID as one of the
 // cluster but is not part of it.
 func TestFilesOfAnInterruptedPromotionAreMoved(t *testing.T) {
+	tier.CI(t)
 	t.Run("with its history", func(t *testing.T) { testForeignFiles(t, true) })
 	t.Run("before its history", func(t *testing.T) { testForeignFiles(t, false) })
 }
@@ -165,6 +168,7 @@ func (p *pair) diverge(ctx context.Context, t testing.TB, end func(context.Conte
 func crash(_ context.Context, i *Instance) error { return i.Kill() }
 
 func TestDivergedPrimaryIsRewoundAndItsWALSaved(t *testing.T) {
+	tier.CI(t)
 	for name, end := range map[string]func(context.Context, *Instance) error{
 		"stopped in order": stopFast,
 		"crashed":          crash,
@@ -218,6 +222,7 @@ func checkArchive(ctx context.Context, t testing.TB, i *Instance, done Rejoined)
 }
 
 func TestDivergedReplicaIsRewound(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	astray := newDetached(t, "astray")
@@ -237,6 +242,7 @@ func TestDivergedReplicaIsRewound(t *testing.T) {
 }
 
 func TestServerThatCannotBeRewoundIsCloned(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, map[string]string{"wal_log_hints": "off", "helios.mine": "yes"})
 	p.diverge(ctx, t, crash)
@@ -263,6 +269,7 @@ func TestServerThatCannotBeRewoundIsCloned(t *testing.T) {
 }
 
 func TestEmptyDirectoryIsCloned(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	p.promote(ctx, t)
@@ -282,6 +289,7 @@ func TestEmptyDirectoryIsCloned(t *testing.T) {
 
 // The data directory is on another disk than the link to it. A clone must stay there.
 func TestACloneKeepsTheLinkToTheDataDirectory(t *testing.T) {
+	tier.CI(t)
 	for name, missing := range map[string]bool{"complete": false, "between two renames": true} {
 		t.Run(name, func(t *testing.T) {
 			i := newDetached(t, "n1")
@@ -305,6 +313,7 @@ func TestACloneKeepsTheLinkToTheDataDirectory(t *testing.T) {
 }
 
 func TestFilesOfAnotherClusterAreNotChanged(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	p.promote(ctx, t)
@@ -323,6 +332,7 @@ func TestFilesOfAnotherClusterAreNotChanged(t *testing.T) {
 }
 
 func TestRewindNeedsACheckpointOfTheSource(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, map[string]string{"checkpoint_timeout": "1h"})
 	run(ctx, t, p.now, "SELECT pg_reload_conf()")
@@ -338,6 +348,7 @@ func TestRewindNeedsACheckpointOfTheSource(t *testing.T) {
 }
 
 func TestServerDoesNotStartAfterAnInterruptedRewind(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	p.diverge(ctx, t, crash)
@@ -352,6 +363,7 @@ func TestServerDoesNotStartAfterAnInterruptedRewind(t *testing.T) {
 }
 
 func TestInterruptedReplacementByACloneIsCompleted(t *testing.T) {
+	tier.CI(t)
 	steps := map[string]func(t *testing.T, dir string){
 		"before": func(*testing.T, string) {},
 		"after the exchange": func(t *testing.T, dir string) {
@@ -390,6 +402,7 @@ func TestInterruptedReplacementByACloneIsCompleted(t *testing.T) {
 }
 
 func TestFork(t *testing.T) {
+	tier.Quick(t)
 	at := func(timeline wal.Timeline, lsn wal.LSN) wal.Position {
 		return wal.Position{Timeline: timeline, LSN: lsn}
 	}

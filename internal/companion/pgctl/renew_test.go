@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // An archivedSource is a running server with an archive, and a backup from before its rows 2 and 3. The
@@ -96,6 +97,7 @@ func (s archivedSource) wantRenewed(ctx context.Context, t *testing.T, i *Instan
 }
 
 func TestRenewMakesANewClusterOfABackup(t *testing.T) {
+	tier.Nightly(t)
 	ctx := testContext(t)
 	s := newArchivedSource(ctx, t)
 	const toTwo = "recovery_target_name = 'two'\n"
@@ -202,6 +204,7 @@ func TestRenewMakesANewClusterOfABackup(t *testing.T) {
 
 // A backup of pgBackRest has no WAL, and its source may have raised its limits since.
 func TestABackupGetsItsWALAndItsLimitsFromTheArchive(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	s := newArchivedSource(ctx, t)
 	raise := func(settings map[string]string) {
@@ -254,6 +257,7 @@ func FuzzSetSystemID(f *testing.F) {
 
 // A clone keeps its backup_label until its first start, which fails if the address is in use.
 func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
+	tier.CI(t)
 	dir, err := MakeTempDir("helios-clone-")
 	ok(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
@@ -276,6 +280,7 @@ func TestACloneThatHasNeverStartedGetsANewAddress(t *testing.T) {
 
 // PostgreSQL stops at a recovery target with standby.signal too.
 func TestAStandbyWithATargetIsNotJoinable(t *testing.T) {
+	tier.CI(t)
 	for name, tt := range map[string]struct {
 		files   []string
 		target  string

@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // MoveWAL moves the WAL of a stopped server to a directory beside its data directory.
@@ -22,6 +23,7 @@ func moveWAL(t *testing.T, i *Instance) (dir string) {
 }
 
 func TestOldFilesComeBackIfTheCloneDoesNotStart(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	ok(t, stopFast(ctx, p.old))
@@ -46,6 +48,7 @@ func TestOldFilesComeBackIfTheCloneDoesNotStart(t *testing.T) {
 // The old data of a server whose rewind fails is kept, with its own WAL. A tablespace that the server
 // shares with its source on one machine is not changed.
 func TestACloneAfterAFailedRewindKeepsOldFilesApart(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	p := failedOver(ctx, t, nil)
 	shared := p.old.Dir() + "-ts"
@@ -78,6 +81,7 @@ func TestACloneAfterAFailedRewindKeepsOldFilesApart(t *testing.T) {
 }
 
 func TestADirectoryWithOtherFilesGetsNoServer(t *testing.T) {
+	tier.CI(t)
 	i := newDetached(t, "n1")
 	ok(t, errors.Join(MakeDir(i.Dir()), WriteFile(filepath.Join(i.Dir(), "letters"), "")))
 	for name, err := range map[string]error{"Create": i.Create(t.Context(), Seed{}), "CheckUnused": i.data.CheckUnused()} {

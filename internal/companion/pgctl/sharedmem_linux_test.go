@@ -12,9 +12,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestTheSharedMemoryOfAKilledServerIsFreed(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	i := newInstance(t, "killed")
 	initialise(ctx, t, i)

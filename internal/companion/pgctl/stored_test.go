@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/stored"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestSettingsOfEarlierReleasesAreRead(t *testing.T) {
+	tier.CI(t)
 	stored.Each(t, func(t *testing.T, files string) {
 		ctx, i := testContext(t), newDetached(t, "n2")
 		initialise(ctx, t, i)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // pidIn waits for a file that contains a process ID, and returns it.
@@ -66,6 +67,7 @@ func makeSlowTool(t *testing.T) string {
 // A companion is killed while it creates a data directory. The tool ends with it, but a
 // child of the tool does not. The next companion ends that child before it uses the directory.
 func TestToolAndItsChildrenEndBeforeTheNextProcessContinues(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	dir := makeSlowTool(t)
 	parent := exec.CommandContext(ctx, os.Args[0])
@@ -94,6 +96,7 @@ func TestToolAndItsChildrenEndBeforeTheNextProcessContinues(t *testing.T) {
 
 // While a tool of another process runs, nothing may use the data directory.
 func TestToolBlocksOtherProcesses(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	dir := makeSlowTool(t)
 	parent := exec.CommandContext(ctx, os.Args[0])
@@ -125,6 +128,7 @@ func TestToolBlocksOtherProcesses(t *testing.T) {
 // When a tool is interrupted, its children end with it before the caller continues,
 // because the caller may remove the directory or start again.
 func TestInterruptedToolLeavesNoChild(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	dir := makeSlowTool(t)
 	i, err := slowInstance(dir)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func wantVerdict(t *testing.T, what string, err error, want string) {
@@ -15,6 +17,7 @@ func wantVerdict(t *testing.T, what string, err error, want string) {
 }
 
 func TestATrialFindsWhatWouldPreventAStart(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	_, err := i.conf.WriteShared(map[string]string{"wal_level": "logical", "max_connections": "50"})
 	ok(t, err)
@@ -49,6 +52,7 @@ func TestATrialFindsWhatWouldPreventAStart(t *testing.T) {
 }
 
 func TestSharedParametersStayText(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	const value = `it's \n # '' = \`
 	for _, want := range []bool{true, false} {
@@ -64,6 +68,7 @@ func TestSharedParametersStayText(t *testing.T) {
 }
 
 func TestARefusalDoesNotMentionSkippedFiles(t *testing.T) {
+	tier.CI(t)
 	out := "LOG:  skipping missing configuration file \"pgsql_tmp.pgctl.conf\"\nFATAL:  invalid value\n"
 	if rejected, _ := errors.AsType[*RejectedError](judgeTrial(out, parametersPassed, nil)); rejected == nil || *rejected != (RejectedError{"invalid value"}) {
 		t.Errorf("judgeTrial = %v, want only the invalid value", rejected)

@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // withNewerVersion returns a server without data that also knows the programs of a newer major version.
@@ -21,12 +22,7 @@ func withNewerVersion(t *testing.T) (i *Instance, newer Binaries) {
 	if cfg.Binaries.Major() >= 19 {
 		t.Skip("there is no newer version of PostgreSQL")
 	}
-	out, err := exec.CommandContext(t.Context(), "../../../scripts/get-postgres", fmt.Sprint(max(17, cfg.Binaries.Major()+1))).Output()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip("scripts/get-postgres:", err)
-	}
-	ok(t, err)
-	newer, err = BinariesIn(strings.TrimSpace(string(out)))
+	newer, err := BinariesIn(fetched.Programs(t, "get-postgres", fmt.Sprint(max(17, cfg.Binaries.Major()+1))))
 	ok(t, err)
 	cfg.Binaries, err = BinariesIn(cfg.Binaries.Dir + ":" + newer.Dir)
 	ok(t, err)
@@ -35,6 +31,7 @@ func withNewerVersion(t *testing.T) (i *Instance, newer Binaries) {
 }
 
 func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
+	tier.CI(t)
 	i, newer := withNewerVersion(t)
 	ctx := t.Context()
 	initialise(ctx, t, i)
@@ -81,6 +78,7 @@ func TestCheckUpgradeRefusesWhatWouldFailOrBeLost(t *testing.T) {
 }
 
 func TestAnUpgradeKnowsTheLogicalSlotsOfAStandby(t *testing.T) {
+	tier.CI(t)
 	ctx := testContext(t)
 	i, newer := withNewerVersion(t) // a standby has logical slots from PostgreSQL 16 on
 	primary, standby := i.cfg, newDetached(t, "standby").cfg
@@ -105,6 +103,7 @@ func TestAnUpgradeKnowsTheLogicalSlotsOfAStandby(t *testing.T) {
 // The server has options that initdb does not have by default, a tablespace, pg_wal on another volume, and its
 // configuration elsewhere. It crashes before the upgrade.
 func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
+	tier.CI(t)
 	i, newer := withNewerVersion(t)
 	ctx, older := t.Context(), i.Binaries()
 	log, space, conf := i.Dir()+"-wal", i.Dir()+"-ts", i.Dir()+"-postgresql.conf"
@@ -166,6 +165,7 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 }
 
 func TestTheComplaintOfPgUpgradeHasItsListsButNoStatement(t *testing.T) {
+	tier.Quick(t)
 	const statements = "ALTER ROLE app PASSWORD 'secret';\nCREATE VIEW v AS SELECT 'key';\nERROR:  no space\n"
 	work := t.TempDir()
 	ok(t, os.WriteFile(filepath.Join(work, "utility.log"), []byte(statements), 0o600))
@@ -180,6 +180,7 @@ func TestTheComplaintOfPgUpgradeHasItsListsButNoStatement(t *testing.T) {
 }
 
 func TestTheComplaintOfPgUpgradeHasNoPassword(t *testing.T) {
+	tier.Quick(t)
 	work := t.TempDir()
 	ok(t, os.WriteFile(filepath.Join(work, "roles.txt"), []byte("app PASSWORD 'secret'\nother\n"), 0o600))
 	got, _ := upgradeComplaint("SQL command failed: password=secret\nSee roles.txt\n", work, work)

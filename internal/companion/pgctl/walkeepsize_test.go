@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/companion/pgconf"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestAnOperatorsWALKeepSizeHolds(t *testing.T) {
+	tier.CI(t)
 	ctx, i := initialised(t, newDetached(t, "n1"))
 	ours := map[string]string{"wal_keep_size": "1000TB"} // more than any volume has
 	var volume syscall.Statfs_t

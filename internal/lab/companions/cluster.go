@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
-	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -102,7 +102,7 @@ func (c *Cluster) start(ctx context.Context) error {
 		return c.startPeers(ctx)
 	}
 	for i := range c.opts.Nodes {
-		n, err := c.Add(ctx, fmt.Sprintf("n%d", i+1), false)
+		n, err := c.Add(fmt.Sprintf("n%d", i+1), false)
 		if err == nil && i == 0 {
 			err = c.trustAddresses(ctx, n)
 		}
@@ -111,7 +111,7 @@ func (c *Cluster) start(ctx context.Context) error {
 		}
 	}
 	if c.opts.Witness {
-		if _, err := c.Add(ctx, "w", true); err != nil {
+		if _, err := c.Add("w", true); err != nil {
 			return err
 		}
 	}
@@ -122,12 +122,12 @@ func (c *Cluster) start(ctx context.Context) error {
 // startPeers starts a cluster with Options.Peers.
 func (c *Cluster) startPeers(ctx context.Context) error {
 	for i := range c.opts.Nodes {
-		if _, err := c.place(ctx, fmt.Sprintf("n%d", i+1), false, nil); err != nil {
+		if _, err := c.place(fmt.Sprintf("n%d", i+1), false, nil); err != nil {
 			return err
 		}
 	}
 	if c.opts.Witness {
-		if _, err := c.place(ctx, "w", true, nil); err != nil {
+		if _, err := c.place("w", true, nil); err != nil {
 			return err
 		}
 	}
@@ -180,8 +180,8 @@ func (c *Cluster) trustAddresses(ctx context.Context, n *Node) error {
 }
 
 // Add starts another node, which joins the cluster.
-func (c *Cluster) Add(ctx context.Context, name string, isWitness bool, flags ...string) (*Node, error) {
-	n, err := c.place(ctx, name, isWitness, flags)
+func (c *Cluster) Add(name string, isWitness bool, flags ...string) (*Node, error) {
+	n, err := c.place(name, isWitness, flags)
 	if err != nil {
 		return nil, err
 	}
@@ -189,10 +189,10 @@ func (c *Cluster) Add(ctx context.Context, name string, isWitness bool, flags ..
 }
 
 // place adds a node with its addresses and directories, but does not start it.
-func (c *Cluster) place(ctx context.Context, name string, isWitness bool, flags []string) (*Node, error) {
+func (c *Cluster) place(name string, isWitness bool, flags []string) (*Node, error) {
 	n := &Node{Name: name, cluster: c, Flags: flags, State: filepath.Join(c.dir, name+".state")}
 	for _, addr := range []*string{&n.Companion, &n.Postgres} {
-		port, err := pgtest.TakePort(ctx)
+		port, err := ports.Take()
 		if err != nil {
 			return nil, err
 		}
@@ -279,7 +279,7 @@ func (c *Cluster) Close() error {
 			if _, port, ok := strings.Cut(addr, ":"); ok {
 				var p int
 				if _, err := fmt.Sscan(port, &p); err == nil {
-					pgtest.GivePort(p)
+					ports.Give(p)
 				}
 			}
 		}

@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A companion that is killed while it starts a program leaves a child that looks like the
 // companion. initdb leaves a shell that has not started the server yet. endPrograms must end both.
 func TestEndPrograms(t *testing.T) {
+	tier.CI(t)
 	dir := t.TempDir()
 	begin := func(arg string, env ...string) (ended chan error, end func() error) {
 		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", "read forever", "helios", arg) //nolint:gosec // no input from outside

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // network creates a network, or skips the test where that is impossible.
@@ -67,6 +68,7 @@ func reaches(t *testing.T, n *Network, from, addr string) bool {
 }
 
 func TestACutIsSilentAndHeals(t *testing.T) {
+	tier.CI(t)
 	n := network(t, "a", "b", "c")
 	addr := listen(t, n, "a")
 	if !reaches(t, n, "b", addr) || !reaches(t, n, "c", addr) {
@@ -86,6 +88,7 @@ func TestACutIsSilentAndHeals(t *testing.T) {
 }
 
 func TestCutOneWayDropsPacketsInOneDirection(t *testing.T) {
+	tier.CI(t)
 	n := network(t, "a", "b")
 	addr := listen(t, n, "a")
 	must.OK(t, n.CutOneWay("b", "a"))
@@ -95,6 +98,7 @@ func TestCutOneWayDropsPacketsInOneDirection(t *testing.T) {
 }
 
 func TestProgramsRunOnHosts(t *testing.T) {
+	tier.CI(t)
 	n := network(t, "a")
 	cmd := exec.CommandContext(t.Context(), "ip", "-br", "addr", "show", "eth0")
 	n.Wrap("a", cmd)

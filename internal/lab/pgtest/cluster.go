@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +27,17 @@ type Options struct {
 	Database string            // created if it is not "postgres"; "" means "postgres"
 	Foreign  bool              // the system identifier differs from that of clusters without Foreign
 	TLS      bool              // clients must use TLS and SCRAM-SHA-256; $HELIOS_TEST_TLS=1 sets it for every cluster
+
+	// Shared lets the test borrow running servers, with an empty database. No other test uses them at
+	// the same time. The test must not control them, and must change nothing outside of its database.
+	// Without a lender, or with options other than Replicas and Proxied, the servers are new.
+	Shared bool
+}
+
+// mayBorrow reports whether shared servers are as the options describe them.
+func (o Options) mayBorrow() bool {
+	ordinary := len(o.Settings) == 0 && o.Database == "" && !o.Foreign
+	return o.Shared && ordinary
 }
 
 // defaultDatabase is the database that every server has.
@@ -76,7 +88,12 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("pgtest: %w", err)
 	}
-	fleet, err := provider.Fleet(ctx)
+	var fleet Fleet
+	if lender := os.Getenv(LenderVar); lender != "" && secure == nil && o.mayBorrow() {
+		fleet, err = borrow(ctx, lender, o.Replicas)
+	} else {
+		fleet, err = provider.Fleet(ctx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("pgtest: %w", err)
 	}
@@ -127,9 +144,12 @@ func (c *Cluster) launch(ctx context.Context, o Options) error {
 	return nil
 }
 
+// nodeName returns the name of node number n.
+func nodeName(n int) string { return "n" + strconv.Itoa(n+1) }
+
 // launchNode starts node number n. Number 0 is the primary, the others are its replicas.
 func (c *Cluster) launchNode(ctx context.Context, n int, o Options) (*Node, error) {
-	node := &Node{Name: "n" + strconv.Itoa(n+1), cluster: c}
+	node := &Node{Name: nodeName(n), cluster: c}
 	spec := ServerSpec{Name: node.Name, Settings: DefaultSettings(), Foreign: o.Foreign, TLS: c.tls}
 	maps.Copy(spec.Settings, o.Settings)
 	if n > 0 {

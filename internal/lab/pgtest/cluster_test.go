@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func value[T any](ctx context.Context, t *testing.T, n *Node, sql string, args ...any) T {
@@ -22,6 +23,7 @@ func value[T any](ctx context.Context, t *testing.T, n *Node, sql string, args .
 }
 
 func TestClusterReplicatesFromTheStart(t *testing.T) {
+	tier.CI(t)
 	ctx := Context(t)
 	New(t, Options{}) // creates the template
 	begin := time.Now()
@@ -46,6 +48,7 @@ func TestClusterReplicatesFromTheStart(t *testing.T) {
 }
 
 func TestDSNNamesAllNodes(t *testing.T) {
+	tier.CI(t)
 	c := New(t, Options{Replicas: 1, Proxied: true})
 	u, err := url.Parse(strings.Replace(c.DSN("max_lag=2s", "note=a b&c"), ",", "-", 1))
 	OK(t, err)
@@ -72,6 +75,7 @@ func TestDSNNamesAllNodes(t *testing.T) {
 }
 
 func TestFailoverAndRejoinOfTheOldPrimary(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Replicas: 2, Proxied: true})
 	old := c.Primary()
 	OK(t, old.Exec(ctx, "CREATE TABLE t(x int)"))
@@ -102,6 +106,7 @@ func TestFailoverAndRejoinOfTheOldPrimary(t *testing.T) {
 }
 
 func TestALaggingReplicaReplaysLate(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Replicas: 2})
 	lagging, prompt := c.Nodes[1], c.Nodes[2]
 	OK(t, c.Primary().Exec(ctx, "CREATE TABLE t(x int)"))
@@ -125,6 +130,7 @@ func TestALaggingReplicaReplaysLate(t *testing.T) {
 }
 
 func TestFencedPrimaryRefusesWrites(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{})
 	OK(t, c.Fence(ctx, c.Primary()))
 	err := c.Primary().Exec(ctx, "CREATE TABLE t(x int)")
@@ -137,6 +143,7 @@ func TestFencedPrimaryRefusesWrites(t *testing.T) {
 }
 
 func TestBestReplicaSkipsAFrozenReplica(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Replicas: 2})
 	OK(t, c.Freeze(c.Nodes[1]))
 	best, err := c.BestReplica(ctx)
@@ -151,6 +158,7 @@ func TestBestReplicaSkipsAFrozenReplica(t *testing.T) {
 }
 
 func TestReplicaFollowsAReplica(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Replicas: 2})
 	OK(t, c.FollowOne(ctx, c.Nodes[2], c.Nodes[1]))
 	OK(t, c.Nodes[1].Await(ctx, "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = 'n3' AND state = 'streaming')"))
@@ -161,6 +169,7 @@ func TestReplicaFollowsAReplica(t *testing.T) {
 }
 
 func TestKilledNodeRefusesConnectionsThroughItsProxy(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Proxied: true})
 	n := c.Primary()
 	through := strings.Replace(n.DSN(), n.DirectAddr(), n.Addr(), 1)
@@ -175,6 +184,7 @@ func TestKilledNodeRefusesConnectionsThroughItsProxy(t *testing.T) {
 }
 
 func TestCloseLeavesNothing(t *testing.T) {
+	tier.CI(t)
 	ctx := Context(t)
 	New(t, Options{}) // skips the test without PostgreSQL
 	c, err := Start(ctx, Options{Replicas: 1, Proxied: true})
@@ -201,6 +211,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 }
 
 func TestAFailedStartNamesTheReason(t *testing.T) {
+	tier.CI(t)
 	New(t, Options{}) // skips the test without PostgreSQL
 	c, err := Start(Context(t), Options{Replicas: 1, Settings: map[string]string{"max_connections": "none"}})
 	if err == nil {
@@ -212,6 +223,7 @@ func TestAFailedStartNamesTheReason(t *testing.T) {
 }
 
 func TestProviderMustBeKnown(t *testing.T) {
+	tier.CI(t)
 	t.Setenv("HELIOS_TEST_POSTGRES", "cloud")
 	if _, err := Start(t.Context(), Options{}); err == nil || errors.Is(err, ErrUnavailable) {
 		t.Errorf("Start with HELIOS_TEST_POSTGRES=cloud = %v, want an error about the value", err)
@@ -224,6 +236,7 @@ func TestProviderMustBeKnown(t *testing.T) {
 }
 
 func TestStopModesReachTheServer(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{})
 	for _, mode := range []pgctl.StopMode{pgctl.Fast, pgctl.Immediate} {
 		OK(t, c.Stop(ctx, c.Primary(), mode))

@@ -32,5 +32,5 @@
 //     waiting shell removes the files. The servers end too: at once on Linux, and within a minute
 //     on other systems.
 //   - Clusters share nothing except the files that initdb created once, so tests can run in
-//     parallel.
+//     parallel. Tests with the option Shared use the same servers, but one after the other.
 package pgtest

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
 
 // localProvider runs servers from the PostgreSQL programs on this machine.
@@ -176,7 +177,7 @@ func (f *localFleet) launch(ctx context.Context, spec ServerSpec) (_ *LocalServe
 	if err != nil {
 		return nil, err
 	}
-	port, err := TakePort(ctx)
+	port, err := ports.Take()
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +189,7 @@ func (f *localFleet) launch(ctx context.Context, spec ServerSpec) (_ *LocalServe
 		Settings: localSettings(spec),
 	})
 	if err != nil {
-		GivePort(port)
+		ports.Give(port)
 		return nil, err
 	}
 	s := &LocalServer{Instance: i, port: port, tls: spec.TLS}
@@ -269,7 +270,7 @@ func (s *LocalServer) Log() (string, error) {
 
 // remove stops the server and deletes its files.
 func (s *LocalServer) remove() error {
-	defer GivePort(s.port)
+	defer ports.Give(s.port)
 	return errors.Join(s.Close(), s.Remove())
 }
 

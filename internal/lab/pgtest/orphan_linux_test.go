@@ -13,11 +13,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // TestClusterOfADeadProcessIsRemoved kills a process that has started a cluster, and checks that
 // nothing is left. A panic or a timeout of go test ends a process in the same way.
 func TestClusterOfADeadProcessIsRemoved(t *testing.T) {
+	tier.CI(t)
 	if os.Getenv("PGTEST_VICTIM") != "" {
 		beVictim(t)
 	}

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
 
 // Proxy forwards connections of clients to one server, and can cause network faults. It works on
@@ -61,14 +64,14 @@ func StartProxy(target string) (*Proxy, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &Proxy{target: target, stop: stop, changed: make(chan struct{}), links: map[*link]struct{}{}}
 	p.dial = func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", target) }
-	port, err := TakePort(ctx)
+	port, err := ports.Take()
 	if err != nil {
 		stop()
 		return nil, err
 	}
 	p.port = port
 	if err := p.Heal(); err != nil {
-		GivePort(port)
+		ports.Give(port)
 		stop()
 		return nil, err
 	}
@@ -76,7 +79,7 @@ func StartProxy(target string) (*Proxy, error) {
 }
 
 // Addr returns the address for clients, as host:port.
-func (p *Proxy) Addr() string { return loopback(p.port) }
+func (p *Proxy) Addr() string { return "127.0.0.1:" + strconv.Itoa(p.port) }
 
 // Stats returns the counters.
 func (p *Proxy) Stats() ProxyStats {
@@ -156,7 +159,7 @@ func (p *Proxy) Close() error {
 	err := p.change(func(f *faults) { *f = faults{refuse: true} })
 	p.Cut()
 	p.running.Wait()
-	GivePort(p.port)
+	ports.Give(p.port)
 	return err
 }
 

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // echoServer sends back every byte that it receives, and records it.
@@ -135,6 +137,7 @@ func expectEnd(t *testing.T, conn net.Conn) {
 }
 
 func TestProxyForwardsAndCounts(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	send(t, conn, "hello")
 	expect(t, conn, "hello")
@@ -150,6 +153,7 @@ func TestProxyForwardsAndCounts(t *testing.T) {
 }
 
 func TestDelayAppliesToEachDirection(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	p.Delay(20 * time.Millisecond)
 	begin := time.Now()
@@ -166,6 +170,7 @@ func TestDelayAppliesToEachDirection(t *testing.T) {
 }
 
 func TestDelayKeepsThroughputAndOrder(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	p.Delay(10 * time.Millisecond)
 	text := strings.Repeat("0123456789", 100_000)
@@ -176,6 +181,7 @@ func TestDelayKeepsThroughputAndOrder(t *testing.T) {
 }
 
 func TestRateLimitsTheThroughput(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	const size, rate = 1_000_000, 5e6
 	p.Rate(rate)
@@ -195,6 +201,7 @@ func TestRateLimitsTheThroughput(t *testing.T) {
 }
 
 func TestDropRepliesStillDeliversRequests(t *testing.T) {
+	tier.CI(t)
 	p, e, conn := startProxied(t)
 	p.DropReplies()
 	send(t, conn, "write")
@@ -205,6 +212,7 @@ func TestDropRepliesStillDeliversRequests(t *testing.T) {
 }
 
 func TestCutAfterEndsOneConnectionInTheMiddleOfAReply(t *testing.T) {
+	tier.CI(t)
 	p, e, conn := startProxied(t)
 	p.CutAfter(3)
 	send(t, conn, "hello")
@@ -223,6 +231,7 @@ func TestCutAfterEndsOneConnectionInTheMiddleOfAReply(t *testing.T) {
 }
 
 func TestCutRequestAfterEndsOneConnectionInTheMiddleOfARequest(t *testing.T) {
+	tier.CI(t)
 	p, e, conn := startProxied(t)
 	p.CutRequestAfter(3)
 	send(t, conn, "hello")
@@ -238,6 +247,7 @@ func TestCutRequestAfterEndsOneConnectionInTheMiddleOfARequest(t *testing.T) {
 }
 
 func TestResetSendsAReset(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	send(t, conn, "a")
 	expect(t, conn, "a")
@@ -252,6 +262,7 @@ func TestResetSendsAReset(t *testing.T) {
 }
 
 func TestBlackHoleKeepsBytesUntilItIsHealed(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	send(t, conn, "a")
 	expect(t, conn, "a")
@@ -267,6 +278,7 @@ func TestBlackHoleKeepsBytesUntilItIsHealed(t *testing.T) {
 }
 
 func TestRefuseStopsNewConnectionsOnly(t *testing.T) {
+	tier.CI(t)
 	p, _, conn := startProxied(t)
 	send(t, conn, "a")
 	expect(t, conn, "a")
@@ -283,6 +295,7 @@ func TestRefuseStopsNewConnectionsOnly(t *testing.T) {
 }
 
 func TestConnectionsAreResetWithoutAServer(t *testing.T) {
+	tier.CI(t)
 	p, err := StartProxy(startEcho(t).addr)
 	OK(t, err)
 	p.mu.Lock()
@@ -300,6 +313,7 @@ func TestConnectionsAreResetWithoutAServer(t *testing.T) {
 }
 
 func TestCloseEndsEveryGoroutineWhateverTheFault(t *testing.T) {
+	tier.CI(t)
 	for name, fault := range map[string]func(*Proxy){
 		"none":         func(*Proxy) {},
 		"delay":        func(p *Proxy) { p.Delay(time.Hour) },

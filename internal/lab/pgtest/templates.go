@@ -13,12 +13,8 @@ import (
 	"sync/atomic"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
-
-// startedVar is an environment variable that contains the path of a file. A test process creates
-// this file when it takes a port for a server. The file shows the parent process that the test has
-// started servers.
-const startedVar = "HELIOS_TEST_STARTED"
 
 // passwordVar is the environment variable with the superusers' password. All processes that copy
 // the same data directories need the same password.
@@ -85,7 +81,7 @@ func (t *Templates) Env() (env []string, started func() bool) {
 		return os.Environ(), func() bool { return false }
 	}
 	mark := filepath.Join(t.dir, "test"+strconv.FormatInt(t.tests.Add(1), 10))
-	return append(slices.Clip(t.env), startedVar+"="+mark), func() bool {
+	return append(slices.Clip(t.env), ports.StartedVar+"="+mark), func() bool {
 		_, err := os.Stat(mark)
 		return err == nil
 	}
@@ -100,13 +96,6 @@ func (t *Templates) Close() error {
 		return fmt.Errorf("pgtest: templates: %w", err)
 	}
 	return nil
-}
-
-// noteServers creates the file of startedVar.
-func noteServers() {
-	if file := os.Getenv(startedVar); file != "" {
-		os.WriteFile(file, nil, 0o600) //nolint:errcheck // without the file, the test counts as one without servers
-	}
 }
 
 // newPassword returns the superusers' password.

@@ -5,12 +5,15 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // allEncrypted tests that all TCP connections of a server use TLS.
 const allEncrypted = `SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_port > 0`
 
 func TestConnectionsNeedTLSAndAPassword(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Replicas: 2, TLS: true, Proxied: true})
 	OK(t, c.CreateUser(ctx, "app", ""))
 	OK(t, c.WaitCaughtUp(ctx))
@@ -34,6 +37,7 @@ func TestConnectionsNeedTLSAndAPassword(t *testing.T) {
 }
 
 func TestFailoverAndRejoinWithTLS(t *testing.T) {
+	tier.CI(t)
 	ctx, c := Context(t), New(t, Options{Replicas: 2, TLS: true})
 	old := c.Primary()
 	_, err := c.Failover(ctx)
@@ -48,6 +52,7 @@ func TestFailoverAndRejoinWithTLS(t *testing.T) {
 }
 
 func TestTheEnvironmentCanRequireTLS(t *testing.T) {
+	tier.CI(t)
 	t.Setenv("HELIOS_TEST_TLS", "1")
 	if c := New(t, Options{}); c.TLS() == nil || !strings.Contains(c.DSN(), "channel_binding=require") {
 		t.Errorf("DSN() = %s, want one that demands TLS", c.DSN())

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -130,6 +131,7 @@ func work(t *testing.T, n *pgtest.Node) wal.LSN {
 }
 
 func TestIdentify(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	for i, n := range cluster.Nodes {
@@ -152,6 +154,7 @@ func TestIdentify(t *testing.T) {
 }
 
 func TestStreamedWALEqualsServerFiles(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	c := connect(t, n)
 	id := identify(t, c)
@@ -170,6 +173,7 @@ func TestStreamedWALEqualsServerFiles(t *testing.T) {
 }
 
 func TestCommandsWorkAfterStopCopy(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	c := connect(t, n)
 	id := identify(t, c)
@@ -191,6 +195,7 @@ func TestCommandsWorkAfterStopCopy(t *testing.T) {
 }
 
 func TestCommandsWorkAfterFailedStart(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	c := connect(t, n)
 	id := identify(t, c)
@@ -215,6 +220,7 @@ func TestCommandsWorkAfterFailedStart(t *testing.T) {
 }
 
 func TestSlots(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	c := connect(t, n)
 	ctx := pgtest.Context(t)
@@ -243,6 +249,7 @@ func TestSlots(t *testing.T) {
 }
 
 func TestStreamContinuesOnNextTimeline(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	replica := cluster.Replicas()[0]
@@ -277,6 +284,7 @@ func TestStreamContinuesOnNextTimeline(t *testing.T) {
 }
 
 func TestServerShutdownEndsStreamWithEOF(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	n := cluster.Primary()
 	c := connect(t, n)
@@ -303,6 +311,7 @@ func TestServerShutdownEndsStreamWithEOF(t *testing.T) {
 }
 
 func TestServerCrashIsNotEOF(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	n := cluster.Primary()
 	c := connect(t, n)
@@ -324,6 +333,7 @@ func TestServerCrashIsNotEOF(t *testing.T) {
 }
 
 func TestCommandEndsWithItsContext(t *testing.T) {
+	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{})
 	n := cluster.Primary()
 	c := connect(t, n)
@@ -343,6 +353,7 @@ func TestCommandEndsWithItsContext(t *testing.T) {
 }
 
 func TestNextContinuesAfterTimeout(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	c := connect(t, n)
 	id := identify(t, c)

@@ -11,9 +11,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestParseCommand(t *testing.T) {
+	tier.Quick(t)
 	long := strings.Repeat("x", 62) + "é"
 	for text, want := range map[string]replication.Command{
 		"IDENTIFY_SYSTEM":                               replication.IdentifySystem{},
@@ -114,6 +116,7 @@ func refusedHere() map[string]string {
 }
 
 func TestSyntaxErrorsAreThoseOfPostgreSQL(t *testing.T) {
+	tier.Quick(t)
 	for _, table := range []map[string]string{refused(), refusedHere()} {
 		for text, want := range table {
 			got, err := replication.ParseCommand(text)
@@ -126,6 +129,7 @@ func TestSyntaxErrorsAreThoseOfPostgreSQL(t *testing.T) {
 }
 
 func TestPostgreSQLRefusesTheSameCommands(t *testing.T) {
+	tier.CI(t)
 	n := pgtest.New(t, pgtest.Options{}).Primary()
 	cfg, err := pgconn.ParseConfig(n.DSN())
 	pgtest.OK(t, err)

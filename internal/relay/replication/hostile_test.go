@@ -16,6 +16,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -47,6 +48,7 @@ const (
 )
 
 func TestClientRefusesInvalidReplies(t *testing.T) {
+	tier.Quick(t)
 	const huge = "\x7f\xff\xff\xff"
 	for name, text := range map[string]string{
 		"a reply of 2 GB":              "D" + huge + "x",
@@ -96,6 +98,7 @@ func streaming(t *testing.T, conn net.Conn) *replication.Client {
 }
 
 func TestClientRefusesInvalidStreams(t *testing.T) {
+	tier.Quick(t)
 	for name, text := range map[string]string{
 		"an empty message":                     message('d', ""),
 		"WAL without its header":               message('d', "w123"),
@@ -119,6 +122,7 @@ func TestClientRefusesInvalidStreams(t *testing.T) {
 }
 
 func TestErrorEndsStreamAndFatalErrorEndsConnection(t *testing.T) {
+	tier.Quick(t)
 	for severity, usable := range map[string]bool{"ERROR": true, "FATAL": false} {
 		complaint := message('E', "S"+severity+"\x00V"+severity+"\x00C58P01\x00Mrequested WAL segment has already been removed\x00\x00")
 		after := ""
@@ -143,6 +147,7 @@ func TestErrorEndsStreamAndFatalErrorEndsConnection(t *testing.T) {
 }
 
 func TestUnknownKindsAreReturned(t *testing.T) {
+	tier.Quick(t)
 	w := says(copyBoth + message('d', "f0123456789") + message('d', "f") + message('d', "gabc") + message('C', "COPY 0\x00"))
 	c := replication.ClientOn(w)
 	if started, _, err := c.Start(t.Context(), "a", 0x16_B374D848, 3, " (frames '1')"); !started || err != nil {
@@ -175,6 +180,7 @@ func TestUnknownKindsAreReturned(t *testing.T) {
 }
 
 func TestCommandArgumentsAreQuoted(t *testing.T) {
+	tier.Quick(t)
 	w := says("")
 	c := replication.ClientOn(w)
 	if err := c.DropSlot(t.Context(), "a\x00b"); err == nil || w.written.Len() > 0 {
@@ -257,6 +263,7 @@ func FuzzAccept(f *testing.F) {
 }
 
 func TestReceivingDoesNotAllocate(t *testing.T) {
+	tier.Quick(t)
 	const events = 1000
 	body := make([]byte, 9000)
 	one := append(replication.AppendDataHeader(nil, 1, 2, time.Now(), len(body)), body...)
@@ -275,6 +282,7 @@ func TestReceivingDoesNotAllocate(t *testing.T) {
 }
 
 func TestSendingDoesNotAllocate(t *testing.T) {
+	tier.Quick(t)
 	client, server := tcpPair(t)
 	go io.Copy(io.Discard, client)
 	s := replication.SessionOn(server)
@@ -305,6 +313,7 @@ func tcpPair(t *testing.T) (client, server net.Conn) {
 }
 
 func TestCloseDoesNotWaitForServer(t *testing.T) {
+	tier.Quick(t)
 	client, server := tcpPair(t)
 	if _, err := server.Write([]byte(copyBoth)); err != nil {
 		t.Fatal(err)
@@ -341,6 +350,7 @@ func TestCloseDoesNotWaitForServer(t *testing.T) {
 const maxIdle = 16 << 10
 
 func TestIdleSessionUsesLittleMemory(t *testing.T) {
+	tier.Quick(t)
 	const sessions = 200
 	waiting := make(chan struct{}, sessions)
 	addr := serve(t, trusting(), func(s *replication.Session) {

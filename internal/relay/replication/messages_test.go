@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -14,6 +15,7 @@ import (
 func at() time.Time { return time.Date(2000, 1, 1, 0, 0, 1, 2000, time.UTC) }
 
 func TestMessagesHavePostgreSQLsFormat(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		got  []byte
 		want string
@@ -41,6 +43,7 @@ func TestMessagesHavePostgreSQLsFormat(t *testing.T) {
 }
 
 func TestStatusRoundTrip(t *testing.T) {
+	tier.Quick(t)
 	want := replication.Status{Write: 1 << 40, Flush: 2, Apply: 1<<64 - 1, SentAt: at(), Reply: true}
 	got, err := replication.ParseStatus(replication.AppendStatus(nil, want)[5:])
 	if err != nil || got != want {
@@ -49,6 +52,7 @@ func TestStatusRoundTrip(t *testing.T) {
 }
 
 func TestFeedbackRoundTrip(t *testing.T) {
+	tier.Quick(t)
 	want := replication.Feedback{SentAt: at(), Xmin: 7<<32 | 700, CatalogXmin: 701}
 	got, err := replication.ParseFeedback(replication.AppendFeedback(nil, want)[5:])
 	if err != nil || got != want {
@@ -57,6 +61,7 @@ func TestFeedbackRoundTrip(t *testing.T) {
 }
 
 func TestEmptyFeedbackHasNoEpoch(t *testing.T) {
+	tier.Quick(t)
 	payload := replication.AppendFeedback(nil, replication.Feedback{Xmin: 7 << 32, CatalogXmin: 7 << 32})[5:]
 	got, err := replication.ParseFeedback(payload)
 	if err != nil || got.Xmin != 0 || got.CatalogXmin != 0 {
@@ -65,6 +70,7 @@ func TestEmptyFeedbackHasNoEpoch(t *testing.T) {
 }
 
 func TestParseRefusesOtherMessages(t *testing.T) {
+	tier.Quick(t)
 	status := replication.AppendStatus(nil, replication.Status{})[5:]
 	feedback := replication.AppendFeedback(nil, replication.Feedback{})[5:]
 	for _, payload := range [][]byte{nil, {}, feedback, status[:33], append(status, 0)} {
@@ -98,6 +104,7 @@ func FuzzParseStandbyMessage(f *testing.F) {
 }
 
 func TestAppendingDoesNotAllocate(t *testing.T) {
+	tier.Quick(t)
 	buffer := make([]byte, 0, 64)
 	got := testing.AllocsPerRun(100, func() {
 		_ = replication.AppendDataHeader(buffer, wal.LSN(1), wal.LSN(2), at(), 8192)

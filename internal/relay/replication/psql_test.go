@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // programs returns PostgreSQL's programs.
@@ -33,6 +34,7 @@ func psql(t *testing.T, conninfo, password, command string) (string, error) {
 }
 
 func TestPsqlWithSession(t *testing.T) {
+	tier.CI(t)
 	a, ca := authority(t)
 	s := newSender()
 	server := secured(t, a, replication.Password)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func verifier(t testing.TB, password string) replication.Verifier {
@@ -19,6 +20,7 @@ func verifier(t testing.TB, password string) replication.Verifier {
 }
 
 func TestVerifierRoundTrip(t *testing.T) {
+	tier.Quick(t)
 	want := verifier(t, "secret")
 	got, err := replication.ParseVerifier(want.String())
 	if err != nil || got.String() != want.String() || got.StoredKey != want.StoredKey || got.ServerKey != want.ServerKey {
@@ -30,12 +32,14 @@ func TestVerifierRoundTrip(t *testing.T) {
 }
 
 func TestEmptyPasswordIsRefused(t *testing.T) {
+	tier.Quick(t)
 	if v, err := replication.NewVerifier(""); err == nil {
 		t.Errorf("NewVerifier(\"\") = %s, want an error", v)
 	}
 }
 
 func TestParseVerifierErrorHasNoSecret(t *testing.T) {
+	tier.Quick(t)
 	good := verifier(t, "secret").String()
 	for name, text := range map[string]string{
 		"empty":           "",
@@ -74,6 +78,7 @@ func FuzzParseVerifier(f *testing.F) {
 }
 
 func TestVerifiersAreInterchangeableWithPostgreSQL(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{TLS: true})
 	n := c.Primary()
 	ctx := pgtest.Context(t)
@@ -109,6 +114,7 @@ func TestVerifiersAreInterchangeableWithPostgreSQL(t *testing.T) {
 }
 
 func TestPasswordsArePreparedLikePostgreSQL(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Settings: map[string]string{"password_encryption": "scram-sha-256"}})
 	conn := c.Primary().Conn(t)
 	ctx := pgtest.Context(t)

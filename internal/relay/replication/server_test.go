@@ -20,9 +20,11 @@ import (
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestSessionHasStartupParameters(t *testing.T) {
+	tier.Quick(t)
 	sessions := make(chan *replication.Session, 2)
 	addr := serve(t, trusting(), func(s *replication.Session) {
 		sessions <- s
@@ -43,6 +45,7 @@ func TestSessionHasStartupParameters(t *testing.T) {
 }
 
 func TestPasswordAuthentication(t *testing.T) {
+	tier.Quick(t)
 	a, ca := authority(t)
 	addr := serve(t, secured(t, a, replication.Password), newSender().handle)
 	verified := "?sslmode=verify-full&sslrootcert=" + ca
@@ -66,6 +69,7 @@ func TestPasswordAuthentication(t *testing.T) {
 
 // After SQLSTATE 57P03, libpq tries the next host.
 func TestOtherClientsAreReferredToPostgreSQL(t *testing.T) {
+	tier.Quick(t)
 	addr := serve(t, trusting(), newSender().handle)
 	for _, replication := range []string{"", "off", "database"} {
 		cfg, err := pgconn.ParseConfig("postgres://standby@" + addr + "/x?sslmode=disable")
@@ -81,6 +85,7 @@ func TestOtherClientsAreReferredToPostgreSQL(t *testing.T) {
 }
 
 func TestRejectedClient(t *testing.T) {
+	tier.Quick(t)
 	for name, s := range map[string]*replication.Server{
 		"no Authenticate function": {},
 		"rejected":                 {Authenticate: func(replication.Startup) replication.Method { return replication.Reject }},
@@ -95,6 +100,7 @@ func TestRejectedClient(t *testing.T) {
 }
 
 func TestCertificateAuthentication(t *testing.T) {
+	tier.Quick(t)
 	a, ca := authority(t)
 	server := secured(t, a, replication.Certificate)
 	var shown atomic.Value
@@ -128,6 +134,7 @@ func TestCertificateAuthentication(t *testing.T) {
 }
 
 func TestCancelRequest(t *testing.T) {
+	tier.Quick(t)
 	ours, theirs := net.Pipe()
 	go func() {
 		message, err := (&pgproto3.CancelRequest{ProcessID: 1, SecretKey: make([]byte, 4)}).Encode(nil)
@@ -144,6 +151,7 @@ func TestCancelRequest(t *testing.T) {
 }
 
 func TestLoginTimeout(t *testing.T) {
+	tier.Quick(t)
 	synctest.Test(t, func(t *testing.T) {
 		ours, _ := net.Pipe()
 		began := time.Now()
@@ -162,6 +170,7 @@ func TestLoginTimeout(t *testing.T) {
 }
 
 func TestProtocolVersionIsNegotiated(t *testing.T) {
+	tier.Quick(t)
 	addr := serve(t, trusting(), newSender().handle)
 	for name, tt := range map[string]struct {
 		version uint32
@@ -200,6 +209,7 @@ func TestProtocolVersionIsNegotiated(t *testing.T) {
 }
 
 func TestInvalidStartupIsRefused(t *testing.T) {
+	tier.Quick(t)
 	addr := serve(t, trusting(), newSender().handle)
 	for name, packet := range map[string]string{
 		"too short":                       "\x00\x00\x00\x07\x00\x03\x00\x00",

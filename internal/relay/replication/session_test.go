@@ -16,9 +16,11 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestClientReceivesWhatSessionSends(t *testing.T) {
+	tier.Quick(t)
 	s := newSender()
 	addr := serve(t, trusting(), s.handle)
 	c := connectTo(t, "postgres://standby@"+addr+"/replication?sslmode=disable")
@@ -52,6 +54,7 @@ func TestClientReceivesWhatSessionSends(t *testing.T) {
 }
 
 func TestOnlySimpleQueriesAreAccepted(t *testing.T) {
+	tier.Quick(t)
 	s := newSender()
 	_, f := dialed(t, serve(t, trusting(), s.handle))
 	wantError := func(what, code string) {
@@ -80,6 +83,7 @@ func TestOnlySimpleQueriesAreAccepted(t *testing.T) {
 }
 
 func TestTooLongMessageEndsSession(t *testing.T) {
+	tier.Quick(t)
 	ended := make(chan error, 1)
 	addr := serve(t, trusting(), func(s *replication.Session) {
 		_, err := s.ReadCommand()
@@ -97,6 +101,7 @@ func TestTooLongMessageEndsSession(t *testing.T) {
 }
 
 func TestReadCopyReportsHowTheStreamEnded(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		say  []pgproto3.FrontendMessage
 		want error // nil if any other error is expected
@@ -136,6 +141,7 @@ func TestReadCopyReportsHowTheStreamEnded(t *testing.T) {
 }
 
 func TestReadCopyContinuesAfterTimeout(t *testing.T) {
+	tier.Quick(t)
 	timedOut, got := make(chan struct{}, 1), make(chan string, 1)
 	addr := serve(t, trusting(), func(s *replication.Session) {
 		pgtest.OK(t, s.StartCopy())
@@ -168,6 +174,7 @@ func TestReadCopyContinuesAfterTimeout(t *testing.T) {
 }
 
 func TestWriteFailsAfterIncompleteWrite(t *testing.T) {
+	tier.Quick(t)
 	failed := make(chan error, 2)
 	addr := serve(t, trusting(), func(s *replication.Session) {
 		message := replication.AppendCopy(nil, 'x', make([]byte, 1<<20))
@@ -189,6 +196,7 @@ func TestWriteFailsAfterIncompleteWrite(t *testing.T) {
 }
 
 func TestConcurrentWritesKeepMessagesWhole(t *testing.T) {
+	tier.Quick(t)
 	a, ca := authority(t)
 	const writers, messages = 4, 200
 	addr := serve(t, secured(t, a, replication.Trust), func(s *replication.Session) {

@@ -9,10 +9,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 func TestSegmentNames(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		id   segmentID
 		size int64
@@ -43,6 +45,7 @@ func TestSegmentNames(t *testing.T) {
 }
 
 func TestTimelinesAt(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	h := wal.History{{Timeline: 2, LSN: 5*seg + 100}, {Timeline: 3, LSN: 5*seg + 900}, {Timeline: 5, LSN: 8 * seg}}
 	for name, tt := range map[string]struct {
@@ -71,6 +74,7 @@ func TestTimelinesAt(t *testing.T) {
 }
 
 func TestReadAtReturnsOnlyValidPages(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	l := newFakeLog(testRand(1), 3*seg, 2)
 	l.grow(int(3 * seg))
@@ -139,6 +143,7 @@ func TestReadAtReturnsOnlyValidPages(t *testing.T) {
 // If the next segment has begun, pages without a header at the end of a segment are filler.
 // Otherwise they may be unused space of a crashed replica.
 func TestFillerIsReadOnlyIfTheNextSegmentHasBegun(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	l := newFakeLog(testRand(1), 3*seg, 2)
 	l.grow(int(3 * seg))
@@ -170,6 +175,7 @@ func TestFillerIsReadOnlyIfTheNextSegmentHasBegun(t *testing.T) {
 }
 
 func TestSegmentIsFoundOnEachTimeline(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	dir, l := t.TempDir(), newFakeLog(testRand(2), 3*seg, 1)
 	l.grow(int(2*seg) + 50_000)
@@ -197,6 +203,7 @@ func TestSegmentIsFoundOnEachTimeline(t *testing.T) {
 }
 
 func TestOpenSegmentThatIsRecycledIsNotRead(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	dir, l := t.TempDir(), newFakeLog(testRand(3), 3*seg, 1)
 	l.grow(int(4 * seg))
@@ -218,6 +225,7 @@ func TestOpenSegmentThatIsRecycledIsNotRead(t *testing.T) {
 }
 
 func TestNumberOfOpenFilesIsLimited(t *testing.T) {
+	tier.CI(t)
 	const seg, segments = wal.LSN(testSize), 3 * maxOpen
 	dir, l := t.TempDir(), newFakeLog(testRand(4), 3*seg, 1)
 	l.grow(segments * int(seg))
@@ -246,6 +254,7 @@ func TestNumberOfOpenFilesIsLimited(t *testing.T) {
 }
 
 func TestReadAtDoesNotAllocate(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	dir, l := t.TempDir(), newFakeLog(testRand(5), 3*seg, 1)
 	l.grow(int(seg))
@@ -264,6 +273,7 @@ func TestReadAtDoesNotAllocate(t *testing.T) {
 }
 
 func TestOldestIsTheStartOfWALWithoutGaps(t *testing.T) {
+	tier.Quick(t)
 	const seg = wal.LSN(testSize)
 	old := newFakeLog(testRand(6), 3*seg, 1)
 	old.grow(int(5 * seg))
@@ -317,6 +327,7 @@ func TestOldestIsTheStartOfWALWithoutGaps(t *testing.T) {
 }
 
 func TestHistoryReturnsTheFile(t *testing.T) {
+	tier.Quick(t)
 	dir := t.TempDir()
 	d := OpenDir(dir, testSize, testSystem)
 	text := "1\t0/3000148\tno recovery target specified\n"
@@ -334,6 +345,7 @@ func TestHistoryReturnsTheFile(t *testing.T) {
 }
 
 func TestInvalidSegmentSizeIsRefused(t *testing.T) {
+	tier.Quick(t)
 	for _, size := range []int64{0, -1, 1 << 19, 1 << 31, 3 << 20} {
 		d := OpenDir(t.TempDir(), size, testSystem)
 		if _, err := d.ReadAt(make([]byte, 1), 1<<20, 1); err == nil || errors.Is(err, ErrNotKept) {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -266,6 +267,7 @@ func (m *model) stumble(do func() error, after *fakeLog, promised wal.LSN) {
 }
 
 func TestSpoolSurvivesCrashesAndErrors(t *testing.T) {
+	tier.CI(t)
 	seeds, steps := 10, 60
 	if testing.Short() {
 		seeds = 5

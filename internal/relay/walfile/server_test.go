@@ -13,6 +13,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/walfile"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -98,6 +99,7 @@ func (s *server) dump(ctx context.Context, dir, name string) string {
 }
 
 func TestSpoolIsIdenticalToServerFiles(t *testing.T) {
+	tier.CI(t)
 	ctx := pgtest.Context(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"min_wal_size": "160MB", "max_wal_size": "320MB"}})
 	first := serverOf(ctx, t, c.Primary())

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -47,6 +48,7 @@ func flush(t testing.TB, s *Spool) {
 }
 
 func TestReopenedSpoolContinuesAtLastFlush(t *testing.T) {
+	tier.Quick(t)
 	path := filepath.Join(t.TempDir(), "a", "spool")
 	s := open(t, path, SpoolConfig{})
 	if got := s.Position(); got != (wal.Position{}) {
@@ -89,6 +91,7 @@ func TestReopenedSpoolContinuesAtLastFlush(t *testing.T) {
 }
 
 func TestWriteMustContinueTheSpool(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, 50_000)
 	end := l.end()
@@ -116,6 +119,7 @@ func TestWriteMustContinueTheSpool(t *testing.T) {
 }
 
 func TestResetRequiresStartOfSegment(t *testing.T) {
+	tier.Quick(t)
 	s := open(t, t.TempDir(), SpoolConfig{})
 	for _, p := range []wal.Position{{Timeline: 1}, {LSN: third}, {Timeline: 1, LSN: third + 8192}} {
 		if err := s.Reset(p.LSN, p.Timeline); err == nil {
@@ -128,6 +132,7 @@ func TestResetRequiresStartOfSegment(t *testing.T) {
 }
 
 func TestSpoolIsOpenedOnlyOnce(t *testing.T) {
+	tier.Quick(t)
 	s, _ := begin(t, SpoolConfig{})
 	if _, err := OpenSpool(s.disk.path, s.cfg); !errors.Is(err, ErrInUse) {
 		t.Errorf("second OpenSpool = %v, want %v", err, ErrInUse)
@@ -139,6 +144,7 @@ func TestSpoolIsOpenedOnlyOnce(t *testing.T) {
 }
 
 func TestSpoolOfAnotherClusterIsRefused(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, 50_000)
 	ok(t, s.Close())
@@ -162,6 +168,7 @@ func TestSpoolOfAnotherClusterIsRefused(t *testing.T) {
 }
 
 func TestSwitchInsideASegment(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, int(testSize)+200_000)
 	fork := l.place(l.end()-100_000, l.end())
@@ -186,6 +193,7 @@ func TestSwitchInsideASegment(t *testing.T) {
 }
 
 func TestSwitchAtTheEndOfASegment(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, int(testSize))
 	ok(t, s.SwitchTimeline(3, l.end(), l.promote(3, l.end())))
@@ -196,6 +204,7 @@ func TestSwitchAtTheEndOfASegment(t *testing.T) {
 }
 
 func TestSwitchWithWrongHistoryIsRefused(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, 300_000)
 	end := l.end()
@@ -228,6 +237,7 @@ func TestSwitchWithWrongHistoryIsRefused(t *testing.T) {
 }
 
 func TestTruncateRemovesLaterWAL(t *testing.T) {
+	tier.CI(t)
 	for name, back := range map[string]wal.LSN{
 		"nothing":                              0,
 		"in the segment":                       50_000,
@@ -253,6 +263,7 @@ func TestTruncateRemovesLaterWAL(t *testing.T) {
 }
 
 func TestResetRemovesTheOldBranch(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, int(testSize)+50_000)
 	ok(t, s.SwitchTimeline(2, l.end(), l.promote(2, l.end())))
@@ -270,6 +281,7 @@ func TestResetRemovesTheOldBranch(t *testing.T) {
 }
 
 func TestRetention(t *testing.T) {
+	tier.CI(t)
 	const seg = wal.LSN(testSize)
 	for name, tt := range map[string]struct {
 		cfg   SpoolConfig
@@ -321,6 +333,7 @@ func (f *failing) fault(op operation, name string) error {
 }
 
 func TestDiskErrorsLoseNoFlushedWAL(t *testing.T) {
+	tier.CI(t)
 	for name, f := range map[string]failing{
 		"write":                  {opWrite, "0001", syscall.ENOSPC},
 		"flush":                  {opSync, ".partial", syscall.EIO},
@@ -364,6 +377,7 @@ func TestDiskErrorsLoseNoFlushedWAL(t *testing.T) {
 }
 
 func TestRemovalOfOldSegmentsIsRetried(t *testing.T) {
+	tier.Quick(t)
 	f := failing{opRemove, "", syscall.EACCES}
 	s, l := begin(t, SpoolConfig{Keep: testSize})
 	s.disk.fault = f.fault
@@ -380,6 +394,7 @@ func TestRemovalOfOldSegmentsIsRetried(t *testing.T) {
 }
 
 func TestDamagedFilesAreDetected(t *testing.T) {
+	tier.CI(t)
 	for name, tt := range map[string]struct {
 		file   string
 		spoil  func(path string) error
@@ -428,6 +443,7 @@ func scribble(path string, at int64) error {
 }
 
 func TestSyncWithoutNewWALDoesNotFlush(t *testing.T) {
+	tier.Quick(t)
 	s, l := begin(t, SpoolConfig{})
 	write(t, s, l, 10_000)
 	flush(t, s)
@@ -444,6 +460,7 @@ func TestSyncWithoutNewWALDoesNotFlush(t *testing.T) {
 }
 
 func TestConcurrentReadersOfASpool(t *testing.T) {
+	tier.CI(t)
 	s, l := begin(t, SpoolConfig{Keep: 1 << 40})
 	whole := l.clone()
 	whole.grow(4*int(testSize) + 12345)
@@ -488,6 +505,7 @@ func TestConcurrentReadersOfASpool(t *testing.T) {
 }
 
 func TestReopenedSpoolKeepsWALForSlots(t *testing.T) {
+	tier.Quick(t)
 	cfg := SpoolConfig{Keep: 2 * testSize, MaxKeep: 8 * testSize}
 	s, l := begin(t, cfg)
 	begun := s.Stats().Written
@@ -502,6 +520,7 @@ func TestReopenedSpoolKeepsWALForSlots(t *testing.T) {
 }
 
 func TestSlotsAreSaved(t *testing.T) {
+	tier.Quick(t)
 	s, _ := begin(t, SpoolConfig{})
 	if got, err := s.LoadSlots(); len(got) != 0 || got == nil || err != nil {
 		t.Errorf("LoadSlots of a new spool = %v, %v; want an empty map", got, err)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -29,6 +30,7 @@ func writePages(t *testing.T, dir string, start wal.LSN, pages int, content byte
 }
 
 func TestTailsAreEqualOnlyForTheSameWAL(t *testing.T) {
+	tier.Quick(t)
 	const start = wal.LSN(3 * tailSize)
 	sum := func(end wal.LSN, pages int, content byte, recycled bool) uint32 {
 		dir := t.TempDir()
@@ -62,6 +64,7 @@ func TestTailsAreEqualOnlyForTheSameWAL(t *testing.T) {
 }
 
 func TestOnlyWrittenSegmentsCountAsLaterWAL(t *testing.T) {
+	tier.Quick(t)
 	dir, at := t.TempDir(), wal.Position{Timeline: 1, LSN: wal.LSN(3*tailSize) + 200}
 	writePages(t, dir, wal.LSN(2*tailSize), 5, 'a', false)
 	writePages(t, dir, wal.LSN(5*tailSize), 0, 'a', true)

@@ -2,18 +2,14 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
-	"regexp"
-	"runtime"
 	"strings"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // plainVar is the environment variable with the path of a second test binary, built without the
@@ -29,45 +25,36 @@ type program struct {
 	plain string // value of plainVar; "" if the tests do not read it
 }
 
-// A test is one top-level test.
-type test struct {
-	program
-	name string
-}
-
-// build compiles the tests of the packages into dir.
-func build(ctx context.Context, dir string, o options) ([]program, error) {
-	args := append([]string{"list", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Dir}}{{end}}"}, o.packages...)
-	listed, err := output(exec.CommandContext(ctx, "go", args...))
-	if err != nil {
-		return nil, err
-	}
-	var programs []program
-	var compilers errgroup.Group
-	compilers.SetLimit(runtime.NumCPU())
-	for line := range strings.Lines(listed) {
-		pkg, source, ok := strings.Cut(strings.TrimSpace(line), " ")
-		if !ok {
+// build compiles the programs of the tests into dir, and sets their paths.
+func build(ctx context.Context, dir string, tests []test, race bool) error {
+	var packages, plain []string
+	for _, t := range tests {
+		if t.path != "" {
 			continue
 		}
-		p := program{pkg: pkg, dir: source, path: filepath.Join(dir, fmt.Sprintf("%d.test", len(programs)))}
-		flags := []string{}
-		if o.race {
-			flags = append(flags, "-race")
-			if readsPlain(source) {
-				p.plain = p.path + ".plain"
-				compilers.Go(func() error { return compile(ctx, pkg, p.plain) })
-			}
+		file := path.Base(t.pkg) + ".test" // go test refuses packages whose files would have the same name
+		t.path = filepath.Join(dir, file)
+		packages = append(packages, t.pkg)
+		if race && readsPlain(t.dir) {
+			t.plain = filepath.Join(dir, "plain", file)
+			plain = append(plain, t.pkg)
 		}
-		compilers.Go(func() error { return compile(ctx, pkg, p.path, flags...) })
-		programs = append(programs, p)
 	}
-	return programs, compilers.Wait()
+	if err := compile(ctx, dir, race, packages); err != nil {
+		return err
+	}
+	return compile(ctx, filepath.Join(dir, "plain"), false, plain)
 }
 
-// compile compiles the tests of pkg to path. It saves the time for go vet and debug information.
-func compile(ctx context.Context, pkg, path string, flags ...string) error {
-	_, err := output(exec.CommandContext(ctx, "go", append(append([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", path}, flags...), pkg)...))
+// compile compiles the tests of packages into dir. It uses one go command, because commands that run
+// at the same time each compile the common dependencies. It saves the time for go vet and debug
+// information.
+func compile(ctx context.Context, dir string, race bool, packages []string) error {
+	if len(packages) == 0 {
+		return nil
+	}
+	args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", fmt.Sprint("-race=", race), "-o", dir + "/"}
+	_, err := output(exec.CommandContext(ctx, "go", append(args, packages...)...))
 	return err
 }
 
@@ -80,29 +67,6 @@ func readsPlain(dir string) bool {
 		}
 	}
 	return false
-}
-
-// list returns the tests to run, in the order of the packages.
-func list(ctx context.Context, programs []program, o options) ([]test, error) {
-	skip, err := regexp.Compile(cmp.Or(o.skip, "^$"))
-	if err != nil {
-		return nil, err
-	}
-	var tests []test
-	for _, p := range programs {
-		cmd := exec.CommandContext(ctx, p.path, "-test.list="+cmp.Or(o.run, "."))
-		cmd.Dir = p.dir
-		names, err := output(cmd)
-		if err != nil {
-			return nil, err
-		}
-		for name := range strings.Lines(names) {
-			if name = strings.TrimSpace(name); strings.HasPrefix(name, "Test") && !skip.MatchString(name) {
-				tests = append(tests, test{p, name})
-			}
-		}
-	}
-	return tests, nil
 }
 
 // output runs a command and returns its standard output. An error contains what the command

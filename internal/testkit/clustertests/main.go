@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
@@ -34,6 +35,7 @@ type options struct {
 	workers     int           // number of tests that run at the same time
 	timeout     time.Duration // for each test
 	repeats     string        // file with the names of repeated tests; "" for none
+	lender      string        // socket of the lender of shared servers
 	packages    []string
 }
 
@@ -66,12 +68,18 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	built, err := build(ctx, dir, o)
+	o.lender = filepath.Join(dir, "lender")
+	lending, err := startLender(ctx, o.lender)
 	if err != nil {
 		return err
 	}
-	tests, err := list(ctx, built, o)
+	defer func() { err = errors.Join(err, lending.Close()) }()
+
+	tests, err := find(ctx, o)
 	if err != nil {
+		return err
+	}
+	if err := build(ctx, dir, tests, o.race); err != nil {
 		return err
 	}
 	return runAll(ctx, out, tests, o, templates)

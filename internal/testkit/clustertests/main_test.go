@@ -3,19 +3,26 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // sample runs the tests in testdata that match the expression, and returns the output.
 func sample(t *testing.T, match string, args ...string) (said string, err error) {
 	t.Helper()
+	t.Setenv(timesVar, filepath.Join(t.TempDir(), "times"))
 	var out strings.Builder
 	err = run(t.Context(), append(append([]string{"-run", match}, args...), "./testdata/sample"), &out)
 	return out.String(), err
 }
 
 func TestOnlyTestsWithServersAreRepeated(t *testing.T) {
+	tier.CI(t)
 	t.Setenv("SAMPLE_DIR", t.TempDir())
 	said, err := sample(t, "Passes|Skipped|WithoutServers|AlwaysWithServers|FailsOnceA")
 	if err == nil || err.Error() != "2 tests failed" {
@@ -34,9 +41,13 @@ func TestOnlyTestsWithServersAreRepeated(t *testing.T) {
 	if strings.Count(said, "FAIL\tsample TestFailsWithoutServers\t") != 1 {
 		t.Errorf("a test without servers was repeated:\n%s", said)
 	}
+	if times := must.ReadFile(t, os.Getenv(timesVar)); !regexp.MustCompile(`(?m)^\d+\.\d test sample TestPasses$`).Match(times) {
+		t.Errorf("the file of times lacks TestPasses:\n%s", times)
+	}
 }
 
 func TestRunsShareTheLimitOnRepeats(t *testing.T) {
+	tier.CI(t)
 	t.Setenv("SAMPLE_DIR", t.TempDir())
 	names := filepath.Join(t.TempDir(), "repeats")
 	if said, err := sample(t, "FailsOnce[AB]", "-repeats", names); err != nil {
@@ -52,6 +63,7 @@ func TestRunsShareTheLimitOnRepeats(t *testing.T) {
 }
 
 func TestOnlyMatchingSubtestsAreRun(t *testing.T) {
+	tier.CI(t)
 	for match, says := range map[string]string{"Parts/first": "1 passed, 0 failed", "Nothing": "no tests to run"} {
 		if said, err := sample(t, match); err != nil || !strings.Contains(said, says) {
 			t.Errorf("-run %s returned %v, want %q:\n%s", match, err, says, said)
@@ -59,7 +71,27 @@ func TestOnlyMatchingSubtestsAreRun(t *testing.T) {
 	}
 }
 
+func TestOnlyTestsOfTheTierAreRun(t *testing.T) {
+	tier.CI(t)
+	for run, want := range map[string][]string{
+		"ci":      {"TestPasses", "FuzzSeeds"},
+		"nightly": {"TestPasses", "TestAtNight", "FuzzSeeds"},
+	} {
+		t.Setenv(tier.Var, run)
+		tests, err := find(t.Context(), options{run: "Passes|AtNight|Seeds", packages: []string{"./testdata/sample"}})
+		must.OK(t, err)
+		var got []string
+		for _, found := range tests {
+			got = append(got, found.name)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the tier %s has %v, want %v", run, got, want)
+		}
+	}
+}
+
 func TestAWrongCommandIsRefused(t *testing.T) {
+	tier.CI(t)
 	for _, test := range []struct {
 		args []string
 		says string
@@ -67,6 +99,7 @@ func TestAWrongCommandIsRefused(t *testing.T) {
 		{nil, "no packages"},
 		{[]string{"-skip", "(", "./testdata/sample"}, "missing closing )"},
 		{[]string{"./testdata/absent"}, "absent"},
+		{[]string{"./testdata/undeclared"}, "TestSomething: the test has no tier"},
 	} {
 		if err := run(t.Context(), test.args, t.Output()); err == nil || !strings.Contains(err.Error(), test.says) {
 			t.Errorf("run(%q) returned %v, want an error with %q", test.args, err, test.says)

@@ -27,13 +27,18 @@ func (r *repeats) add(name string) (bool, error) {
 		return false, nil
 	}
 	r.added = append(r.added, name)
-	if r.file == "" {
-		return true, nil
+	return true, appendTo(r.file, []byte(name+"\n"))
+}
+
+// appendTo adds text to the end of a file. It does nothing if the file's name is "".
+func appendTo(file string, text []byte) error {
+	if file == "" {
+		return nil
 	}
-	f, err := os.OpenFile(r.file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 	if err != nil {
-		return false, err
+		return err
 	}
-	_, err = f.WriteString(name + "\n")
-	return true, errors.Join(err, f.Close())
+	_, err = f.Write(text)
+	return errors.Join(err, f.Close())
 }

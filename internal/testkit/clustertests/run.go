@@ -21,6 +21,10 @@ import (
 // cause.
 const maxRepeats = 3
 
+// timesVar is the environment variable with the path of the file for processor times, which
+// scripts/ci reads.
+const timesVar = "HELIOS_TEST_TIMES"
+
 // A result is the result of one test.
 type result struct {
 	test
@@ -40,11 +44,13 @@ func runAll(ctx context.Context, out io.Writer, tests []test, o options, templat
 		mu                      sync.Mutex
 		passed, failed, skipped int
 		again                   []result
+		times                   []byte
 	)
 	report := func(r result) {
 		mu.Lock()
 		defer mu.Unlock()
 		r.print(out)
+		times = fmt.Appendf(times, "%.1f test %s %s\n", r.cpu.Seconds(), filepath.Base(r.pkg), r.name)
 		switch {
 		case r.failed:
 			again = append(again, r)
@@ -70,6 +76,9 @@ func runAll(ctx context.Context, out io.Writer, tests []test, o options, templat
 	}
 	close(waiting)
 	workers.Wait()
+	if err := appendTo(os.Getenv(timesVar), times); err != nil {
+		return err
+	}
 
 	book := repeats{file: o.repeats}
 	for _, first := range again {
@@ -115,7 +124,8 @@ func (t test) run(ctx context.Context, o options, templates *pgtest.Templates) r
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 10 * time.Second
 	cmd.Dir = t.dir
-	cmd.Env = append(env, plainVar+"="+t.plain,
+	cmd.Env = append(env, plainVar+"="+t.plain, pgtest.LenderVar+"="+o.lender,
+		"GOPROXY=off", // a test that runs go must not download modules
 		"GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE")) // otherwise each process ends one second later
 	var text bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &text, &text

@@ -1,7 +1,7 @@
 // Package fronts starts real PgBouncer and HAProxy processes for tests. A front is a program between
 // clients and PostgreSQL servers.
 //
-// scripts/get-fronts provides the programs. Without them a test is skipped, but with CI=true it
-// fails. They run as the user of the servers, listen on loopback addresses only, and use neither TLS
-// nor passwords. They end with the test, also if its process is killed.
+// scripts/get-fronts provides the programs. They run as the user of the servers, listen on loopback
+// addresses only, and use neither TLS nor passwords. They end with the test, also if its process is
+// killed.
 package fronts

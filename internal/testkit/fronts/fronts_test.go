@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func newCluster(t *testing.T, replicas int) *pgtest.Cluster {
@@ -41,6 +42,7 @@ func ask(t *testing.T, conn *pgx.Conn, query string) (answer string) {
 }
 
 func TestPgBouncerChangesBackendsOnlyInTransactionMode(t *testing.T) {
+	tier.CI(t)
 	c := newCluster(t, 0)
 	for name, tt := range map[string]struct {
 		pooler         fronts.PgBouncer
@@ -53,6 +55,9 @@ func TestPgBouncerChangesBackendsOnlyInTransactionMode(t *testing.T) {
 		"new, session":     {fronts.PgBouncer{Session: true}, "session", "200"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !fronts.ReportsMode() {
+				tt.mode, tt.prepared = "", ""
+			}
 			addr := tt.pooler.Start(t, c.Primary().Addr())
 			conn, other := connect(t, addr, nil), connect(t, addr, nil)
 			mode, prepared := conn.PgConn().ParameterStatus("pgbouncer.pool_mode"), conn.PgConn().ParameterStatus("pgbouncer.max_prepared_statements")
@@ -89,6 +94,7 @@ func wantServers(t *testing.T, addr string, name *fronts.Name, want ...string) {
 }
 
 func TestConnectionsReachTheChosenServers(t *testing.T) {
+	tier.CI(t)
 	c := newCluster(t, 1)
 	a, b := c.Nodes[0].Addr(), c.Nodes[1].Addr()
 	t.Run("HAProxy", func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
@@ -46,7 +47,7 @@ defaults
 `
 
 // StartHAProxy starts a balancer. At first each listener uses all its servers.
-func StartHAProxy(t pgtest.TB, listeners ...Listener) *HAProxy {
+func StartHAProxy(t testing.TB, listeners ...Listener) *HAProxy {
 	t.Helper()
 	p := newProcess(t, "haproxy")
 	h := &HAProxy{listeners: listeners, socket: filepath.Join(p.dir, "socket")}
@@ -74,7 +75,7 @@ func StartHAProxy(t pgtest.TB, listeners ...Listener) *HAProxy {
 
 // Route makes the listener at addr give new connections only to these servers. Connections to its
 // other servers stay open, as with a service of Kubernetes.
-func (h *HAProxy) Route(t pgtest.TB, addr string, servers ...string) {
+func (h *HAProxy) Route(t testing.TB, addr string, servers ...string) {
 	t.Helper()
 	for _, name := range h.names(addr, servers, true) {
 		h.command(t, "set server "+name+" state ready")
@@ -86,7 +87,7 @@ func (h *HAProxy) Route(t pgtest.TB, addr string, servers ...string) {
 
 // RouteAndCut is like Route, but ends the connections to the other servers, as HAProxy does with
 // "on-marked-down shutdown-sessions".
-func (h *HAProxy) RouteAndCut(t pgtest.TB, addr string, servers ...string) {
+func (h *HAProxy) RouteAndCut(t testing.TB, addr string, servers ...string) {
 	t.Helper()
 	h.Route(t, addr, servers...)
 	for _, name := range h.names(addr, servers, false) {
@@ -107,7 +108,7 @@ func (h *HAProxy) names(addr string, list []string, listed bool) (names []string
 
 // AwaitChecks returns when each server has had its first health check. Until then HAProxy uses all
 // servers, and it ends the connections to those that fail.
-func (h *HAProxy) AwaitChecks(t pgtest.TB) {
+func (h *HAProxy) AwaitChecks(t testing.TB) {
 	t.Helper()
 	// The status of a server is "UP 1/2" before its first check, and "UP" or "DOWN" after it.
 	for ctx := pgtest.Context(t); strings.Contains(h.ask(t, "show stat"), ",UP 1/"); {
@@ -116,7 +117,7 @@ func (h *HAProxy) AwaitChecks(t pgtest.TB) {
 }
 
 // command sends a command whose answer is empty after a success.
-func (h *HAProxy) command(t pgtest.TB, command string) {
+func (h *HAProxy) command(t testing.TB, command string) {
 	t.Helper()
 	if answer := h.ask(t, command); answer != "" {
 		t.Fatal("haproxy: " + command + ": " + answer)
@@ -124,7 +125,7 @@ func (h *HAProxy) command(t pgtest.TB, command string) {
 }
 
 // ask sends a command to the runtime API, and returns the answer.
-func (h *HAProxy) ask(t pgtest.TB, command string) string {
+func (h *HAProxy) ask(t testing.TB, command string) string {
 	t.Helper()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "unix", h.socket)
 	pgtest.OK(t, err)

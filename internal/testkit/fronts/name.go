@@ -6,8 +6,7 @@ import (
 	"net"
 	"slices"
 	"sync"
-
-	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"testing"
 )
 
 // host is the only name that [Name.Lookup] knows. No real DNS server has the domain "test".
@@ -28,7 +27,7 @@ type Name struct {
 }
 
 // StartName returns a name with a record for each server, which is a host:port.
-func StartName(t pgtest.TB, servers ...string) *Name {
+func StartName(t testing.TB, servers ...string) *Name {
 	t.Helper()
 	port := Port(t)
 	n := &Name{Addr: net.JoinHostPort(host, port), records: map[string]string{}}

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -20,7 +22,11 @@ import (
 // it on the servers.
 const User = "app"
 
-// PgBouncer describes a pooler. The zero value is a current version in transaction mode.
+// ReportsMode reports whether the PgBouncer without Old tells clients its version and pool mode. That of
+// Debian unstable does, but not version 1.24: see scripts/get-fronts.
+func ReportsMode() bool { return os.Getenv("HELIOS_TEST_PGBOUNCER") == "sid" }
+
+// PgBouncer describes a pooler. The zero value is the newer version in transaction mode.
 type PgBouncer struct {
 	Old        bool // version 1.18, which does not report its mode and does not track prepared statements
 	Session    bool // session mode
@@ -55,7 +61,7 @@ log_disconnections = 0
 `
 
 // Start starts the pooler in front of target, and returns its address. Both are host:port.
-func (b PgBouncer) Start(t pgtest.TB, target string) string {
+func (b PgBouncer) Start(t testing.TB, target string) string {
 	t.Helper()
 	return b.StartPooler(t, target).Addr
 }
@@ -71,7 +77,7 @@ type Pooler struct {
 }
 
 // StartPooler is like Start, for a test that reloads or restarts the pooler.
-func (b PgBouncer) StartPooler(t pgtest.TB, target string) *Pooler {
+func (b PgBouncer) StartPooler(t testing.TB, target string) *Pooler {
 	t.Helper()
 	p := &Pooler{Addr: Addr(t), config: b, target: target}
 	p.start(t)
@@ -79,7 +85,7 @@ func (b PgBouncer) StartPooler(t pgtest.TB, target string) *Pooler {
 }
 
 // Reload makes the pooler use another configuration. The field Old must stay the same.
-func (p *Pooler) Reload(t pgtest.TB, config PgBouncer) {
+func (p *Pooler) Reload(t testing.TB, config PgBouncer) {
 	t.Helper()
 	p.config = config
 	p.writeConfig(t)
@@ -87,13 +93,13 @@ func (p *Pooler) Reload(t pgtest.TB, config PgBouncer) {
 }
 
 // Restart kills the pooler, and starts it again with the same address and configuration.
-func (p *Pooler) Restart(t pgtest.TB) {
+func (p *Pooler) Restart(t testing.TB) {
 	t.Helper()
 	p.kill()
 	p.start(t)
 }
 
-func (p *Pooler) start(t pgtest.TB) {
+func (p *Pooler) start(t testing.TB) {
 	t.Helper()
 	program := "pgbouncer-new"
 	if p.config.Old {
@@ -105,7 +111,7 @@ func (p *Pooler) start(t pgtest.TB) {
 }
 
 // writeConfig writes the files of the pooler, and returns the path of the main one.
-func (p *Pooler) writeConfig(t pgtest.TB) string {
+func (p *Pooler) writeConfig(t testing.TB) string {
 	t.Helper()
 	b, mode := p.config, "transaction"
 	if b.Session {
@@ -131,7 +137,7 @@ func (p *Pooler) writeConfig(t pgtest.TB) string {
 }
 
 // Command sends a command such as RECONNECT to the console of the PgBouncer at addr.
-func Command(t pgtest.TB, addr, command string) {
+func Command(t testing.TB, addr, command string) {
 	t.Helper()
 	ctx, console := pgtest.Context(t), logIn(t, addr, "pgbouncer")
 	pgtest.OK(t, console.Exec(ctx, command).Close())
@@ -140,7 +146,7 @@ func Command(t pgtest.TB, addr, command string) {
 
 // AwaitServer returns when the pooler executes a query. After a failed login to its server, it
 // refuses clients for a second.
-func (p *Pooler) AwaitServer(t pgtest.TB) {
+func (p *Pooler) AwaitServer(t testing.TB) {
 	t.Helper()
 	ctx := pgtest.Context(t)
 	for {
@@ -159,7 +165,7 @@ func (p *Pooler) AwaitServer(t pgtest.TB) {
 
 // Pause makes the pooler queue all new transactions until resume is called. The queue has at least
 // one client. Unlike the command PAUSE, Pause does not wait for the end of open transactions.
-func (p *Pooler) Pause(t pgtest.TB) (resume func()) {
+func (p *Pooler) Pause(t testing.TB) (resume func()) {
 	t.Helper()
 	client := logIn(t, p.Addr, "postgres") // a paused pooler may not accept logins
 	endPause := send(t, logIn(t, p.Addr, "pgbouncer"), "PAUSE")
@@ -174,13 +180,13 @@ func (p *Pooler) Pause(t pgtest.TB) (resume func()) {
 
 // Occupy adds a client that takes a session of the server as soon as one is free, and keeps it
 // until leave is called.
-func (p *Pooler) Occupy(t pgtest.TB) (leave func()) {
+func (p *Pooler) Occupy(t testing.TB) (leave func()) {
 	t.Helper()
 	return send(t, logIn(t, p.Addr, "postgres"), "BEGIN")
 }
 
 // AwaitQueue returns when a client has been waiting for a session for at least d.
-func (p *Pooler) AwaitQueue(t pgtest.TB, d time.Duration) {
+func (p *Pooler) AwaitQueue(t testing.TB, d time.Duration) {
 	t.Helper()
 	ctx, console := pgtest.Context(t), logIn(t, p.Addr, "pgbouncer")
 	for {
@@ -197,7 +203,7 @@ func (p *Pooler) AwaitQueue(t pgtest.TB, d time.Duration) {
 
 // longestWait reads the answer to SHOW POOLS, in which maxwait has the seconds and maxwait_us the rest
 // (PgBouncer's doc/usage.md).
-func longestWait(t pgtest.TB, pools *pgconn.Result) (longest time.Duration) {
+func longestWait(t testing.TB, pools *pgconn.Result) (longest time.Duration) {
 	t.Helper()
 	at := slices.IndexFunc(pools.FieldDescriptions, func(f pgconn.FieldDescription) bool { return f.Name == "maxwait" })
 	for _, row := range pools.Rows {
@@ -209,7 +215,7 @@ func longestWait(t pgtest.TB, pools *pgconn.Result) (longest time.Duration) {
 }
 
 // send sends a query, and does not wait for the answer. leave closes the connection.
-func send(t pgtest.TB, conn *pgconn.PgConn, query string) (leave func()) {
+func send(t testing.TB, conn *pgconn.PgConn, query string) (leave func()) {
 	t.Helper()
 	conn.Frontend().SendQuery(&pgproto3.Query{String: query})
 	pgtest.OK(t, conn.Frontend().Flush())
@@ -217,7 +223,7 @@ func send(t pgtest.TB, conn *pgconn.PgConn, query string) (leave func()) {
 }
 
 // logIn connects to a database of the pooler at addr as the superuser.
-func logIn(t pgtest.TB, addr, database string) *pgconn.PgConn {
+func logIn(t testing.TB, addr, database string) *pgconn.PgConn {
 	t.Helper()
 	conn, err := pgconn.Connect(pgtest.Context(t), loginURL(addr, database))
 	pgtest.OK(t, err)

@@ -3,53 +3,29 @@ package fronts
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
+	"github.com/heliosdb/helios/internal/testkit/fetched"
 	"github.com/heliosdb/helios/internal/wait"
 )
-
-// programs returns the directory that scripts/get-fronts prints. Tests run in the directory of their
-// package, so it looks for the script in the directories above.
-var programs = sync.OnceValues(func() (string, error) {
-	dir, err := os.Getwd()
-	for ; err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		script := filepath.Join(dir, "scripts", "get-fronts")
-		if _, err := os.Stat(script); err != nil {
-			continue
-		}
-		var said strings.Builder
-		cmd := exec.CommandContext(context.Background(), script)
-		cmd.Stderr = &said
-		out, err := cmd.Output()
-		if err != nil {
-			return "", fmt.Errorf("scripts/get-fronts: %w: %s", err, &said)
-		}
-		return strings.TrimSpace(string(out)), nil
-	}
-	return "", errors.Join(errors.New("scripts/get-fronts was not found"), err)
-})
 
 // A process is a program with a temporary directory for its files.
 type process struct{ program, dir string }
 
 // newProcess finds a program and creates its directory.
-func newProcess(t pgtest.TB, program string) process {
+func newProcess(t testing.TB, program string) process {
 	t.Helper()
-	bin, err := programs()
-	if err != nil && os.Getenv("CI") != "true" {
-		t.Skip(err)
-	}
-	pgtest.OK(t, err)
+	bin := fetched.Programs(t, "get-fronts")
 	dir, err := pgctl.MakeTempDir("helios-front-")
 	pgtest.OK(t, err)
 	t.Cleanup(func() { pgtest.OK(t, os.RemoveAll(dir)) })
@@ -57,7 +33,7 @@ func newProcess(t pgtest.TB, program string) process {
 }
 
 // write creates a file in the directory of the process, and returns its path.
-func (p process) write(t pgtest.TB, name, content string) string {
+func (p process) write(t testing.TB, name, content string) string {
 	t.Helper()
 	path := filepath.Join(p.dir, name)
 	pgtest.OK(t, pgctl.WriteFile(path, content))
@@ -69,7 +45,7 @@ const supervisor = `"$@" >"$0/log" 2>&1 & read -r _; kill -9 $!; wait; tail -n 3
 
 // start runs the program until the end of the test, or until kill is called, which also removes the
 // directory. If the test fails, it logs the last output.
-func (p process) start(t pgtest.TB, args ...string) (kill func()) {
+func (p process) start(t testing.TB, args ...string) (kill func()) {
 	t.Helper()
 	args = append([]string{"-c", supervisor, p.dir, p.program}, args...)
 	cmd, err := pgctl.Command(context.WithoutCancel(t.Context()), p.dir, "/bin/sh", args...)
@@ -90,7 +66,7 @@ func (p process) start(t pgtest.TB, args ...string) (kill func()) {
 }
 
 // awaitListener returns when an address accepts connections.
-func awaitListener(t pgtest.TB, network, addr string) {
+func awaitListener(t testing.TB, network, addr string) {
 	t.Helper()
 	ctx := pgtest.Context(t)
 	for {
@@ -106,16 +82,16 @@ func awaitListener(t pgtest.TB, network, addr string) {
 }
 
 // Port returns a free port, which belongs to the test until it ends.
-func Port(t pgtest.TB) string {
+func Port(t testing.TB) string {
 	t.Helper()
-	port, err := pgtest.TakePort(t.Context())
+	port, err := ports.Take()
 	pgtest.OK(t, err)
-	t.Cleanup(func() { pgtest.GivePort(port) })
+	t.Cleanup(func() { ports.Give(port) })
 	return strconv.Itoa(port)
 }
 
 // Addr returns a free host:port on 127.0.0.1, which belongs to the test until it ends.
-func Addr(t pgtest.TB) string {
+func Addr(t testing.TB) string {
 	t.Helper()
 	return net.JoinHostPort("127.0.0.1", Port(t))
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the findings of the fixtures to testdata/*.txt")
@@ -18,6 +19,7 @@ var rewrite = flag.Bool("rewrite", false, "write the findings of the fixtures to
 const root = "../../.."
 
 func TestTheRepositoryFollowsEveryRule(t *testing.T) {
+	tier.Nightly(t) // and in make check, which names no tier
 	tree, err := Load(root)
 	must.OK(t, err)
 	for _, rule := range Rules() {
@@ -26,6 +28,7 @@ func TestTheRepositoryFollowsEveryRule(t *testing.T) {
 }
 
 func TestImportsPointDown(t *testing.T) {
+	tier.Nightly(t) // and in make check, which names no tier
 	packages, err := Packages(t.Context(), root)
 	must.OK(t, err)
 	if len(packages) == 0 {

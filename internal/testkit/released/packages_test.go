@@ -6,7 +6,11 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io"
+	"os"
+	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
@@ -32,7 +36,17 @@ func (all imports) Import(path string) (*types.Package, error) {
 			return p.Types, nil
 		}
 	}
-	return importer.Default().Import(path)
+	return importer.ForCompiler(token.NewFileSet(), "gc", exportData).Import(path)
+}
+
+// exportData opens the types of a package. importer.Default would need GOROOT, which a test does not
+// know if it was built with -trimpath.
+func exportData(path string) (io.ReadCloser, error) {
+	file, err := exec.Command("go", "list", "-export", "-f", "{{.Export}}", path).Output()
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(strings.TrimSpace(string(file)))
 }
 
 func TestATypeMayMoveToAnotherPackage(t *testing.T) {

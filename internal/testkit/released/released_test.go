@@ -7,9 +7,11 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/released"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestReleasedGoNamesStay(t *testing.T) {
+	tier.Nightly(t) // and in make check, which names no tier
 	packages, err := released.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -8,11 +8,13 @@ import (
 
 	"github.com/heliosdb/helios/internal/bench/sidebyside"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/router"
 )
 
 // In fake time the driver needs no time, so the figures do not depend on the machine.
 func TestThroughputGrowsWithTheReplicas(t *testing.T) {
+	tier.CI(t)
 	for name, tt := range map[string]struct {
 		setup scaleSetup
 		want  map[router.Balance]float64 // lowest ratio to linear growth
@@ -38,6 +40,7 @@ func TestThroughputGrowsWithTheReplicas(t *testing.T) {
 }
 
 func TestTableOfBenchScale(t *testing.T) {
+	tier.Quick(t)
 	r := scaleReport{Go: "go1.26", System: "linux/amd64", CPUs: 2, Results: []scaleLine{
 		{Balance: router.LeastConns, Replicas: 1, PerSec: 390, Fixed: 390},
 		{Balance: router.LeastConns, Replicas: 2, PerSec: 764, Fixed: 780},
@@ -58,6 +61,7 @@ func TestTableOfBenchScale(t *testing.T) {
 }
 
 func TestFormatsOfABenchReport(t *testing.T) {
+	tier.Quick(t)
 	r := Report{Server: "PostgreSQL 15.18, 2 replicas", Go: "go1.26", System: "linux/amd64", CPUs: 2, Conns: 20}
 	slice := sidebyside.Slice{Ops: 10, Wall: time.Millisecond, CPU: 300 * time.Microsecond, Objects: 110, P50: 80 * time.Microsecond, P99: 12 * time.Millisecond}
 	results := []sidebyside.Result{

@@ -8,11 +8,13 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
 )
 
 // The figure "0 stale reads" means something only if the check can fail.
 func TestReadsBesideTheWriterNoticeAMissingWrite(t *testing.T) {
+	tier.CI(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
 	cfg, err := helios.ParseDSN(c.DSN())
@@ -38,6 +40,7 @@ func TestReadsBesideTheWriterNoticeAMissingWrite(t *testing.T) {
 }
 
 func TestTableOfGlobalReads(t *testing.T) {
+	tier.Quick(t)
 	r := Report{Results: []benchLine{
 		{Workload: "global", Clients: 64, Driver: "pgxpool", Baseline: "pgxpool", Ops: 1000},
 		{Workload: "global", Clients: 64, Driver: "helios", Baseline: "pgxpool", Ops: 2000},

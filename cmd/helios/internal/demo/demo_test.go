@@ -9,9 +9,11 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestVerdictOfADemo(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		s    Summary
 		well bool
@@ -37,6 +39,7 @@ func TestVerdictOfADemo(t *testing.T) {
 }
 
 func TestReadIsStaleOnlyIfItMissedExistingRows(t *testing.T) {
+	tier.Quick(t)
 	for name, tt := range map[string]struct {
 		kept []int64
 		want bool
@@ -57,6 +60,7 @@ func TestReadIsStaleOnlyIfItMissedExistingRows(t *testing.T) {
 }
 
 func TestDualAcknowledgementsAreCounted(t *testing.T) {
+	tier.Quick(t)
 	r := newTermRecorder()
 	before := time.Now()
 	r.acknowledged(1, before)
@@ -76,6 +80,7 @@ func TestDualAcknowledgementsAreCounted(t *testing.T) {
 }
 
 func TestTextOfASummary(t *testing.T) {
+	tier.Quick(t)
 	var out strings.Builder
 	s := Summary{
 		figures:   figures{Reads: 12, ReadsByNode: map[string]uint64{"n2": 7, "n1": 5}, Writes: 3, Errors: 2},
@@ -90,6 +95,7 @@ func TestTextOfASummary(t *testing.T) {
 }
 
 func TestLineOfFiguresFitsIntoATerminal(t *testing.T) {
+	tier.Quick(t)
 	f := figures{ReadsByNode: map[string]uint64{"n1": 99999, "n2": 99999, "n3": 99999}, Writes: 99999}
 	if line := f.line(time.Minute); len(line) >= 80 {
 		t.Errorf("%d characters: %s", len(line), line)
@@ -97,6 +103,7 @@ func TestLineOfFiguresFitsIntoATerminal(t *testing.T) {
 }
 
 func TestSilentScreenWritesNothing(t *testing.T) {
+	tier.Quick(t)
 	var out strings.Builder
 	s := newScreen(&out, true)
 	s.say("hello")
@@ -107,6 +114,7 @@ func TestSilentScreenWritesNothing(t *testing.T) {
 }
 
 func TestWriteGapBeginsAtTheLastAcknowledgement(t *testing.T) {
+	tier.Quick(t)
 	var a acks
 	start := time.Now()
 	a.add(start)
@@ -121,6 +129,7 @@ func TestWriteGapBeginsAtTheLastAcknowledgement(t *testing.T) {
 }
 
 func TestFileIsNotATerminal(t *testing.T) {
+	tier.Quick(t)
 	t.Setenv("TERM", "xterm")
 	file, err := os.CreateTemp(t.TempDir(), "out")
 	pgtest.OK(t, err)

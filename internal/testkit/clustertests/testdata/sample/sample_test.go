@@ -4,29 +4,61 @@ package sample
 import (
 	"os"
 	"testing"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
-func TestPasses(*testing.T) {}
+func TestPasses(t *testing.T) { tier.Quick(t) }
 
-func TestIsSkipped(t *testing.T) { t.Skip("nothing to do") }
+func TestAtNight(t *testing.T) { tier.Nightly(t) }
+
+func FuzzSeeds(f *testing.F) {
+	f.Add(1)
+	f.Fuzz(func(t *testing.T, _ int) { t.Error("a wrong seed") })
+}
+
+func TestIsSkipped(t *testing.T) {
+	tier.Quick(t)
+	t.Skip("nothing to do")
+}
 
 func TestParts(t *testing.T) {
+	tier.Quick(t)
 	t.Run("first", func(t *testing.T) { t.Skip("the first part") })
 	t.Run("second", func(t *testing.T) { t.Error("the second part") })
 }
 
-func TestFailsWithoutServers(t *testing.T) { t.Error("wrong result") }
+func TestFailsWithoutServers(t *testing.T) {
+	tier.Quick(t)
+	t.Error("wrong result")
+}
 
 func TestFailsAlwaysWithServers(t *testing.T) {
+	tier.Quick(t)
 	startServer(t)
 	t.Error("wrong again")
 }
 
 // These tests fail only in their first run.
-func TestFailsOnceA(t *testing.T) { failOnce(t) }
-func TestFailsOnceB(t *testing.T) { failOnce(t) }
-func TestFailsOnceC(t *testing.T) { failOnce(t) }
-func TestFailsOnceD(t *testing.T) { failOnce(t) }
+func TestFailsOnceA(t *testing.T) {
+	tier.Quick(t)
+	failOnce(t)
+}
+
+func TestFailsOnceB(t *testing.T) {
+	tier.Quick(t)
+	failOnce(t)
+}
+
+func TestFailsOnceC(t *testing.T) {
+	tier.Quick(t)
+	failOnce(t)
+}
+
+func TestFailsOnceD(t *testing.T) {
+	tier.Quick(t)
+	failOnce(t)
+}
 
 func failOnce(t *testing.T) {
 	t.Helper()
