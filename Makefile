@@ -8,8 +8,6 @@ MAKEFLAGS   += --no-print-directory
 # PKG=work means the packages of all modules of this repository.
 PKG      ?= work
 RUN      ?=
-TIMEOUT  ?= 45m
-FUZZTIME ?= 30s
 BENCH    ?= .
 COUNT    ?= 6
 DURATION ?= 10s
@@ -18,7 +16,12 @@ ROUNDS   ?= 10
 FAULTS   ?=
 JOBS     ?= 1
 
-export PKG RUN TIMEOUT FUZZTIME BENCH COUNT DURATION
+export PKG RUN BENCH COUNT DURATION
+
+# With -trimpath, go's cache does not depend on the folder of the checkout, and the tools and earlier
+# releases share it. Without debug information, the compiler needs less time.
+BUILD_FLAGS := -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS := $(filter-out $(BUILD_FLAGS),$(shell go env GOFLAGS)) $(BUILD_FLAGS)
 
 .DEFAULT_GOAL := help
 
@@ -33,7 +36,7 @@ setup: ## install PostgreSQL with the system's package manager, if there is none
 .PHONY: build
 build: ## compile all packages, and build bin/helios
 	go build work
-	go build -o bin/ ./cmd/helios
+	go build -gcflags=all=-dwarf=true -o bin/ ./cmd/helios
 
 .PHONY: demo
 demo: ## start a cluster on this machine and break it under load
@@ -41,24 +44,31 @@ demo: ## start a cluster on this machine and break it under load
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" go run ./cmd/helios demo
 
 .PHONY: test
-test: ## run all tests except the slow ones (PKG= and RUN= select among all; SKIP=, RACE=yes, SHORT=no)
+test: ## run the quick tests, after each change (PKG=, RUN=, SKIP=, TIER=ci, RACE=yes, SHORT=no)
 	@scripts/test
 
-.PHONY: test-slow
-test-slow: ## run the slow tests: companions, relays and releases
-	@scripts/test slow
+.PHONY: ci
+ci: ## run what must pass before a change lands: make check, more tests, the race detector, and two more versions of PostgreSQL
+	@scripts/ci
+
+.PHONY: nightly
+nightly: ## run all tests in their long forms, all versions, containers, packages, fuzzing and the campaign; needs root on Debian (PARTS=)
+	@scripts/ci nightly
 
 .PHONY: examples
-examples: ## run all programs in examples/ against a primary and a replica that is behind
+examples: ## lint the programs in examples/, and run them against a primary and a replica that is behind
 	@scripts/setup
-	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" go -C examples test -vet=off -count=1 .
+	@go -C examples mod download
+	@cd examples && "$$(../scripts/tools)/golangci-lint" run ./...
+	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" GOPROXY=off go -C examples test -vet=off -count=1 .
 
 .PHONY: test-versions
-test-versions: ## run the tests that depend on the server with PostgreSQL 13, 17, 18 and 19, and with TLS (VERSIONS=, RUN=, RACE=yes; SHORT=no runs all)
+test-versions: ## run the tests that depend on the server with PostgreSQL 13, 17, 18 and 19, and with TLS (VERSIONS=, RUN=, TIER=ci, RACE=yes; SHORT=no runs all)
 	@scripts/test-versions
 
 .PHONY: test-containers
-test-containers: ## run tests with servers in containers (RUN=); as root on Debian, start a Docker engine if there is none
+test-containers: ## lint the support for containers, and run tests with it (RUN=); as root on Debian, start a Docker engine if there is none
+	@"$$(scripts/tools)/golangci-lint" run --build-tags containers ./integration_test/internal/container ./integration_test/internal/harness
 	@scripts/test-containers
 
 .PHONY: packages
@@ -90,16 +100,13 @@ soak: ## run a cluster with failovers and faults for SOAK (10m), and report
 .PHONY: campaign
 campaign: ## repeat each kind of fault ROUNDS (10) times under load, also with Patroni, and print a table (FAULTS=, JOBS=); the log is campaign.out
 	@scripts/setup
+	@$(if $(filter helios,$(FAULTS)),,scripts/get-patroni >/dev/null || true)
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_CAMPAIGN=$(ROUNDS) HELIOS_CAMPAIGN_FAULTS="$(FAULTS)" HELIOS_CAMPAIGN_JOBS=$(JOBS) \
 		go test -count=1 -v -timeout=0 -run='^TestCampaign$$' ./integration_test/companion 2>&1 | \
 		tee campaign.out | grep --line-buffered -oE 'CAMPAIGN .*|--- (FAIL|SKIP).*|^FAIL.*|^\|.*'
 
 .PHONY: check
-check: fmt-check tidy lint page house released pins systems workflows ## check format, go.mod files, lint, the page's JavaScript, the project's own rules, released interfaces, macOS, Windows and the workflow; change no file
-
-.PHONY: ci
-ci: ## run check, test, test-slow, examples, test-versions and, if CI=true, test-containers and test-package; continue after a failure
-	@scripts/ci
+check: fmt-check tidy page workflows pins house released lint ## check format, go.mod files, the page's JavaScript, the workflows, the project's own rules, released interfaces and lint; change no file
 
 .PHONY: bench
 bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, and with rivals (PKG=, BENCH=, COUNT=, DURATION=)
@@ -126,8 +133,7 @@ fuzz: ## run each fuzz target for FUZZTIME (30s)
 
 .PHONY: lint
 lint: ## run golangci-lint (PKG=)
-	@"$$(scripts/tools)/golangci-lint" run $(if $(filter work,$(PKG)),$$(go list -m -f "{{.Dir}}/..."),$(PKG))
-	@$(if $(filter work,$(PKG)),cd examples && "$$(../scripts/tools)/golangci-lint" run ./...)
+	@GOGC=300 "$$(scripts/tools)/golangci-lint" run $(if $(filter work,$(PKG)),$$(go list -m -f "{{.Dir}}/..."),$(PKG))
 
 .PHONY: fmt
 fmt: ## format the sources with gofumpt and goimports (PKG=)
@@ -158,7 +164,7 @@ pins:
 	@scripts/pins-check
 
 .PHONY: systems
-systems:
+systems: ## vet all modules for macOS, and the driver for Windows
 	@scripts/vet-systems
 
 .PHONY: workflows

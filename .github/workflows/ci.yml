@@ -26,6 +26,7 @@ jobs:
         with:
           fetch-depth: 0 # tests build earlier releases
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2 # for PostgreSQL 18
       - name: make ci
         run: .ci/run
 
@@ -40,6 +41,4 @@ jobs:
         with:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
-      # With CI=true, a test fails if its program from Debian is missing. Here it must be skipped.
-      - name: make test
-        run: env -u CI make test
+      - run: make test
