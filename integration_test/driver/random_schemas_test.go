@@ -32,15 +32,16 @@ var schemaSeed = flag.Uint64("schema-seed", 0, "first seed of TestRandomSchemasH
 // affect must run on the paused replica.
 //
 // Each part of random_schemas_parts_test.go gets a scene of its own, and further scenes mix all
-// parts. The short form has only mixed scenes. scripts/test-rules checks that the long form notices
-// the removal of each rule of the driver.
+// parts. The short form has only one part of each kind. scripts/test-rules checks that the long form
+// notices the removal of each rule of the driver.
 func TestRandomSchemasHaveNoStaleRead(t *testing.T) {
 	tier.CI(t)
 	// The driver learns the catalog in the background, so a scene mostly waits. Several programs play
 	// at the same time, each in its own database.
 	seeds, focused, mixed, programs := uint64(4), focuses(), 25, 16
 	if testing.Short() {
-		seeds, focused, mixed, programs = 1, nil, 10, 3
+		focused = slices.CompactFunc(focused, func(a, b focus) bool { return a.kind == b.kind })
+		seeds, mixed, programs = 1, 8, 3
 	}
 	replica := newPausedReplica(t)
 	idle := make(chan *player, programs)

@@ -89,7 +89,8 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 		return nil, fmt.Errorf("pgtest: %w", err)
 	}
 	var fleet Fleet
-	if lender := os.Getenv(LenderVar); lender != "" && secure == nil && o.mayBorrow() {
+	plain := provider == localProvider{} && secure == nil // like the lender's servers
+	if lender := os.Getenv(LenderVar); lender != "" && plain && o.mayBorrow() {
 		fleet, err = borrow(ctx, lender, o.Replicas)
 	} else {
 		fleet, err = provider.Fleet(ctx)

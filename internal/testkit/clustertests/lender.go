@@ -65,6 +65,7 @@ func (l *lender) lend(ctx context.Context, loan net.Conn) error {
 	}
 	c, err := l.take(ctx, replicas)
 	if err != nil {
+		fmt.Fprint(loan, strings.ReplaceAll(err.Error(), "\n", "; ")) // without a line end, it is no list of addresses
 		return err
 	}
 	var addrs []string

@@ -120,6 +120,9 @@ func (t test) run(ctx context.Context, o options, templates *pgtest.Templates) r
 	r := result{test: t}
 	env, started := templates.Env()
 	args := []string{"-test.run=^" + t.name + "$/" + o.within, "-test.v", fmt.Sprint("-test.timeout=", o.timeout), fmt.Sprint("-test.short=", o.short)}
+	if o.race {
+		args = append(args, "-test.cpu=1") // see test_units in scripts/test
+	}
 	cmd := exec.CommandContext(ctx, t.path, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 10 * time.Second
