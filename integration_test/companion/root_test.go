@@ -7,7 +7,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -35,11 +34,7 @@ func TestACompanionOfRootWorksAsTheUserOfPostgreSQL(t *testing.T) {
 	pgtest.OK(t, os.WriteFile(victim, []byte("precious"), 0o600))
 	pgtest.OK(t, os.Symlink(victim, filepath.Join(n.Dir, "pgctl.conf.new")))
 	pgtest.OK(t, n.Start())
-	// The other companion may still report this node as healthy from before the stop.
-	harness.Await(t, "the companion to be back", func() bool {
-		b, err := n.Bulletin(pgtest.Context(t))
-		return err == nil && companions.Healthy(2)(b)
-	})
+	awaitBulletin(t, c, "the companion is back", companions.Healthy(2))
 	wantOneOwner(t, n)
 	if text, err := os.ReadFile(victim); string(text) != "precious" {
 		t.Errorf("a file outside the data directory contains %q, %v; want its old content", text, err)
