@@ -4,4 +4,6 @@
 // pgx accepts only the names of these files. It therefore gets a copy in UTF-8, in a private
 // temporary directory that exists while it parses the connection string. Files that pgx can read
 // are never copied, and no key is decrypted for a copy.
+//
+// [PassLines] reads a password file for code that needs the password itself.
 package pgfiles

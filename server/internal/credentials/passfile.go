@@ -16,6 +16,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/durable"
+	"github.com/heliosdb/helios/internal/pgfiles"
 	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -93,8 +94,12 @@ func (f PassFile) Write(password string) error {
 	if isRandom(password) {
 		f.made.Store(true) // before a connection can read the password
 	}
-	role := strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(f.role)
-	return errors.Join(os.MkdirAll(filepath.Dir(f.Path), 0o700), durable.Replace(f.Path, []byte("*:*:*:"+role+":"+password+"\n"), 0o600))
+	return errors.Join(os.MkdirAll(filepath.Dir(f.Path), 0o700), durable.Replace(f.Path, []byte(f.line(password)), 0o600))
+}
+
+// line returns the line that gives the superuser a password on all nodes.
+func (f PassFile) line(password string) string {
+	return pgfiles.PassLine{Host: "*", Port: "*", Database: "*", User: f.role, Password: password}.Text()
 }
 
 // Remove sets the file aside, if there is one. An operator may have written it.
@@ -107,10 +112,11 @@ func (f PassFile) Remove() error {
 }
 
 // Read returns the password, or "" if there is no file.
-func (f PassFile) Read() (string, error) { return ReadPassword(f.Path) }
+func (f PassFile) Read() (string, error) { return f.ReadAt(f.Path) }
 
-// ReadPassword returns the password in the file at path, or "" if there is no file.
-func ReadPassword(path string) (string, error) {
+// ReadAt is like Read, for the file at path. It takes the first line with which libpq would log in as the
+// superuser for replication. Hosts and ports do not count, because all nodes have one password.
+func (f PassFile) ReadAt(path string) (string, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -118,8 +124,14 @@ func ReadPassword(path string) (string, error) {
 	if obstacle := textfile.Obstacle(text); obstacle != "" {
 		return "", fmt.Errorf("%s %s, and PostgreSQL reads it too; save it as UTF-8 without a byte order mark", path, obstacle)
 	}
+	for _, l := range pgfiles.PassLines(string(text)) {
+		if slices.Contains([]string{"*", "replication"}, l.Database) && slices.Contains([]string{"*", f.role}, l.User) {
+			return l.Password, err
+		}
+	}
+	// libpq finds no password. Other logins work with a file that has only the password, or a line for another database.
 	line, _, _ := strings.Cut(string(text), "\n")
-	line = strings.TrimRight(line, "\r") // as libpq does
+	line = strings.TrimRight(line, "\r")
 	return line[strings.LastIndexByte(line, ':')+1:], err
 }
 

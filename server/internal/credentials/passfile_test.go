@@ -37,3 +37,26 @@ func TestOnlyCreatedClustersRequireSCRAM(t *testing.T) {
 		}
 	}
 }
+
+// The relay must require the password that the WAL receivers of replicas send.
+func TestThePasswordIsThatWhichLibpqSends(t *testing.T) {
+	for name, tt := range map[string]struct{ text, want string }{
+		"colon":            {`*:*:*:postgres:a\:b`, "a:b"},
+		"backslash":        {`*:*:*:postgres:a\\b`, `a\b`},
+		"comment":          {"# changed: today\n*:*:*:postgres:new\n", "new"},
+		"another role":     {"*:*:*:app:other\n*:*:*:*:new\n", "new"},
+		"another database": {"*:*:shop:postgres:other\n*:*:replication:postgres:new\n", "new"},
+		"only a password":  {"new\n", "new"},
+		"empty":            {"\n", ""},
+	} {
+		f := NewPassFile(t.TempDir(), "postgres")
+		must.OK(t, os.WriteFile(f.Path, []byte(tt.text), 0o600))
+		if got, err := f.Read(); got != tt.want || err != nil {
+			t.Errorf("%s: Read = %q, %v; want %q", name, got, err, tt.want)
+		}
+		must.OK(t, f.Write(tt.want))
+		if got, err := f.Read(); got != tt.want || err != nil {
+			t.Errorf("%s: Read after Write = %q, %v; want %q", name, got, err, tt.want)
+		}
+	}
+}

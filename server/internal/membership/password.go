@@ -45,7 +45,7 @@ func (k *Keeper) learnPassword(ctx context.Context, m failover.Member) error {
 		return nil // a companion of the first release, whose cluster has no password
 	}
 	if err == nil && place.File != "" {
-		place.Password, err = credentials.ReadPassword(place.File)
+		place.Password, err = k.cfg.Passwords.ReadAt(place.File)
 		if err != nil {
 			err = fmt.Errorf("%w; run all companions as the same user, or use certificates", err)
 		}
