@@ -21,6 +21,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/companion/pgctl/account"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 )
 
 // A restorer makes a restored backup the primary of a new cluster.
@@ -188,7 +189,8 @@ func (rs *restorer) recoveryCommand(r Renewal) *exec.Cmd {
 		"logging_collector": "off", "log_destination": "stderr", "lc_messages": "C", "log_min_messages": "warning",
 	})
 	// An archive recovery needs a command, and reads pg_wal if that fails.
-	settings["restore_command"] = rs.notingLimits(cmp.Or(readBackupConfig(rs.data.Path()).Values()["restore_command"], "exit 1"))
+	command := cmp.Or(readBackupConfig(rs.data.Path()).Values()[restorecmd.Setting], "exit 1")
+	settings[restorecmd.Setting] = rs.notingLimits(restorecmd.Escape(restorecmd.Setting, command))
 	cmd := exec.Command(rs.programs.ofData().Program("postgres"), append([]string{"-D", rs.data.Path()}, settingArgs(settings)...)...) //nolint:noctx // it is stopped in order
 	rs.user.Prepare(cmd)
 	return cmd

@@ -2,6 +2,8 @@ package restorecmd
 
 import (
 	_ "embed"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -36,7 +38,7 @@ const (
 // Wrap returns the value that one of [Settings] gets in place of command. It returns ""
 // for "", and does not change a value that is already wrapped.
 func Wrap(setting, command string) string {
-	switch command = Unwrap(command); {
+	switch command = Escape(setting, Unwrap(command)); {
 	case command == "":
 		return ""
 	case setting == Setting:
@@ -45,7 +47,29 @@ func Wrap(setting, command string) string {
 	return cleanupPrefix + strings.ReplaceAll(command, "'", `'\''`) + cleanupSuffix
 }
 
-// Unwrap returns the operator's command in a value of one of [Settings].
+// percent matches a percent sign with the character after it, if that makes a placeholder of any of [Settings].
+var percent = regexp.MustCompile(`%[%fpr]?`)
+
+// Escape doubles each percent sign in the value of one of [Settings] that begins no placeholder, as in a URL. That does
+// not change the command. But from version 16 on, PostgreSQL ends with an error for such a sign before it runs the
+// command (replace_percent_placeholders in percentrepl.c). Values of other settings stay as they are.
+func Escape(setting, value string) string {
+	if !slices.Contains(Settings, setting) {
+		return value
+	}
+	placeholders := []string{"%%", "%r"}
+	if setting == Setting {
+		placeholders = append(placeholders, "%f", "%p")
+	}
+	return percent.ReplaceAllStringFunc(value, func(found string) string {
+		if slices.Contains(placeholders, found) {
+			return found
+		}
+		return "%" + found
+	})
+}
+
+// Unwrap returns the operator's command in a value of one of [Settings]. It does not undo [Escape].
 func Unwrap(value string) string {
 	if rest, begins := strings.CutPrefix(value, cleanupPrefix); begins {
 		if quoted, ends := strings.CutSuffix(rest, cleanupSuffix); ends {

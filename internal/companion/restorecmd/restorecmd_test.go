@@ -76,6 +76,7 @@ func TestEveryFailureIsAMissingFile(t *testing.T) {
 		{"segment", copies, segmentName, 0},
 		{"history", copies, historyName, 0},
 		{"placeholders, output and a comment", `echo %r; [ "%r%%f" = oldest%%''f ] && ` + copies + " # ) '", segmentName, 0},
+		{"percent signs that are no placeholders", `[ %2F% = "$(printf '\0452F\045')" ] && ` + copies, segmentName, 0},
 		{"missing", copies, "00000003.history", 1},
 		{"no such program", "pgbackrst archive-get %f %p", segmentName, 1},
 		{"syntax error", "cp '%f %p", segmentName, 2},
@@ -135,10 +136,25 @@ func TestTheCommandRunsUnchangedOutsideAStandbyOfACompanion(t *testing.T) {
 
 func TestWrapIsReversible(t *testing.T) {
 	for _, setting := range Settings {
-		for _, command := range []string{"", "cp %f %p", `echo 'it'\''s' # %r`} {
+		for _, command := range []string{"", "cp %%f %r", `echo 'it'\''s' # %r`} {
 			if twice := Wrap(setting, Wrap(setting, command)); twice != Wrap(setting, command) || Unwrap(twice) != command {
 				t.Errorf("%s: %q, wrapped twice, is %q", setting, command, twice)
 			}
+		}
+	}
+}
+
+func TestAWrappedCommandHasOnlyPlaceholdersThatPostgreSQLKnows(t *testing.T) {
+	for _, tt := range []struct{ setting, command, want string }{
+		{Setting, "get %f %p %r 100%%", "get %f %p %r 100%%"},
+		{Setting, "curl host/wal%2F%f -o %p", "curl host/wal%%2F%f -o %p"},
+		{Setting, "echo %%%x 100%", "echo %%%%x 100%%"},
+		{"recovery_end_command", "date +%F %r %f %p", "date +%%F %r %%f %%p"},
+		{"archive_cleanup_command", "date +%F", "date +%%F"},
+	} {
+		wrapped := Wrap(tt.setting, tt.command)
+		if got := Unwrap(wrapped); got != tt.want || Wrap(tt.setting, wrapped) != wrapped {
+			t.Errorf("%s = %q is wrapped as %q, want the command %q, also when it is wrapped again", tt.setting, tt.command, wrapped, tt.want)
 		}
 	}
 }

@@ -40,6 +40,7 @@ const SourceCommandLine = "the server's command line"
 
 // Comparable returns a value as a [Setting] contains it.
 func Comparable(name, value string) string {
+	value = restorecmd.Escape(name, value)
 	if pgconfig.Shown(name, value) == value {
 		return value
 	}
