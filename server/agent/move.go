@@ -21,17 +21,17 @@ const listenSetting = "listen_addresses"
 // RenewListenAddresses changes listen_addresses to Config.Host if a companion has written this
 // setting, and it does not fit the configuration. The setting of an adopted server belongs to its
 // operator, so Config.ExactHost is an error then. A restored backup also gets this node's socket directory
-// and certificates, and so does a server whose settings file is lost. A copy that uses the WAL of its source is an error.
+// and certificates, and so does a server whose settings file is lost. A copy that uses the files of its source is an error.
 // Call it before Run.
 func (a *Agent) RenewListenAddresses() error {
 	if !a.HasData() {
 		return nil
 	}
+	if err := a.pg.Data().CheckOwnPlaces(); err != nil { // before the settings forget where the data came from
+		return err
+	}
 	if pgctl.IsBackup(a.cfg.DataDir) { // its files must stay as they are until it is known to be a member
 		return a.pg.Conf().ReplaceOwnSettings(a.cfg.ownSettings)
-	}
-	if err := a.pg.Data().CheckOwnWAL(); err != nil { // before the settings forget where the data came from
-		return err
 	}
 	if a.pg.Conf().AreSettingsLost() { // the server would start without TLS
 		return a.pg.Configure(a.cfg.ownSettings())

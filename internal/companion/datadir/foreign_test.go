@@ -222,12 +222,31 @@ func TestACopyMustNotUseTheWALOfItsRunningSource(t *testing.T) {
 		ok(t, os.WriteFile(filepath.Join(d.Path(), OptsFile), []byte(`postgres "-D" "`+source.Path()+`"`), 0o600))
 		ok(t, os.Symlink(wal, filepath.Join(d.Path(), WALLink)))
 	}
-	if err := copied.CheckOwnWAL(); err == nil || !strings.Contains(err.Error(), source.Path()) {
-		t.Errorf("CheckOwnWAL of the copy = %v, want it to name the source", err)
+	if err := copied.CheckOwnPlaces(); err == nil || !strings.Contains(err.Error(), source.Path()) {
+		t.Errorf("CheckOwnPlaces of the copy = %v, want it to name the source", err)
 	}
-	ok(t, source.CheckOwnWAL())
+	ok(t, source.CheckOwnPlaces())
 	ok(t, os.Remove(filepath.Join(source.Path(), "postmaster.pid"))) // so the data was moved by a copy
-	ok(t, copied.CheckOwnWAL())
+	ok(t, copied.CheckOwnPlaces())
+}
+
+func TestAnotherNodeMustNotUseTheTablespaceOfItsStoppedSource(t *testing.T) {
+	source, space := newDir(t, "n1"), disk.Resolved(t.TempDir())
+	copied, moved := newDir(t, "n2"), newDir(t, "n1")
+	for _, d := range []*Dir{source, copied, moved} {
+		put(t, d.Path(), VersionFile)
+		title := `# Written anew at every start, for "n1" in "` + source.Path() + `".` + "\n"
+		ok(t, os.WriteFile(filepath.Join(d.Path(), SettingsFile), []byte(title), 0o600))
+		ok(t, os.Mkdir(filepath.Join(d.Path(), "pg_tblspc"), 0o700))
+		ok(t, os.Symlink(space, filepath.Join(d.Path(), "pg_tblspc/16384")))
+	}
+	if err := copied.CheckOwnPlaces(); err == nil || !strings.Contains(err.Error(), space) {
+		t.Errorf("CheckOwnPlaces of the copy = %v, want it to name the tablespace", err)
+	}
+	ok(t, source.CheckOwnPlaces())
+	ok(t, moved.CheckOwnPlaces())
+	ok(t, SetLink(filepath.Join(copied.Path(), "pg_tblspc/16384"), t.TempDir()))
+	ok(t, copied.CheckOwnPlaces())
 }
 
 func TestABackupThatLeadsToOtherDirectoriesOfItsSourceIsRecognised(t *testing.T) {

@@ -26,28 +26,45 @@ func SharedPlace(dir string) (place, other string) {
 			others = append(others, filepath.Join(parent, e.Name()))
 		}
 	}
-	own := slices.Concat(WrittenPlaces(dir), mappedPlaces(dir))
 	for _, other := range others {
-		if disk.Resolved(other) == dir || Major(other) != Major(dir) { // each version has its own part of a tablespace
-			continue
-		}
-		for _, place := range WrittenPlaces(other) {
-			if slices.Contains(own, place) {
-				return place, other
-			}
+		if place := commonPlace(dir, other); place != "" && disk.Resolved(other) != dir {
+			return place, other
 		}
 	}
 	return "", ""
 }
 
-// CheckOwnWAL returns an error if the data directory is a copy whose pg_wal still leads to the WAL of its source, and
-// the server of the source runs or has crashed. A start of the copy would overwrite that WAL.
-func (d *Dir) CheckOwnWAL() error {
-	place := LinksOf(d.path)[WALLink]
+// commonPlace returns a directory to which the servers of two data directories would write, or "".
+func commonPlace(dir, other string) string {
+	if wal := LinksOf(dir)[WALLink]; wal != "" && wal == LinksOf(other)[WALLink] {
+		return wal
+	}
+	if Major(other) != Major(dir) { // each version has its own part of a tablespace
+		return ""
+	}
+	own := slices.Concat(WrittenPlaces(dir), mappedPlaces(dir))
+	for _, place := range WrittenPlaces(other) {
+		if slices.Contains(own, place) {
+			return place
+		}
+	}
+	return ""
+}
+
+// CheckOwnPlaces returns an error if the data directory is a copy whose links still lead to the WAL or a tablespace of its
+// source. Two servers would write there. It accepts data that was moved by a copy: the source belongs to the same node,
+// and its server has stopped cleanly.
+func (d *Dir) CheckOwnPlaces() error {
+	node, _ := titleOf(d.path)
+	ofAnotherNode := node != "" && node != d.name
 	for _, source := range sourcesOf(d.path) {
-		isOther := disk.Resolved(source) != disk.Resolved(d.path)
-		if place != "" && isOther && LinksOf(source)[WALLink] == place && disk.HasEntry(source, "postmaster.pid") {
-			return fmt.Errorf("pg_wal of %s leads to %s, which belongs to the server in %s; copy that directory too, and change the link", d.path, place, source)
+		inUse := ofAnotherNode || disk.HasEntry(source, "postmaster.pid")
+		if !inUse || disk.Resolved(source) == disk.Resolved(d.path) {
+			continue
+		}
+		if place := commonPlace(d.path, source); place != "" {
+			return fmt.Errorf("%s has a link to %s, which belongs to the server in %s; copy that directory too and change the link, "+
+				"or move %[3]s away if it is no longer used", d.path, place, source)
 		}
 	}
 	return nil
@@ -56,23 +73,30 @@ func (d *Dir) CheckOwnWAL() error {
 var (
 	// dataOption finds the data directory in OptsFile (CreateOptsFile in postmaster.c).
 	dataOption = regexp.MustCompile(`"-D" "([^"]+)"`)
-	// dataInTitle finds it in the first line of SettingsFile.
-	dataInTitle = regexp.MustCompile(`^#.* in (".*")\.\n`)
+	// title finds the node and its data directory in the first line of SettingsFile.
+	title = regexp.MustCompile(`^#.* for (".*") in (".*")\.\n`)
 )
 
 // sourcesOf returns the paths that the files of a data directory have noted as their own. A base backup has no OptsFile.
 func sourcesOf(dir string) (found []string) {
-	opts, _ := os.ReadFile(filepath.Join(dir, OptsFile)) // both files may be missing
+	opts, _ := os.ReadFile(filepath.Join(dir, OptsFile)) // it may be missing
 	if m := dataOption.FindSubmatch(opts); m != nil {
 		found = append(found, string(m[1]))
 	}
-	settings, _ := os.ReadFile(filepath.Join(dir, SettingsFile))
-	if m := dataInTitle.FindSubmatch(settings); m != nil {
-		if source, err := strconv.Unquote(string(m[1])); err == nil {
-			found = append(found, source)
-		}
+	if _, source := titleOf(dir); source != "" {
+		found = append(found, source)
 	}
 	return found
+}
+
+// titleOf returns the node for which the settings in dir were written, and its data directory; "" if they are unknown.
+func titleOf(dir string) (node, path string) {
+	settings, _ := os.ReadFile(filepath.Join(dir, SettingsFile)) // it may be missing
+	if m := title.FindSubmatch(settings); m != nil {
+		node, _ = strconv.Unquote(string(m[1])) // "" after an error
+		path, _ = strconv.Unquote(string(m[2]))
+	}
+	return node, path
 }
 
 // WrittenPlaces returns the directories with data to which the links of a data directory lead.
