@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"strings"
 
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
@@ -36,7 +37,9 @@ func (s *Server) clientHandler() http.Handler {
 	if s.page != nil {
 		mux.Handle(page.Path, s.page)
 		mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-			if r.UserAgent() == "" { // as in a check by HAProxy, which would take a redirect for the answer of a primary
+			w.Header().Set("Vary", "Accept")
+			// A health check would take a redirect for the answer of a primary. Java's client accepts text/html too.
+			if !strings.Contains(r.Header.Get("Accept"), "application/xhtml+xml") {
 				s.api.ServeHTTP(w, r)
 				return
 			}

@@ -10,33 +10,39 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
+	"github.com/heliosdb/helios/server/internal/apifake"
 	"github.com/heliosdb/helios/server/internal/page"
 	"github.com/heliosdb/helios/topology"
 )
 
-func TestOnlyTheRootLeadsToThePage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		handler := newTestCluster(t, "n1").members["n1"].api
-		on, off := &Server{api: handler, page: page.New(page.Config{})}, &Server{api: handler}
-		for _, tt := range []struct {
-			server                    *Server
-			method, path, agent, want string
-		}{
-			{on, http.MethodGet, "/", "curl", "./ui/"},
-			{on, http.MethodGet, "/", "", ""}, // a check of HAProxy that was written for Patroni
-			{on, http.MethodGet, "/other", "curl", ""},
-			{on, http.MethodOptions, "/", "", ""}, // the default check of HAProxy, which takes a redirect for health
-			{off, http.MethodGet, "/", "curl", ""},
-		} {
-			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), tt.method, tt.path, nil)
-			r.Header.Set("User-Agent", tt.agent)
-			tt.server.clientHandler().ServeHTTP(w, r)
-			if got := w.Header().Get("Location"); got != tt.want || (w.Code == http.StatusNotFound) != (tt.want == "") {
-				t.Errorf("%s %s = %d to %q, want it to lead to %q", tt.method, tt.path, w.Code, got, tt.want)
-			}
+func TestOnlyABrowserIsLedFromTheRootToThePage(t *testing.T) {
+	handler := api.New(api.Config{Cluster: apifake.New("n1")}) // a replica
+	on, off := &Server{api: handler, page: page.New(page.Config{})}, &Server{api: handler}
+	const browser = "text/html,application/xhtml+xml,*/*;q=0.8"
+	for _, tt := range []struct {
+		server               *Server
+		method, path, accept string
+		want                 int
+	}{
+		{on, http.MethodGet, "/", browser, http.StatusFound},
+		{on, http.MethodGet, "/", "*/*", http.StatusServiceUnavailable}, // a probe of Kubernetes
+		{on, http.MethodGet, "/", "text/html, image/gif, */*; q=.2", http.StatusServiceUnavailable},
+		{on, http.MethodGet, "/", "", http.StatusServiceUnavailable},
+		{on, http.MethodHead, "/", "", http.StatusServiceUnavailable},
+		{on, http.MethodOptions, "/", "", http.StatusServiceUnavailable}, // the default check of HAProxy
+		{on, http.MethodGet, "/other", browser, http.StatusNotFound},
+		{off, http.MethodGet, "/", browser, http.StatusServiceUnavailable},
+	} {
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), tt.method, tt.path, nil)
+		r.Header.Set("User-Agent", "any")
+		r.Header.Set("Accept", tt.accept)
+		tt.server.clientHandler().ServeHTTP(w, r)
+		if to := w.Header().Get("Location"); w.Code != tt.want || (to == "./ui/") != (tt.want == http.StatusFound) {
+			t.Errorf("%s %s with Accept: %s = %d to %q, want %d", tt.method, tt.path, tt.accept, w.Code, to, tt.want)
 		}
-	})
+	}
 }
 
 func TestTheLogHasTheAddressOfThePage(t *testing.T) {

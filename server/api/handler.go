@@ -85,6 +85,9 @@ func New(cfg Config) *Handler {
 	h.judge, _ = cfg.Cluster.(Judge)
 	h.scraped = h.metricsHandler()
 	for path, methods := range resources(routes()) {
+		if path == "/" {
+			path = "/{$}" // the pattern "/" would match all paths
+		}
 		h.mux.Handle(path, resource{handler: h, methods: methods})
 	}
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {

@@ -46,7 +46,6 @@ func TestBadRequestsGetAnExplanation(t *testing.T) {
 		message              string // the answer's message must contain this text
 	}{
 		"unknown path":              {"GET", "/v1/clusters", "", 404, api.CodeNotFound, "/v1/clusters"},
-		"root":                      {"GET", "/", "", 404, api.CodeNotFound, "no path /"},
 		"below a path":              {"GET", "/v1/cluster/x", "", 404, api.CodeNotFound, "/v1/cluster/x"},
 		"wrong method":              {"POST", "/v1/cluster", "{}", 405, api.CodeBadMethod, "not support POST"},
 		"GET of an order":           {"GET", "/v1/switchover", "", 405, api.CodeBadMethod, "not support GET"},

@@ -39,13 +39,26 @@ func probes() []route {
 			return nil
 		}}
 	}
+	notPrimary := func(s nodeState, _ lagLimit) string { return s.notPrimary() }
+	notHealthy := func(s nodeState, _ lagLimit) string { return s.notHealthy() }
 	return []route{
-		probe("/primary", func(s nodeState, _ lagLimit) string { return s.notPrimary() }),
+		probe("/primary", notPrimary),
 		probe("/replica", nodeState.notReplica),
 		probe("/read-only", nodeState.notReadable),
-		probe("/health", func(s nodeState, _ lagLimit) string { return s.notHealthy() }),
+		probe("/health", notHealthy),
 		probe("/ready", func(s nodeState, _ lagLimit) string { return s.notReady() }),
 		probe("/liveness", func(nodeState, lagLimit) string { return "" }),
+
+		// For checks that were written for Patroni (do_GET and do_GET_readiness in api.py of Patroni 3.0).
+		probe("/", notPrimary),
+		probe("/master", notPrimary),
+		probe("/read-write", notPrimary),
+		probe("/leader", func(s nodeState, _ lagLimit) string { return s.notLeader() }),
+		probe("/sync", nodeState.notSync),
+		probe("/synchronous", nodeState.notSync),
+		probe("/async", nodeState.notAsync),
+		probe("/asynchronous", nodeState.notAsync),
+		probe("/readiness", notHealthy),
 	}
 }
 
@@ -208,8 +221,34 @@ func (s nodeState) notStreaming() string {
 // should get reads.
 func (s nodeState) notReadable(q lagLimit) string {
 	if s.role() == "primary" {
-		s.local.NoWrites = "" // it still has the newest data
-		return s.notPrimary()
+		return s.notLeader() // it has the newest data
+	}
+	return s.notReplica(q)
+}
+
+// notLeader is like notPrimary, but accepts a primary that lacks replicas or disk space for its writes.
+func (s nodeState) notLeader() string {
+	s.local.NoWrites = ""
+	return s.notPrimary()
+}
+
+// confirmsCommits reports whether the node is one of the replicas that commits may wait for.
+func (s nodeState) confirmsCommits() bool {
+	return s.state.SyncSet.K > 0 && s.state.SyncSet.Has(s.local.Node)
+}
+
+// notSync is like notReplica, but accepts only a replica that confirms commits.
+func (s nodeState) notSync(q lagLimit) string {
+	if s.role() == "replica" && !s.confirmsCommits() {
+		return "commits do not wait for the node"
+	}
+	return s.notReplica(q)
+}
+
+// notAsync is like notReplica, but accepts only a replica that confirms no commits.
+func (s nodeState) notAsync(q lagLimit) string {
+	if s.role() == "replica" && s.confirmsCommits() {
+		return "commits wait for the node"
 	}
 	return s.notReplica(q)
 }

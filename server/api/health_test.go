@@ -64,7 +64,16 @@ func TestHealthChecksOfLoadBalancers(t *testing.T) {
 		"replica": {"n1", nil, map[string]int{"/primary": no, "/replica": yes, "/read-only": yes, "/health": yes, "/ready": yes, "/liveness": yes}, map[string]string{
 			"/primary": "the node is a replica, not a primary",
 		}},
-		"primary without a lease": {"n2", func(f *apifake.Facts) { f.Lease = 0 }, map[string]int{"/primary": no, "/read-only": no, "/health": yes, "/ready": no}, map[string]string{
+		"primary, by Patroni's names": {"n2", nil, map[string]int{
+			"/": yes, "/master": yes, "/read-write": yes, "/leader": yes, "/sync": no, "/async": no, "/readiness": yes,
+		}, nil},
+		"asynchronous replica": {"n1", state(func(s *failover.State) { s.SyncSet = failover.SyncSet{Members: []string{"n3"}, K: 1} }), map[string]int{
+			"/": no, "/master": no, "/read-write": no, "/leader": no, "/sync": no, "/synchronous": no, "/async": yes, "/asynchronous": yes, "/readiness": yes,
+		}, map[string]string{"/sync": "commits do not wait for the node"}},
+		"synchronous replica": {"n1", state(func(s *failover.State) { s.SyncSet = failover.SyncSet{Members: []string{"n1"}, K: 1} }), map[string]int{
+			"/sync": yes, "/synchronous": yes, "/async": no, "/asynchronous": no,
+		}, map[string]string{"/async": "commits wait for the node"}},
+		"primary without a lease": {"n2", func(f *apifake.Facts) { f.Lease = 0 }, map[string]int{"/primary": no, "/leader": no, "/read-only": no, "/health": yes, "/ready": no}, map[string]string{
 			"/primary": "no lease",
 		}},
 		"primary whose commit gate cannot connect": {
@@ -74,7 +83,7 @@ func TestHealthChecksOfLoadBalancers(t *testing.T) {
 		},
 		"primary whose commits wait for standbys": {
 			"n2", local(func(r *failover.Report) { r.NoWrites = "commits wait" }),
-			map[string]int{"/primary": no, "/ready": no, "/read-only": yes, "/health": yes},
+			map[string]int{"/primary": no, "/leader": yes, "/ready": no, "/read-only": yes, "/health": yes},
 			map[string]string{"/primary": "commits wait"},
 		},
 		"replica that is ahead": {"n1", local(func(r *failover.Report) { r.Ahead = true }), map[string]int{"/replica": no, "/read-only": no}, nil},
@@ -86,7 +95,7 @@ func TestHealthChecksOfLoadBalancers(t *testing.T) {
 		"primary that is taking over": {"n2", state(func(s *failover.State) { s.Phase = failover.PhaseElected }), map[string]int{"/primary": no, "/ready": no}, map[string]string{
 			"/primary": "epoch 2 is elected",
 		}},
-		"server down": {"n2", down, map[string]int{"/primary": no, "/replica": no, "/read-only": no, "/health": no, "/ready": no, "/liveness": yes}, map[string]string{
+		"server down": {"n2", down, map[string]int{"/primary": no, "/replica": no, "/read-only": no, "/health": no, "/ready": no, "/readiness": no, "/liveness": yes}, map[string]string{
 			"/primary": "PostgreSQL is down: disk full", "/health": "PostgreSQL is down: disk full",
 		}},
 		"diverged standby": {
