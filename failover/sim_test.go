@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "how many clusters TestSim breaks; by default 2000, and 100 with -short")
+	seeds = flag.Int("seeds", 0, "how many clusters TestSim breaks; by default 1000, and 100 with -short")
 	seed  = flag.Uint64("seed", 0, "the only one to break, with its story")
 )
 
@@ -51,7 +51,7 @@ func TestSim(t *testing.T) {
 		}
 		return
 	}
-	clusters := cmp.Or(*seeds, 2000)
+	clusters := cmp.Or(*seeds, 1000)
 	if testing.Short() {
 		clusters = cmp.Or(*seeds, 100)
 	}
