@@ -237,7 +237,11 @@ func (r chooser) transaction() []step {
 		case kind == 1 && !byExec:
 			row := []any{r.Int64(), r.NormFloat64(), r.IntN(2) == 0, r.text(), r.bytes(), r.time(), []int{r.IntN(9)}}
 			row[1+r.IntN(6)] = pick[any](r, nil, nil, (*int)(nil), "?")
-			steps = append(steps, copyRows("COPY loaded FROM STDIN", row))
+			// A failed COPY undoes the setting, and the server reports that. lib/pq 1.12 then gives up its
+			// connection (resploop in copy.go), which helios does not imitate.
+			if !slices.ContainsFunc(steps, func(s step) bool { return strings.Contains(s.name, "timezone") }) {
+				steps = append(steps, copyRows("COPY loaded FROM STDIN", row))
+			}
 		default:
 			steps = append(steps, r.statement())
 		}
