@@ -106,7 +106,7 @@ func editHBA(t *testing.T, n *companions.Node, edit func(string) string) (restor
 }
 
 func TestTheDoctorFindsWrongAndDifferentConfigurations(t *testing.T) {
-	tier.CI(t)
+	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
 	primary := primaryOf(t, c)
 	replica := replicaNodes(c, primary)[0]

@@ -88,7 +88,7 @@ func TestCompanionsFailOverWhenACompanionIsKilled(t *testing.T) {
 }
 
 func TestCompanionsFailOverWhenAMachineFreezes(t *testing.T) {
-	tier.CI(t)
+	tier.Nightly(t)
 	failOverBy(t, machineFreezes, inFlight(writerCount))
 }
 

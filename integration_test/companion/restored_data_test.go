@@ -178,7 +178,7 @@ func TestAPrimaryFromASnapshotIsNotElectedAgain(t *testing.T) {
 // The cluster is paused while the primary is put back to a snapshot. Another program starts it there,
 // and it writes more WAL than the standbys have, so positions do not show that it lacks theirs.
 func TestAPrimaryThatHasContinuedFromASnapshotIsReplaced(t *testing.T) {
-	tier.CI(t)
+	tier.Nightly(t)
 	c := startCounted(t)
 	old, revert := c.snapshotPrimary()
 	epoch := c.epoch()
