@@ -15,6 +15,7 @@ import (
 	"github.com/testcontainers/testcontainers-go/network"
 
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/lab/ports"
 )
 
 //nolint:gochecknoinits // the blank import is the registration
@@ -90,7 +91,7 @@ type fleet struct {
 
 // Launch implements [pgtest.Fleet].
 func (f *fleet) Launch(ctx context.Context, spec pgtest.ServerSpec) (pgtest.Server, error) {
-	port, err := pgtest.TakePort(ctx)
+	port, err := ports.Take()
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +115,7 @@ func (f *fleet) Close() error {
 	for i, s := range f.servers {
 		removing.Go(func() {
 			errs[i] = s.remove(ctx)
-			pgtest.GivePort(s.port)
+			ports.Give(s.port)
 		})
 	}
 	removing.Wait()
