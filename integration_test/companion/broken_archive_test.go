@@ -33,6 +33,9 @@ func TestAFailoverDoesNotNeedTheArchive(t *testing.T) {
 // From version 16 on, PostgreSQL ends if it is to run a command with an unknown placeholder.
 func TestAPercentSignInACommandStopsNoFailover(t *testing.T) {
 	tier.Nightly(t)
+	if harness.Major < 14 {
+		t.Skip("PostgreSQL 13 reads restore_command only at its start")
+	}
 	for _, tt := range []brokenCommand{
 		{"in a URL", "restore_command", "cp /archive/wal%2F%f %p", true, ""},
 		{"in a date", "recovery_end_command", "date +%F", false, ""},
