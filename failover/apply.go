@@ -38,6 +38,8 @@ func (s *State) Apply(c Command) (*State, error) {
 	add(c.Formats != nil, func(n *State) error { return n.recordFormats(*c.Formats) })
 	add(c.Upgrade != nil, func(n *State) error { return n.stepUpgrade(c.At, *c.Upgrade) })
 	add(c.PostgresConfig != nil, func(n *State) error { n.PostgresConfig = *c.PostgresConfig; return nil })
+	add(c.Watermark != nil, func(n *State) error { n.Watermark = *c.Watermark; return nil })
+	add(c.Loss != nil, func(n *State) error { return n.recordLoss(*c.Loss) })
 	if len(applied) != 1 {
 		return nil, fmt.Errorf("failover: a command must make exactly one change, not %d", len(applied))
 	}
@@ -279,13 +281,19 @@ func (s *State) ready(r Ready) error {
 	}
 	// After a forced failover, the new primary may lack all WAL of s.Timeline. It may then have begun
 	// another timeline with the same number.
-	if r.Timeline > s.Timeline || (s.Primary != s.Ruler() && r.SwitchLSN != 0) {
+	newTimeline := r.Timeline > s.Timeline || (s.Primary != s.Ruler() && r.SwitchLSN != 0)
+	lost := Loss{Node: s.Ruler(), From: wal.Position{Timeline: s.Timeline, LSN: r.SwitchLSN}, Bytes: r.SwitchLSN.Behind(r.Written)}
+	if newTimeline {
 		s.Timeline, s.SwitchLSN = r.Timeline, r.SwitchLSN
 	}
+	s.resetWatermark(newTimeline)
 	s.Phase, s.Switchover, s.Until = PhaseReady, nil, wal.Position{}
 	last := s.last()
 	last.Timeline, last.SwitchLSN = s.Timeline, s.SwitchLSN
 	last.Timing = last.Timing.plus(r.Timing)
+	if s.isNews(lost) {
+		return s.recordLoss(lost)
+	}
 	return nil
 }
 

@@ -31,6 +31,11 @@ type Command struct {
 	Restart *RestartChange `json:"restart,omitempty"`
 
 	PostgresConfig *PostgresConfig `json:"postgres_config,omitempty"` // replaces State.PostgresConfig
+
+	// The following commands need no format: they decide nothing in Apply, so a companion may skip them.
+
+	Watermark *Watermark `json:"watermark,omitempty"` // replaces State.Watermark
+	Loss      *Loss      `json:"loss,omitempty"`      // replaces Transition.Loss
 }
 
 // Found begins epoch 1 in PhaseElected and names the first primary. This can be a new server, or
@@ -77,4 +82,5 @@ type Ready struct {
 	Timeline  wal.Timeline `json:"timeline"`
 	SwitchLSN wal.LSN      `json:"switch_lsn"`
 	Timing    Timing       `json:"timing"`
+	Written   wal.LSN      `json:"written,omitempty"` // how far the previous primary is known to have written
 }

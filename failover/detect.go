@@ -11,6 +11,8 @@ import (
 // watchPrimary checks a ready primary. If the primary has failed, watchPrimary fences its epoch.
 func (e *Engine) watchPrimary() {
 	s := e.state
+	e.probeIfLost(s.Primary)
+	e.noteServing()
 	why := e.suspicion()
 	switch {
 	case why == "":
@@ -31,11 +33,11 @@ func (e *Engine) watchPrimary() {
 func (e *Engine) suspicion() string {
 	s := e.state
 	name, p := s.Primary, e.peer(s.Primary)
-	if e.provenDead(name) {
+	if p.dead {
 		return fmt.Sprintf("%s is dead: %s found its ports closed", name, p.observers)
 	}
 	if p.heardAt.IsZero() {
-		if e.due(later(e.lease.until, leaseEnd(e.phaseSince, s.Settings.Lease))) {
+		if e.reached(e.silenceDeadline()) {
 			return fmt.Sprintf("%s has not reported to this leader", name)
 		}
 		return ""
@@ -51,26 +53,42 @@ func (e *Engine) suspicion() string {
 	case ours && p.Postgres == ServerHung:
 		return withReason("PostgreSQL of "+name+" hangs", p.Reason)
 	}
-	if until := e.serveDeadline(p); !until.IsZero() && e.due(until) {
+	if until := e.serveDeadline(); !until.IsZero() && e.reached(until) {
 		return withReason(fmt.Sprintf("%s does not serve: PostgreSQL is %s", name, p.Postgres), p.Reason)
 	}
-	if e.due(later(e.lease.until, leaseEnd(later(e.phaseSince, p.heardAt), s.Settings.Lease), p.awayUntil)) {
+	if e.reached(e.silenceDeadline()) {
 		return name + " is silent"
 	}
 	return ""
 }
 
+// silenceDeadline returns the time at which the primary must be replaced if it sends no further report.
+func (e *Engine) silenceDeadline() time.Time {
+	p := e.peer(e.state.Primary)
+	return later(e.lease.until, leaseEnd(later(e.phaseSince, p.heardAt), e.state.Settings.Lease), p.awayUntil)
+}
+
+// noteServing records since when the primary takes no writes, although its companion reports.
+func (e *Engine) noteServing() {
+	p := e.peer(e.state.Primary)
+	wantsLease := p.WantsLease && p.Epoch == e.state.Epoch
+	switch {
+	case p.heardAt.IsZero():
+	case wantsLease && p.Postgres == ServerUp && p.Primary,
+		wantsLease && len(e.postgresMembers()) == 1: // a fence would only stall the open sessions
+		p.notServingSince = time.Time{}
+	case p.notServingSince.IsZero():
+		p.notServingSince = e.now
+	}
+}
+
 // serveDeadline returns the time at which the primary must be replaced because it takes no writes,
 // although its companion reports. If the primary takes writes, the result is zero. After a start of
 // its companion, a primary needs some time: PostgreSQL may stay down until an assignment arrives.
-func (e *Engine) serveDeadline(p *peer) time.Time {
-	serves := p.Postgres == ServerUp && p.Primary && p.WantsLease && p.Epoch == e.state.Epoch
-	switch {
-	case serves, p.WantsLease && p.Epoch == e.state.Epoch && len(e.postgresMembers()) == 1: // a fence would only stall the open sessions
-		p.notServingSince = time.Time{}
+func (e *Engine) serveDeadline() time.Time {
+	p := e.peer(e.state.Primary)
+	if p.notServingSince.IsZero() {
 		return time.Time{}
-	case p.notServingSince.IsZero():
-		p.notServingSince = e.now
 	}
 	if p.Postgres == ServerStarting {
 		return later(p.startingSince, p.notServingSince).Add(e.state.Settings.PromoteBudget)
@@ -104,38 +122,33 @@ func (e *Engine) recordLost(node string) {
 	p.probeRound++
 }
 
-// provenDead reports whether the node is surely dead. The proof has two parts. First, the node
-// has closed the connection to its companion. Second, since the last report of the node, two other
-// companions have found both of its ports closed. If there is only one other companion, its result
-// is enough. Then no process on the node can confirm a commit, so its lease has ended too. Without
-// proof, provenDead requests more probes.
-func (e *Engine) provenDead(node string) bool {
+// probeIfLost looks for the proof that the node is dead, and sets peer.dead when it is complete. The
+// proof has two parts. First, the node has closed the connection to its companion. Second, since the last
+// report of the node, two other companions have found both of its ports closed. If there is only one other
+// companion, its result is enough. Then no process on the node can confirm a commit, so its lease has
+// ended too.
+func (e *Engine) probeIfLost(node string) {
 	p := e.peer(node)
-	if p.dead || !p.connectionLost {
-		return p.dead
-	}
-	if len(p.portsClosedBy) >= min(2, len(e.state.Members)-1) {
+	switch {
+	case p.dead || !p.connectionLost:
+	case len(p.portsClosedBy) >= min(2, len(e.state.Members)-1):
 		p.dead, p.observers = true, strings.Join(slices.Sorted(maps.Keys(p.portsClosedBy)), " and ")
 		e.clearLease(node)
-		return true
-	}
-	if e.dueAgain(p.probedAt, e.probeInterval(p)) {
+	case e.reached(e.nextProbe(p)):
 		p.probedAt = e.now
 		for _, m := range e.state.Members {
 			if m.Name != node && (m.Name == e.self || e.heardRecently(m.Name)) {
 				e.out = append(e.out, Probe{Node: node, By: m.Name, Round: p.probeRound})
 			}
 		}
-		e.due(p.probedAt.Add(e.probeInterval(p)))
 	}
-	return false
 }
 
-// probeInterval returns the time between two probes of a node. It is short at first, because the
+// nextProbe returns when a lost node is probed again. The pauses are short at first, because the
 // processes of a machine that crashes do not end at the same moment.
-func (e *Engine) probeInterval(p *peer) time.Duration {
+func (e *Engine) nextProbe(p *peer) time.Time {
 	longest := max(e.state.Settings.Lease/20, 50*time.Millisecond)
-	return min(longest, max(p.probedAt.Sub(p.lostAt), 10*time.Millisecond))
+	return after(p.probedAt, min(longest, max(p.probedAt.Sub(p.lostAt), 10*time.Millisecond)))
 }
 
 // recordObserved notes the result of a probe.

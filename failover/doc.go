@@ -20,6 +20,7 @@
 //   - An assignment ([Assignment]) is what the leader sends a node: its role and its lease.
 //   - A mark ([Mark]) identifies a node's WAL by its last bytes.
 //   - A hub ([Assignment.Via]) is the companion through which the replicas of a remote zone get WAL.
+//   - The watermark ([Watermark]) is what the log knows about the end of the primary's WAL.
 //   - The sync set ([SyncSet]) lists the standbys whose flushes count for commits.
 //
 // # Invariants
@@ -51,9 +52,8 @@
 //
 // Asynchronous commits wait for no standby, so an election cannot know which node has all of them.
 // It needs answers from at least half of the other nodes, and elects the one with the most WAL. A
-// node without WAL of the last primary's timeline is not elected. After an outage of the whole
-// cluster, a standby takes over if the old primary is not back when the longest possible lease has
-// ended.
+// node without WAL of the last primary's timeline is not elected. Nor is a node that is known to
+// lack more than [Settings.LagLimit], or that may lack anything after a planned stop ([Watermark]).
 //
 // With semi-synchronous commits the election has no time limit. It waits for N - k + 1 of the
 // standbys, or for a node that has every acknowledged commit. That is the last ready primary, or a
@@ -81,6 +81,7 @@
 //     disk. It reports that number when it is sealed.
 //   - It fetches only WAL that continues its own, and reports an error if it cannot.
 //   - It takes no lease, and does not start a primary, unless its WAL contains [Assignment.Marks].
+//   - Before it ends in order, it reports that until [Assignment.Shutdown] shows it.
 //   - It rewinds its data only for a primary that is ready.
 //
 // The package reads no clock: the time is an argument, and only differences matter.

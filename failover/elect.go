@@ -45,7 +45,7 @@ func (e *Engine) replacePrimary() {
 		e.election.searchSince = e.now
 	}
 	if e.now.Before(e.lease.until) {
-		e.provenDead(e.state.Primary)
+		e.probeIfLost(e.state.Primary)
 	}
 	e.sealAll()
 	if why := e.obstacle(); why != "" {
@@ -65,29 +65,34 @@ func (e *Engine) sealAll() {
 	}
 }
 
-func (e *Engine) sealOne(node string) {
+// nextSeal returns when the node is asked to seal. The result wanted is false if its answer is final.
+func (e *Engine) nextSeal(node string) (at time.Time, wanted bool) {
 	r := &e.election
 	every := e.state.Settings.SealBudget
 	if !e.heardRecently(node) {
 		every = max(every, min(e.now.Sub(r.fencedAt)/4, time.Second))
 	}
 	if e.sealedRecently(node) {
-		if r.sealed[node].Err == "" && e.doubt(r.sealed[node]) == "" {
-			return
+		if a := r.sealed[node]; a.Err == "" && e.doubt(a) == "" && e.shortfall(a.Position) == "" { // the archive may have more
+			return time.Time{}, false
 		}
 		every = time.Second // the node's problem may be solved by now
 		if node == e.state.Primary {
 			every = e.state.Settings.SealBudget // the last primary may be starting, and may have the most WAL
 		}
 	}
-	if !e.dueAgain(r.sealAskedAt[node], every) {
+	return after(r.sealAskedAt[node], every), true
+}
+
+func (e *Engine) sealOne(node string) {
+	r := &e.election
+	if at, wanted := e.nextSeal(node); !wanted || !e.reached(at) {
 		return
 	}
 	if r.sealAskedAt[node].IsZero() {
 		r.replayed[node] = e.peer(node).shown.replayed
 	}
 	r.sealAskedAt[node] = e.now
-	e.due(e.now.Add(every))
 	e.out = append(e.out, Seal{Node: node, Epoch: r.epoch})
 }
 
@@ -114,7 +119,7 @@ func (e *Engine) recordSealed(a SealAnswer) {
 // sealedRecently reports whether the node was sealed and is still reachable.
 func (e *Engine) sealedRecently(node string) bool {
 	at, ok := e.election.answeredAt[node]
-	return ok && (e.heardRecently(node) || !e.due(at.Add(e.silenceLimit())))
+	return ok && (e.heardRecently(node) || !e.reached(at.Add(e.silenceLimit())))
 }
 
 // sealAnswers returns the answers that the election is based on, sorted by node.
@@ -157,7 +162,9 @@ func (e *Engine) allAnswers() []Sealed {
 			sound = append(sound, a)
 		}
 	}
-	waitedInVain := func() bool { return s.furthest(sound).Node == "" && e.due(e.election.fencedAt.Add(s.Settings.Lease)) }
+	waitedInVain := func() bool {
+		return s.furthest(sound).Node == "" && e.reached(e.election.fencedAt.Add(s.Settings.Lease))
+	}
 	if s.last().Forced && (s.Switchover != nil || waitedInVain()) {
 		return all
 	}
@@ -188,12 +195,12 @@ func (e *Engine) electStandby() {
 	if r.enoughSince.IsZero() {
 		r.enoughSince = e.now
 	}
-	if e.answersMissing() && !e.due(r.enoughSince.Add(s.Settings.SealBudget)) {
+	if e.answersMissing() && !e.reached(r.enoughSince.Add(s.Settings.SealBudget)) {
 		return
 	}
 	answers, ranked := e.candidates(answers)
 	if len(ranked) == 0 {
-		e.reelectLastAfterDelay("none of the standbys can be promoted")
+		e.reelectLastAfterDelay(s.whyNoCandidate(answers))
 		return
 	}
 	best := ranked[0]
@@ -202,18 +209,30 @@ func (e *Engine) electStandby() {
 		e.reelectLast(why)
 		return
 	}
-	e.clearWarning("no candidate")
 	if last.Node != "" {
 		answers = append(answers, last)
 	}
+	if why := e.shortfall(s.furthest(answers).Position); why != "" {
+		e.reelectLastAfterDelay(why)
+		return
+	}
+	e.clearWarning("no candidate")
 	elect := Elect{Node: best.Node, Sealed: s.withLastReadyExcused(s.withAbsent(answers)), Reason: fmt.Sprintf("%s is at %s", best.Node, best.Position)}
 	if far := s.furthest(answers); s.compareSealed(best, far) < 0 && !s.last().Forced {
 		elect.Until = far.Position
 		elect.Reason += fmt.Sprintf(", and first fetches WAL up to %s", far.Position)
 	}
-	if e.due(e.lease.until) && e.retryDelayOver(best.Node) {
+	if e.reached(e.lease.until) && e.reached(e.retryAt(best.Node)) {
 		e.proposeElect(elect)
 	}
+}
+
+// whyNoCandidate returns the reason why none of the nodes that have answered may be promoted.
+func (s *State) whyNoCandidate(answers []Sealed) string {
+	if far := s.furthest(answers).Position; far.LSN != 0 && far.Timeline < s.Timeline {
+		return fmt.Sprintf("no node has WAL of timeline %s; the newest WAL ends at %s", s.Timeline, far)
+	}
+	return "none of the standbys can be promoted"
 }
 
 // enoughAnswers reports whether the answers allow an election. Where commits wait for standbys, the
@@ -244,10 +263,9 @@ func (e *Engine) enoughAnswers(answers []Sealed) bool {
 func (e *Engine) lastPrimaryAnswer(best Sealed) (last Sealed, why string) {
 	s := e.state
 	name := s.Primary
-	switch {
-	case s.SyncSet.Need() > 0, s.last().Forced, !s.wasReady(),
-		!e.heardRecently(name), e.peer(name).Postgres == ServerHung,
-		e.due(e.election.searchSince.Add(s.Settings.Lease)):
+	mayHaveMore := s.SyncSet.Need() == 0 && !s.last().Forced && s.wasReady()
+	mayAnswer := e.stays(name) && e.peer(name).Postgres != ServerHung
+	if !mayHaveMore || !mayAnswer || e.reached(e.election.searchSince.Add(s.Settings.Lease)) {
 		return Sealed{}, ""
 	}
 	last, promised := e.election.sealed[name]
@@ -268,7 +286,7 @@ func (e *Engine) lastPrimaryAnswer(best Sealed) (last Sealed, why string) {
 // safe, because the node then has every acknowledged commit. But a standby takes over more quickly,
 // so the standbys get a short time first.
 func (e *Engine) reelectLastAfterDelay(why string) {
-	if len(e.postgresMembers()) == 1 || e.due(e.election.searchSince.Add(e.state.Settings.SealBudget)) {
+	if len(e.postgresMembers()) == 1 || e.reached(e.election.searchSince.Add(e.state.Settings.SealBudget)) {
 		e.reelectLast(why + e.remedy())
 	}
 }
@@ -277,12 +295,12 @@ func (e *Engine) reelectLastAfterDelay(why string) {
 func (e *Engine) reelectLast(why string) {
 	s := e.state
 	if !e.lastCanContinue() {
-		if e.due(e.election.searchSince.Add(s.Settings.SealBudget)) {
+		if e.reached(e.election.searchSince.Add(s.Settings.SealBudget)) {
 			e.warn("no candidate", fmt.Sprintf("epoch %d has no node that can become the primary: %s", s.Epoch, why))
 		}
 		return
 	}
-	if (e.lease.holder != s.Primary && !e.due(e.lease.until)) || !e.retryDelayOver(s.Primary) {
+	if (e.lease.holder != s.Primary && !e.reached(e.lease.until)) || !e.reached(e.retryAt(s.Primary)) {
 		return
 	}
 	elect := Elect{Node: s.Primary, Reason: s.Primary + " is back and has every acknowledged commit"}
@@ -295,7 +313,7 @@ func (e *Engine) reelectLast(why string) {
 // remedy returns the end of the warning about an election that cannot proceed: the nodes that it
 // waits for, and the commands. It is empty during the first lease, when nodes may only be slow.
 func (e *Engine) remedy() string {
-	if !e.due(e.election.searchSince.Add(e.state.Settings.Lease)) {
+	if !e.reached(e.election.searchSince.Add(e.state.Settings.Lease)) {
 		return ""
 	}
 	var text strings.Builder
@@ -334,18 +352,18 @@ func (e *Engine) lastCanContinue() bool {
 	sound := e.doubt(a) == "" || slices.Contains(e.allAnswers(), a)
 	available := (sealed || runs) && p.Postgres != ServerHung
 	complete := s.hasAllCommits() && sound
-	return available && complete && !otherOrdered && e.heardRecently(s.Primary)
+	return available && complete && !otherOrdered && e.stays(s.Primary)
 }
 
-// retryDelayOver reports whether a node that has failed to take over may be elected again. The
-// delay grows with each failure.
-func (e *Engine) retryDelayOver(node string) bool {
+// retryAt returns when a node that has failed to take over may be elected again; zero if it has not
+// failed. The delay grows with each failure.
+func (e *Engine) retryAt(node string) time.Time {
 	n := e.state.failures()[node]
 	if n == 0 {
-		return true
+		return time.Time{}
 	}
 	rest := wait.Backoff{First: e.state.Settings.Lease / 4, Longest: e.state.Settings.PromoteBudget}
-	return e.due(e.election.fencedAt.Add(rest.After(min(n-1, 6))))
+	return e.election.fencedAt.Add(rest.After(min(n-1, 6)))
 }
 
 // proposeElect proposes an election. The last ready primary is not started before its marks are
@@ -373,17 +391,17 @@ func (e *Engine) proposeElect(c Elect) {
 // WAL to other nodes. If the other answers are enough for an election, the election then ignores
 // these nodes. With semi-synchronous commits, the other nodes still have every acknowledged commit.
 //
-// If no node can be promoted, the answer of the node that abandonedPrimary() returns counts too.
+// If no node can be promoted without it, the answer of the node that abandonedPrimary() returns counts too.
 func (e *Engine) candidates(answers []Sealed) (basis, ranked []Sealed) {
 	s := e.state
 	ranked = e.rank(answers)
-	if len(ranked) == 0 && !s.wasReady() {
+	if !s.wasReady() && (len(ranked) == 0 || e.shortfall(s.furthest(answers).Position) != "") {
 		answers = e.allAnswers()
 		ranked = e.rank(answers)
 	}
 	far := s.furthest(answers)
 	rest := slices.DeleteFunc(slices.Clone(answers), func(a Sealed) bool { return s.compareSealed(a, far) == 0 })
-	if s.last().Forced || !e.enoughAnswers(rest) {
+	if s.last().Forced || !e.enoughAnswers(rest) || e.shortfall(s.furthest(rest).Position) != "" {
 		return answers, ranked
 	}
 	others, failed := e.rank(rest), s.failures()
@@ -412,8 +430,8 @@ func (e *Engine) continuesAsPrimary(node string) bool {
 }
 
 // rank returns the sealed nodes that may be promoted, best first. The order is: fewest recent
-// failures, an operator's wish, highest timeline and LSN, no delay, highest priority, the zone with the most
-// sealed nodes, least WAL to replay, name.
+// failures, an operator's wish, highest timeline and LSN, no delay, fewest missing slots, highest priority, the zone
+// with the most sealed nodes, least WAL to replay, name.
 func (e *Engine) rank(sealed []Sealed) []Sealed {
 	may := slices.DeleteFunc(slices.Clone(sealed), func(a Sealed) bool { return !e.eligible(a, sealed) })
 	failed := e.state.failures()
@@ -425,6 +443,7 @@ func (e *Engine) rank(sealed []Sealed) []Sealed {
 			cmp.Compare(e.wish(b.Node), e.wish(a.Node)),
 			e.state.compareSealed(b, a),
 			cmp.Compare(e.delayed(a.Node), e.delayed(b.Node)),
+			cmp.Compare(len(e.peer(a.Node).UncopiedSlots), len(e.peer(b.Node).UncopiedSlots)),
 			cmp.Compare(n.Priority, m.Priority),
 			cmp.Compare(e.sealedInZone(n, sealed), e.sealedInZone(m, sealed)),
 			cmp.Compare(a.ReplayLSN.Behind(a.Position.LSN), b.ReplayLSN.Behind(b.Position.LSN)),
@@ -453,7 +472,8 @@ func (e *Engine) eligible(a Sealed, all []Sealed) bool {
 		return s.Switchover == nil || s.Switchover.To == a.Node
 	}
 	isHungPrimary := a.Node == s.Primary && e.peer(a.Node).Postgres == ServerHung
-	if !m.Candidate() || a.Err != "" || isHungPrimary {
+	leaves := e.peer(a.Node).Shutdown != ""
+	if !m.Candidate() || a.Err != "" || isHungPrimary || leaves {
 		return false
 	}
 	far := s.furthest(all)
@@ -469,28 +489,7 @@ func (e *Engine) eligible(a Sealed, all []Sealed) bool {
 	case s.compareSealed(a, far) < 0 && (e.continuesAsPrimary(a.Node) || !e.canFetch(far, all)):
 		return false
 	}
-	// Before the node is promoted, it fetches the WAL of the furthest node. So the position of the
-	// furthest node must be recent enough.
-	return e.recentEnough(far.Position)
-}
-
-// recentEnough reports whether WAL that ends at p includes the last ready timeline and is not more
-// than max_failover_lag behind the last known position of the primary.
-func (e *Engine) recentEnough(p wal.Position) bool {
-	s := e.state
-	if p.Timeline < s.Timeline {
-		e.warn("stale", fmt.Sprintf("no node has WAL of timeline %s; the newest WAL ends at %s", s.Timeline, p))
-		return false
-	}
-	old := e.peer(s.Primary)
-	lag := p.LSN.Behind(old.LSN)
-	lagIsLimited := s.SyncSet.K == 0 && s.Settings.MaxLag > 0
-	if lagIsLimited && old.Timeline == p.Timeline && lag > s.Settings.MaxLag {
-		e.warn("stale", fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d", p, lag, s.Primary, s.Settings.MaxLag))
-		return false
-	}
-	e.clearWarning("stale")
-	return true
+	return far.Position.Timeline >= s.Timeline // before the node is promoted, it fetches the WAL of the furthest node
 }
 
 // sealedInZone counts the sealed nodes in the zone of m, without m itself.
@@ -502,62 +501,6 @@ func (e *Engine) sealedInZone(m Member, sealed []Sealed) int {
 		}
 	}
 	return n
-}
-
-// promoteElected orders the elected node to become the primary. If that fails, it fences the epoch.
-func (e *Engine) promoteElected() {
-	r, s := &e.election, e.state
-	if why := e.promotionFailure(); why != "" {
-		e.proposeFence(Fence{Reason: why, Detect: e.now.Sub(r.electedAt)})
-		return
-	}
-	if r.promoted != nil {
-		ready := Ready{Epoch: s.Epoch, Timeline: r.promoted.Timeline, SwitchLSN: r.promoted.SwitchLSN}
-		ready.Timing.Promote = e.now.Sub(r.electedAt)
-		if !r.electProposedAt.IsZero() {
-			ready.Timing.Elect = r.electedAt.Sub(r.electProposedAt)
-		}
-		if _, err := s.Apply(Command{Ready: &ready}); err != nil {
-			r.promoted = &Promoted{Epoch: s.Epoch, Err: err.Error()}
-			e.promoteElected()
-			return
-		}
-		e.propose(Command{Ready: &ready})
-		return
-	}
-	if e.dueAgain(r.promoteAskedAt, s.Settings.PromoteBudget/4) {
-		r.promoteAskedAt = e.now
-		e.out = append(e.out, Promote{
-			Node: s.Primary, Epoch: s.Epoch, Until: s.Until, Fetch: s.fetchSources(), Ruler: s.Ruler(), Timeline: s.highestTimeline(),
-			Marks: e.marksFor(s.Primary), Skipped: s.skipped(), Forced: s.last().Forced,
-		})
-	}
-	e.due(r.promoteAskedAt.Add(s.Settings.PromoteBudget / 4))
-}
-
-// promotionFailure returns why the elected node cannot become the primary, or "" if it can.
-func (e *Engine) promotionFailure() string {
-	r, s := &e.election, e.state
-	p := e.peer(s.Primary)
-	switch {
-	case r.promoted != nil && r.promoted.Err != "":
-		return fmt.Sprintf("%s was not promoted: %s", s.Primary, r.promoted.Err)
-	case e.provenDead(s.Primary):
-		return s.Primary + " died during its promotion"
-	case e.due(r.electedAt.Add(s.Settings.PromoteBudget)) && r.promoted == nil && !e.replaysDelayedWAL():
-		return fmt.Sprintf("%s was not promoted within %v", s.Primary, s.Settings.PromoteBudget)
-	case e.due(later(later(r.electedAt, p.heardAt).Add(max(s.Settings.Lease, time.Second)), p.awayUntil)):
-		return s.Primary + " stopped reporting during its promotion"
-	}
-	return ""
-}
-
-// replaysDelayedWAL reports whether the elected node is a delayed standby that makes progress with its
-// replay. That may take much longer than promote_budget. Meanwhile, orders to promote it may time out,
-// and are repeated.
-func (e *Engine) replaysDelayedWAL() bool {
-	p := e.peer(e.state.Primary)
-	return p.ApplyDelay != "" && p.replayedAt.After(e.election.electedAt) && !e.due(p.replayedAt.Add(e.state.Settings.PromoteBudget))
 }
 
 // delayed returns 1 for a standby whose replay is delayed, and 0 for all other nodes.

@@ -59,6 +59,14 @@ type Report struct {
 	// BoundSlots are the replication slots that exist only on the primary. If another node becomes
 	// the primary, it does not have these slots.
 	BoundSlots []string `json:"bound_slots,omitempty"`
+	// UncopiedSlots are the primary's slots with failover = true of which a standby has no usable copy.
+	UncopiedSlots []string `json:"uncopied_slots,omitempty"`
+	// AwaitsArchive is true while the node's promotion waits for the WAL archive. The node limits that wait itself.
+	AwaitsArchive bool `json:"awaits_archive,omitempty"`
+	// Saved is the WAL that the node has saved before it was rewound or cloned, until an operator removes it.
+	Saved []Loss `json:"saved,omitempty"`
+	// Shutdown is set when the companion is about to end. With ShutdownDone, LSN is final.
+	Shutdown Shutdown `json:"shutdown,omitempty"`
 	// Archive is what the node knows about the WAL archive; nil if it knows nothing.
 	Archive *wal.Archive `json:"archive,omitempty"`
 
@@ -147,6 +155,12 @@ type Assignment struct {
 	Upgrade Upgrade `json:"upgrade,omitzero"` // as in the State
 	// Revision is that of the leader's State.PostgresConfig. A node with an older one must wait for the log.
 	Revision uint64 `json:"revision,omitempty"`
+
+	// Shutdown repeats that of the node's report, once the log has it. The node waits for that before it goes on.
+	Shutdown Shutdown `json:"shutdown,omitempty"`
+	// Written is how far the last ready primary is known to have written, during an election that may lose
+	// commits. The archive may have WAL up to there.
+	Written wal.Position `json:"written,omitzero"`
 }
 
 // Inputs of an Engine.
@@ -294,6 +308,8 @@ type (
 		Marks    []Mark     `json:",omitempty"` // the node refuses unless its WAL contains them all
 		Forced   bool       `json:",omitempty"` // the node may lack WAL; if it is stopped, it begins a new timeline
 		Skipped  wal.Switch `json:",omitzero"`  // a timeline of which the node has no WAL, and whose number it must not use
+
+		Written wal.Position `json:",omitzero"` // as in an Assignment
 	}
 	// Transfer moves the leadership of the log to another companion.
 	Transfer struct{ To string }

@@ -81,9 +81,9 @@ func (e *Engine) listening() bool {
 	return slices.ContainsFunc(e.postgresMembers(), func(m Member) bool {
 		p := e.peer(m.Name)
 		if p.heardAt.IsZero() {
-			return !e.due(e.ledSince.Add(e.silenceLimit()))
+			return !e.reached(e.ledSince.Add(e.silenceLimit()))
 		}
-		return p.Reading && e.heardRecently(m.Name) && !e.due(p.readingSince.Add(e.state.Settings.PromoteBudget))
+		return p.Reading && e.heardRecently(m.Name) && !e.reached(p.readingSince.Add(e.state.Settings.PromoteBudget))
 	})
 }
 
@@ -201,7 +201,7 @@ func (e *Engine) obstacle() string {
 		return ""
 	case otherSystem && major != 0 && p.Major > major:
 		return fmt.Sprintf("%s has no failover: %s", s.Ruler(), Upgraded(major, p.Major))
-	case e.conflict != "" && !e.due(e.conflictAt.Add(conflictPause)):
+	case e.conflict != "" && !e.reached(e.conflictAt.Add(conflictPause)):
 		return e.conflict + ": the nodes have different WAL on one timeline; compare their data, and choose one with helios failover --force NODE"
 	}
 	return ""

@@ -32,6 +32,7 @@ type Engine struct {
 	wanted           string    // the node that an operator wants as the next primary; "" if there is none
 	conflict         string    // why the last elected node has refused its marks; "" if it has not
 	conflictAt       time.Time // when it refused them
+	writtenLSN       wal.LSN   // how far the last ready primary has reported its WAL to this leader
 
 	gate           SyncSet // the standbys whose flushes the primary's commits must wait for
 	gateNumber     uint64  // number of the first assignment with this gate
@@ -57,7 +58,7 @@ type peer struct {
 	streamingSince  time.Time         // start of the node's uninterrupted streaming
 	lastStreaming   time.Time         // when the node last reported that it streams
 	readingSince    time.Time         // since when the node's companion reads its WAL
-	replayedAt      time.Time         // when the node last reported another ReplayLSN than before
+	replayedAt      time.Time         // when the node last reported another ReplayLSN than before, or AwaitsArchive
 	shown           evidence
 
 	connectionLost   bool            // the connection to the node broke, and the node has not been reached since
@@ -117,6 +118,7 @@ func (e *Engine) Step(now time.Time, in Input) []Action {
 	}
 	if e.term != 0 {
 		e.decide()
+		e.next = e.nextDeadline()
 	}
 	return e.out
 }
@@ -155,7 +157,7 @@ func (e *Engine) handle(in Input) {
 		}
 	case Promoted:
 		awaited := in.Epoch == e.state.Epoch && e.state.Phase == PhaseElected && e.election.promoted == nil
-		if awaited && (in.Err == "" || !e.replaysDelayedWAL()) {
+		if awaited && (in.Err == "" || !e.awaitsReplay()) {
 			e.election.promoted = &in
 			if in.Lacks && e.state.Primary != e.state.Ruler() {
 				e.conflict, e.conflictAt = e.state.Primary+": "+in.Err, e.now
@@ -187,6 +189,8 @@ func (e *Engine) decide() {
 	case PhaseForming:
 	}
 	e.updateSyncSet()
+	e.updateWatermark()
+	e.updateLosses()
 	e.chooseHubs()
 	e.pushAssignments()
 	e.moveLeadership()
@@ -200,6 +204,7 @@ func (e *Engine) setState(s *State) {
 		e.pending = nil
 	}
 	if s.SystemID != before.SystemID || s.Timeline != before.Timeline || s.SwitchLSN != before.SwitchLSN {
+		e.writtenLSN = 0
 		for _, p := range e.peers {
 			p.shown = evidence{}
 		}
@@ -236,7 +241,7 @@ func (e *Engine) enterPhase() {
 	if e.state.Phase == PhaseElected {
 		e.election.electedAt = e.now
 	}
-	for _, about := range []string{"suspect", "no candidate", "stale", "upgrade"} {
+	for _, about := range []string{"suspect", "no candidate", "upgrade"} {
 		e.clearWarning(about)
 	}
 	for _, p := range e.peers {
@@ -247,10 +252,10 @@ func (e *Engine) enterPhase() {
 
 // propose proposes c, unless another command is still pending.
 func (e *Engine) propose(c Command) {
-	if e.pending != nil && e.due(e.pending.at.Add(max(2*e.state.Settings.Lease, 2*time.Second))) {
+	if e.pending != nil && e.reached(e.proposalDeadline()) {
 		e.pending = nil // the outcome of the pending command never arrived
 	}
-	if e.pending != nil || (!e.refusedAt.IsZero() && !e.due(e.refusedAt.Add(e.state.Settings.Lease/20))) {
+	if e.pending != nil || !e.reached(e.nextProposal()) {
 		return
 	}
 	c.At = e.now
@@ -261,6 +266,14 @@ func (e *Engine) propose(c Command) {
 	e.pending = &proposal{c, e.now}
 	e.out = append(e.out, Propose{c})
 }
+
+// proposalDeadline returns when the pending command counts as lost.
+func (e *Engine) proposalDeadline() time.Time {
+	return e.pending.at.Add(max(2*e.state.Settings.Lease, 2*time.Second))
+}
+
+// nextProposal returns when a command may be proposed after the last refusal.
+func (e *Engine) nextProposal() time.Time { return after(e.refusedAt, e.state.Settings.Lease/20) }
 
 // proposeFence proposes to close the epoch.
 func (e *Engine) proposeFence(f Fence) {
@@ -308,6 +321,10 @@ func commandKind(c Command) string {
 		return "cancel"
 	case c.Upgrade != nil:
 		return "upgrade"
+	case c.Watermark != nil:
+		return "watermark"
+	case c.Loss != nil:
+		return "loss"
 	}
 	return ""
 }
@@ -325,25 +342,13 @@ func (a *proposal) resolvedBy(s *State) bool {
 		return s.Epoch != a.Epoch || s.SyncSet.Equal(*a.SyncSet)
 	case a.Upgrade != nil:
 		return s.Epoch != a.Epoch || s.Upgrade.Stage == a.Upgrade.Stage
+	case a.Watermark != nil:
+		return s.Epoch != a.Epoch || s.Watermark == *a.Watermark
+	case a.Loss != nil:
+		return s.Epoch != a.Epoch || !s.isNews(*a.Loss)
 	default:
 		return s.Switchover == nil
 	}
-}
-
-// due reports whether t has come. If not, it schedules a tick for t.
-func (e *Engine) due(t time.Time) bool {
-	if !e.now.Before(t) {
-		return true
-	}
-	if e.next.IsZero() || t.Before(e.next) {
-		e.next = t
-	}
-	return false
-}
-
-// dueAgain reports whether an action that was last taken at t is due again.
-func (e *Engine) dueAgain(t time.Time, every time.Duration) bool {
-	return t.IsZero() || e.due(t.Add(every))
 }
 
 // warn reports a problem once, and again only if its text changes.
@@ -391,8 +396,11 @@ func (e *Engine) silenceLimit() time.Duration { return max(e.state.Settings.Leas
 // heardRecently reports whether the node has reported recently.
 func (e *Engine) heardRecently(name string) bool {
 	p := e.peer(name)
-	return !p.heardAt.IsZero() && !p.dead && !e.due(p.heardAt.Add(e.silenceLimit()))
+	return !p.heardAt.IsZero() && !p.dead && !e.reached(p.heardAt.Add(e.silenceLimit()))
 }
+
+// stays reports whether the node has reported recently, and is not about to end.
+func (e *Engine) stays(name string) bool { return e.heardRecently(name) && e.peer(name).Shutdown == "" }
 
 // postgresMembers returns the members with a PostgreSQL server.
 func (e *Engine) postgresMembers() []Member {
@@ -405,7 +413,10 @@ func (e *Engine) assignment(node string) Assignment {
 	a := Assignment{
 		Leader: e.self, Term: e.term, Node: node,
 		Epoch: s.Epoch, Phase: s.Phase, Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Upgrade: s.Upgrade,
-		Revision: s.PostgresConfig.Revision,
+		Revision: s.PostgresConfig.Revision, Shutdown: e.recordedShutdown(node),
+	}
+	if s.Phase == PhaseFenced {
+		a.Written = e.atRisk()
 	}
 	if s.Phase == PhaseElected || s.Phase == PhaseReady {
 		a.Primary, _ = s.Member(s.Primary)
@@ -457,7 +468,7 @@ func (e *Engine) receiveReport(r Report) {
 		return
 	}
 	p.seqs[r.Run] = r.Seq
-	if r.ReplayLSN != p.ReplayLSN {
+	if r.ReplayLSN != p.ReplayLSN || r.AwaitsArchive {
 		p.replayedAt = e.now
 	}
 	p.Report, p.heardAt, p.dead = r, e.now, false
@@ -468,6 +479,7 @@ func (e *Engine) receiveReport(r Report) {
 	}
 	p.noteSince(e.now)
 	e.noteEvidence(r)
+	e.noteWritten(r)
 	if e.returnsLease(r) {
 		e.clearLease(r.Node)
 	}
@@ -494,14 +506,17 @@ func (p *peer) noteSince(now time.Time) {
 }
 
 // grantLease returns the lease that the sender of r gets. Only the ready primary of the epoch gets
-// a lease, and only while no fence is pending. In all other cases the result is 0.
+// a lease, and only while no fence is pending and the log does not show it as shut down. In all other cases the result is 0.
 func (e *Engine) grantLease(r Report) time.Duration {
 	s := e.state
-	switch {
-	case s.Phase != PhaseReady, // before the epoch is ready, an election could miss what the node confirms
-		r.Node != s.Primary, r.Epoch != s.Epoch, !r.Primary, !r.WantsLease, r.GivesBack,
-		r.Lacks != "", r.Timeline > s.Timeline, r.SystemID != 0 && r.SystemID != s.SystemID,
-		e.pending != nil && e.pending.Fence != nil:
+	// Before the epoch is ready, an election could miss what the node confirms.
+	isPrimary := s.Phase == PhaseReady && r.Node == s.Primary && r.Epoch == s.Epoch
+	requests := r.Primary && r.WantsLease && !r.GivesBack
+	ofOtherCluster := r.SystemID != 0 && r.SystemID != s.SystemID
+	hasClusterData := r.Lacks == "" && r.Timeline <= s.Timeline && !ofOtherCluster
+	fencing := e.pending != nil && e.pending.Fence != nil
+	ended := fencing || s.Watermark.Shutdown == ShutdownDone
+	if !isPrimary || !requests || !hasClusterData || ended {
 		return 0
 	}
 	until := leaseEnd(e.now, s.Settings.Lease)
@@ -566,17 +581,22 @@ func (e *Engine) moveLeadership() {
 	}
 	var best Member
 	for _, m := range s.Members {
-		mayLead := m.Name != e.self && !m.NonVoter && e.heardRecently(m.Name)
+		mayLead := m.Name != e.self && !m.NonVoter && e.stays(m.Name)
 		if mayLead && (best.Name == "" || leadsBetter(m, best)) {
 			best = m
 		}
 	}
-	// Wait a moment after a failover: while the leadership moves, a new primary gets no lease, and its
-	// commits wait.
-	if best.Name != "" && e.due(later(e.ledSince, e.phaseSince).Add(e.silenceLimit())) && e.dueAgain(e.transferredAt, max(5*s.Settings.Lease, 5*time.Second)) {
+	if best.Name != "" && e.reached(e.nextTransfer()) {
 		e.transferredAt = e.now
 		e.out = append(e.out, Transfer{best.Name})
 	}
+}
+
+// nextTransfer returns when the leadership may be offered to another companion. That is a moment after a
+// failover: while the leadership moves, a new primary gets no lease, and its commits wait.
+func (e *Engine) nextTransfer() time.Time {
+	settled := later(e.ledSince, e.phaseSince).Add(e.silenceLimit())
+	return later(settled, after(e.transferredAt, max(5*e.state.Settings.Lease, 5*time.Second)))
 }
 
 // leadsBetter reports whether a is a better leader than b. The best leader is the member that is

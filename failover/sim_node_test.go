@@ -121,6 +121,9 @@ type simNode struct {
 	promoting     bool
 	missing       string // see Report.Lacks
 	served        bool   // the companion has had a lease, or has promoted its standby
+	shutdown      Shutdown
+	halting       uint64 // the run in which the machine is shut down
+	drained       uint64 // the run in which the server has written its last record
 	engine        *Engine
 	timer         uint64
 	slow          int // on average, the node takes part in only one of this many rounds of replication
@@ -187,6 +190,7 @@ func (n *simNode) report() {
 		Node: n.name, Run: n.run, Seq: n.seq, Epoch: n.promised, Term: n.term, Number: n.number,
 		SystemID: 7, Primary: n.serves() && !n.standby, LSN: n.at.lsn, ReplayLSN: n.at.lsn, Timeline: n.at.branch.number,
 		Gate: n.gate, Confirmed: map[string]wal.LSN{}, GivesBack: n.returnedLease == n.promised && n.promised > 0,
+		Shutdown: n.shutdown,
 	}
 	if !n.w.witness(n.name) && n.w.flaw != flawTrustsNames {
 		r.Reign, r.Began, r.Lacks = n.walEpoch, n.at.branch.switchPoint(), n.missing
@@ -270,7 +274,8 @@ func (n *simNode) promise(e Epoch) {
 
 // followAssignment starts, stops or rejoins PostgreSQL as assigned.
 func (n *simNode) followAssignment() {
-	if n.w.witness(n.name) || n.assignment.Term == 0 || n.promoting || n.assignment.Epoch != n.promised {
+	isCurrent := n.assignment.Term != 0 && n.assignment.Epoch == n.promised
+	if n.w.witness(n.name) || !isCurrent || n.promoting || n.drained == n.run {
 		return
 	}
 	switch {
@@ -337,7 +342,7 @@ func (n *simNode) promote(p Promote, done func(Promoted)) {
 	case p.Epoch < n.promised:
 		fail("promised a newer epoch")
 		return
-	case n.promoting:
+	case n.promoting, n.drained == n.run:
 		return // the first call reports the result
 	case n.w.chaos && n.w.rng.IntN(8) == 0:
 		fail("random failure")
@@ -483,7 +488,8 @@ func (n *simNode) takeLeaseAgain() {
 
 // advance does the regular work of a few milliseconds: writes, replication and confirmations.
 func (n *simNode) advance() {
-	if n.serves() && !n.standby && !n.w.witness(n.name) && n.w.rng.IntN(3) > 0 {
+	writes := n.serves() && !n.standby && n.drained != n.run
+	if writes && !n.w.witness(n.name) && n.w.rng.IntN(3) > 0 {
 		if n.at.lsn < n.at.branch.ended { // the disk was put back
 			n.at.branch = n.w.newBranch(n.at.branch.number, n.at.branch, n.at.lsn)
 		}

@@ -39,6 +39,8 @@ const (
 	flawOnlyLast       flaw = "only the last elected node counts as having every commit"
 	flawTrustsNames    flaw = "the last primary needs no evidence"
 	flawTrustsNumbers  flaw = "the highest timeline wins, whichever server began it"
+	flawNoPosition     flaw = "only the leader's memory has the primary's position"
+	flawNoShutdown     flaw = "the log does not show a shutdown"
 )
 
 // TestSim puts random faults into random clusters. -seeds sets their number, -seed selects one.
@@ -127,7 +129,7 @@ func sweep(from uint64, n int, f flaw, report func(uint64, *world) bool) {
 // simulate runs one cluster with faults. Then it checks that a sufficient part of the cluster takes
 // writes, and that the whole cluster recovers, also from a fault of a disk.
 func simulate(seed uint64, f flaw) *world {
-	w := newWorld(seed, f)
+	w := newWorld(seed, f, "n1 n2 n3", "n1 n2 n3", "n1 n2 w1", "n1 n2 n3 n4 n5")
 	w.chaos = true
 	w.faultyNetwork = seed%2 == 0
 	w.delayedOneIn = []int{60, 60, 6}[seed/2%3]
@@ -166,12 +168,12 @@ func (w *world) awaitHealth() {
 // delays between them.
 const patience = 45 * time.Second
 
-// newWorld returns a cluster with its first primary.
-func newWorld(seed uint64, f flaw) *world {
+// newWorld returns a cluster with its first primary. Its members are those of one of the shapes.
+func newWorld(seed uint64, f flaw, shapes ...string) *world {
 	w := &world{
 		rng: rand.New(rand.NewPCG(seed, 1)), flaw: f, cut: map[[2]string]bool{}, counts: map[string]int{},
 	}
-	shape := [][]string{{"n1", "n2", "n3"}, {"n1", "n2", "n3"}, {"n1", "n2", "w1"}, {"n1", "n2", "n3", "n4", "n5"}}[w.rng.IntN(4)]
+	shape := strings.Fields(shapes[w.rng.IntN(len(shapes))])
 	log := &State{}
 	apply := func(c Command) {
 		next, err := log.Apply(c)
@@ -438,6 +440,9 @@ func (w *world) allowAll() {
 // acknowledge records that a client was told that its commit is durable.
 func (w *world) acknowledge(n *simNode, at place) {
 	w.counts["acknowledged"]++
+	if w.stops != nil {
+		w.stops.note(w.now, at)
+	}
 	if n.promised < w.ready {
 		w.fail("%s acknowledges %s in epoch %d, but epoch %d is ready", n.name, at.position(), n.promised, w.ready)
 	}
@@ -506,6 +511,9 @@ func (w *world) checkLog(before *State, c Command, after *State) {
 	case c.Ready != nil:
 		w.ready = c.Ready.Epoch
 		w.checkHolds(before, after.Primary, "is ready")
+		if w.stops != nil {
+			w.checkLoss(w.node(after.Primary))
+		}
 		if before.SyncSet.K == 0 { // the loss of asynchronous commits is allowed
 			at := w.node(after.Primary).at
 			for i, a := range w.acked {

@@ -35,6 +35,7 @@ type world struct {
 	branches []*branch
 	acked    []place // the last acknowledged place on each branch
 	ready    Epoch   // the newest ready epoch
+	stops    *stops  // nil unless machines are stopped and started
 	trace    []string
 	failed   error
 	counts   map[string]int
@@ -191,6 +192,9 @@ func (w *world) lead(n *simNode) {
 	w.term++
 	w.leader, w.leaderSince = n, w.now
 	w.logf("%s leads term %d", n.name, w.term)
+	if w.flaw == flawNoPosition {
+		w.state().Watermark.Written = wal.Position{}
+	}
 	w.step(n, Leads{Term: w.term, State: w.state()})
 	if w.flaw == flawNoWait {
 		n.engine.lease.until = time.Time{}
@@ -238,7 +242,9 @@ func (w *world) apply(c Command) (*State, error) {
 // committed publishes the new state to all nodes.
 func (w *world) committed(c Command, next *State) {
 	before := w.state()
-	w.logf("log: %s", describe(c))
+	if c.Watermark == nil || c.Watermark.Shutdown != before.Watermark.Shutdown {
+		w.logf("log: %s", describe(c))
+	}
 	if err := next.Check(); err != nil {
 		w.fail("%v", err)
 	}
@@ -277,6 +283,9 @@ func (w *world) hear(to *simNode, r Report, sent time.Duration) {
 			if w.flaw == flawNotSettled && r.Gate.Set.Equal(to.engine.gate) {
 				r.Gate.Settled = true
 				r.Term, r.Number = to.engine.term, to.engine.assignmentNumber
+			}
+			if w.flaw == flawNoShutdown {
+				r.Shutdown = ""
 			}
 			before := to.engine.lease
 			w.stepSent(to, Heard{Report: r}, sent)
@@ -350,10 +359,21 @@ func (w *world) schedule(n *simNode) {
 	w.after(in+time.Duration(1+w.rng.IntN(1000))*time.Microsecond, func() {
 		w.on(n, func() {
 			if n.timer == timer && n.run == run {
+				w.checkDeadline(n, next)
 				w.step(n, Tick{})
 			}
 		})
 	})
+}
+
+// checkDeadline checks that an engine has nothing to do just before the tick that it has asked for.
+func (w *world) checkDeadline(n *simNode, next time.Time) {
+	if w.flaw != flawNone {
+		return
+	}
+	if early := n.engine.Step(next.Add(-time.Nanosecond), Tick{}); len(early) > 0 {
+		w.fail("%s has missed a deadline before its tick: %+v", n.name, early)
+	}
 }
 
 // do carries out an action of an engine.

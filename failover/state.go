@@ -68,7 +68,21 @@ type Settings struct {
 	SealBudget    time.Duration `json:"seal_budget"`      // how long to wait for more standbys once enough have answered
 	PromoteBudget time.Duration `json:"promote_budget"`   // how long a promotion may take before the next candidate is tried
 	StopBudget    time.Duration `json:"stop_budget"`      // how long a switchover waits for the old primary to stop
-	MaxLag        uint64        `json:"max_failover_lag"` // Async: a standby is not elected if it is known to lack more bytes of WAL than this; 0 means no limit
+	MaxLag        uint64        `json:"max_failover_lag"` // see [Settings.LagLimit]
+
+	// NoMaxLag means that an operator has set MaxLag to 0. Earlier releases have stored 0 as their default.
+	NoMaxLag bool `json:"no_max_failover_lag,omitempty"`
+}
+
+// defaultMaxLag is that of Patroni's maximum_lag_on_failover.
+const defaultMaxLag = 1 << 20
+
+// LagLimit returns how many bytes of WAL an asynchronous election may be known to lose; 0 means no limit.
+func (t Settings) LagLimit() uint64 {
+	if t.MaxLag == 0 && !t.NoMaxLag {
+		return defaultMaxLag
+	}
+	return t.MaxLag
 }
 
 // DefaultSettings returns the settings of a new cluster.
@@ -76,7 +90,7 @@ func DefaultSettings() Settings {
 	return Settings{
 		Mode: Async, K: 1, MinReplicas: 1, AutoFailover: true,
 		Lease: 2 * time.Second, SealBudget: 150 * time.Millisecond,
-		PromoteBudget: 10 * time.Second, StopBudget: 5 * time.Second,
+		PromoteBudget: 10 * time.Second, StopBudget: 5 * time.Second, MaxLag: defaultMaxLag,
 	}
 }
 
@@ -113,6 +127,8 @@ type State struct {
 	Origin    wal.Timeline `json:"origin"`     // timeline of the first primary
 	Timeline  wal.Timeline `json:"timeline"`   // timeline of the last epoch that was ready
 	SwitchLSN wal.LSN      `json:"switch_lsn"` // where Timeline began; 0 if it is the first
+
+	Watermark Watermark `json:"watermark,omitzero"`
 
 	Switchover *Switchover  `json:"switchover,omitempty"` // the switchover in progress
 	Cancelled  string       `json:"cancelled,omitempty"`  // why the last switchover ended before its fence
@@ -220,6 +236,7 @@ type Transition struct {
 	Lossless  bool         `json:"lossless,omitempty"` // To was shown to have every commit that the previous primary had acknowledged
 	Sealed    []Sealed     `json:"sealed,omitempty"`   // the standbys that answered, with their positions
 	Aborted   string       `json:"aborted,omitempty"`  // why the epoch's primary did not become ready
+	Loss      Loss         `json:"loss,omitzero"`      // zero if no loss is known
 
 	InPlace bool `json:"in_place,omitempty"` // Planned: From was to be restarted, and to stay the primary
 	Upgrade bool `json:"upgrade,omitempty"`  // Planned: From was stopped for a major upgrade

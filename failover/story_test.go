@@ -476,6 +476,13 @@ func (a *actor) set(word string) error {
 		a.Cascades, a.Reign = true, a.Epoch
 	case "delay":
 		a.ApplyDelay = value
+	case "shutdown":
+		a.Shutdown = Shutdown(value)
+	case "uncopied":
+		a.UncopiedSlots = []string{value}
+	case "saved": // timeline 1 from 5000 up to the value
+		a.Saved = []Loss{{Node: a.Node, From: wal.Position{Timeline: 1, LSN: 0x5000}, Bytes: uint64(position - 0x5000), Dir: "/saved", Commits: 1}}
+		return notLSN
 	case "cut":
 		a.Streaming = false
 	case "ungated":
@@ -507,7 +514,7 @@ func setting(t *Settings, word string) error {
 	case "min":
 		t.MinReplicas = n
 	case "maxlag":
-		t.MaxLag = uint64(n)
+		t.MaxLag, t.NoMaxLag = uint64(n), n == 0
 	case "lease":
 		t.Lease, notNumber = d, notSpan
 	case "seal":
@@ -687,6 +694,10 @@ func describe(c Command) string {
 		return fmt.Sprintf("sync set %d of %v", c.SyncSet.K, c.SyncSet.Members)
 	case c.Cancel != "":
 		return "cancel: " + c.Cancel
+	case c.Watermark != nil:
+		return fmt.Sprintf("watermark %s, shutdown %q", c.Watermark.Written, c.Watermark.Shutdown)
+	case c.Loss != nil:
+		return fmt.Sprintf("loss of %d bytes, in %s on %s", c.Loss.Bytes, c.Loss.Dir, c.Loss.Node)
 	}
 	return reflect.TypeOf(c).String()
 }

@@ -76,9 +76,9 @@ func (e *Engine) prepare(nodes ...string) (ready bool, why string) {
 			return false, fmt.Sprintf("%s is not ready for a switchover: %s", node, answer.Err)
 		case ok:
 			continue
-		case e.due(e.switchoverSeen.Add(PrepareBudget)):
+		case e.reached(e.switchoverSeen.Add(PrepareBudget)):
 			return false, fmt.Sprintf("%s was not ready for a switchover within %v", node, PrepareBudget)
-		case e.dueAgain(e.prepareAskedAt[node], PrepareBudget/4):
+		case e.reached(after(e.prepareAskedAt[node], PrepareBudget/4)):
 			e.prepareAskedAt[node] = e.now
 			e.out = append(e.out, Prepare{Node: node, Epoch: e.state.Epoch})
 		}
@@ -91,7 +91,7 @@ func (e *Engine) prepare(nodes ...string) (ready bool, why string) {
 // switchover was requested. When silenceLimit() has passed since the request, the result is always
 // true.
 func (e *Engine) targetsReported() bool {
-	if e.due(e.switchoverSeen.Add(e.silenceLimit())) {
+	if e.reached(e.switchoverSeen.Add(e.silenceLimit())) {
 		return true
 	}
 	to := e.state.Switchover.To
@@ -105,13 +105,13 @@ func (e *Engine) targetsReported() bool {
 func (e *Engine) reconnecting(node string) bool {
 	p := e.peer(node)
 	disconnected := p.Postgres == ServerUp && !p.Streaming
-	return e.heardRecently(node) && disconnected && !e.due(e.switchoverSeen.Add(reconnectBudget))
+	return e.heardRecently(node) && disconnected && !e.reached(e.switchoverSeen.Add(reconnectBudget))
 }
 
 // successor returns the node that takes over, or why none can. Both results are "" while too few
 // nodes have reported.
 func (e *Engine) successor(to string) (node, why string) {
-	listening := !e.due(e.ledSince.Add(e.silenceLimit()))
+	listening := !e.reached(e.ledSince.Add(e.silenceLimit()))
 	if listening && (!e.heardRecently(e.state.Primary) || (to != "" && !e.heardRecently(to))) {
 		return "", ""
 	}
@@ -131,8 +131,7 @@ func (e *Engine) successor(to string) (node, why string) {
 			unfit = append(unfit, why)
 			continue
 		}
-		if best.Name == "" || m.Priority > best.Priority ||
-			(m.Priority == best.Priority && e.peer(m.Name).ReplayLSN > e.peer(best.Name).ReplayLSN) {
+		if best.Name == "" || e.succeedsBetter(m, best) {
 			best = m
 		}
 	}
@@ -140,6 +139,17 @@ func (e *Engine) successor(to string) (node, why string) {
 		return "", withReason("no standby can take over at once", strings.Join(unfit, "; "))
 	}
 	return best.Name, ""
+}
+
+// succeedsBetter reports whether a is the better target of a switchover. The order is: fewest missing slots,
+// highest priority, most replayed WAL.
+func (e *Engine) succeedsBetter(a, b Member) bool {
+	p, q := e.peer(a.Name), e.peer(b.Name)
+	return cmp.Or(
+		cmp.Compare(len(q.UncopiedSlots), len(p.UncopiedSlots)),
+		cmp.Compare(a.Priority, b.Priority),
+		cmp.Compare(p.ReplayLSN, q.ReplayLSN),
+	) > 0
 }
 
 // unfitReason returns why the node cannot take over at once, or "" if it can.
@@ -155,6 +165,8 @@ func (e *Engine) unfitReason(node string) string {
 		return s.Primary + " does not report"
 	case !e.heardRecently(node):
 		return node + " does not report"
+	case p.Shutdown != "":
+		return node + " is being shut down"
 	case p.Postgres != ServerUp:
 		return withReason(fmt.Sprintf("PostgreSQL of %s is %s", node, p.Postgres), p.Reason)
 	case !p.Streaming:
@@ -177,27 +189,25 @@ func (e *Engine) unfitReason(node string) string {
 // old primary. If the switchover takes too long, the old primary continues.
 func (e *Engine) carryOutSwitchover() {
 	r, s := &e.election, e.state
-	if e.provenDead(s.Primary) {
+	e.probeIfLost(s.Primary)
+	if e.peer(s.Primary).dead {
 		r.planned = false
 		e.replacePrimary()
 		return
 	}
-	budget := s.Settings.StopBudget
-	if s.last().InPlace {
-		budget += PrepareBudget // an immediate shutdown would empty its unlogged tables
-	}
+	budget := s.stopBudget()
 	switch {
 	case r.giveUpReason != "":
-	case e.due(r.fencedAt.Add(budget)):
+	case e.reached(r.fencedAt.Add(budget)):
 		r.giveUpReason = fmt.Sprintf("it took longer than %v", budget)
-	case r.stopped == nil && !e.heardRecently(s.Primary) && e.due(e.lease.until):
+	case r.stopped == nil && !e.heardRecently(s.Primary) && e.reached(e.lease.until):
 		r.giveUpReason = s.Primary + " is silent" // the lease of the silent primary has ended, so it confirms nothing
 	}
 	switch {
 	case r.giveUpReason != "":
 		e.keepOldPrimary()
 	case r.stopped == nil:
-		if e.dueAgain(r.stopAskedAt, budget/2) {
+		if e.reached(after(r.stopAskedAt, budget/2)) {
 			r.stopAskedAt = e.now
 			e.out = append(e.out, Stop{Node: s.Primary, Epoch: s.Epoch})
 		}
@@ -207,6 +217,14 @@ func (e *Engine) carryOutSwitchover() {
 	default:
 		e.electSuccessor()
 	}
+}
+
+// stopBudget returns how long the old primary of a planned epoch may take to stop.
+func (s *State) stopBudget() time.Duration {
+	if s.last().InPlace {
+		return s.Settings.StopBudget + PrepareBudget // an immediate shutdown would empty its unlogged tables
+	}
+	return s.Settings.StopBudget
 }
 
 // recordStopped notes the answer to Stop. A primary that has shut down holds no lease.
@@ -229,7 +247,8 @@ func (e *Engine) electSuccessor() {
 	e.sealOne(to)
 	a, ok := r.sealed[to]
 	if !ok {
-		if e.provenDead(to) || (e.due(e.ledSince.Add(e.silenceLimit())) && !e.heardRecently(to)) {
+		e.probeIfLost(to)
+		if e.peer(to).dead || (e.reached(e.ledSince.Add(e.silenceLimit())) && !e.heardRecently(to)) {
 			r.giveUpReason = to + " no longer reports"
 			e.keepOldPrimary()
 		}

@@ -84,7 +84,7 @@ func (e *Engine) wantedSet() (SyncSet, bool) {
 	}
 	for _, name := range fresh {
 		// A standby that has just begun to stream is added at once only if commits need it.
-		if len(in) < s.Settings.K || e.due(e.peer(name).streamingSince.Add(e.silenceLimit())) {
+		if len(in) < s.Settings.K || e.reached(e.peer(name).streamingSince.Add(e.silenceLimit())) {
 			in = append(in, name)
 		}
 	}
@@ -98,7 +98,7 @@ func (e *Engine) wantedSet() (SyncSet, bool) {
 // streamedRecently reports whether the standby streams, or did until a moment ago.
 func (e *Engine) streamedRecently(name string) bool {
 	p := e.peer(name)
-	return !p.dead && !e.due(later(p.lastStreaming, e.ledSince).Add(e.silenceLimit()))
+	return !p.dead && !e.reached(later(p.lastStreaming, e.ledSince).Add(e.silenceLimit()))
 }
 
 // caughtUp reports whether the standby streams and lacks little WAL.

@@ -165,6 +165,7 @@ func (s *State) switchSystem(step UpgradeStep) error {
 func (s *State) setLineage(system uint64, l Lineage) {
 	s.SystemID, s.Origin, s.Timeline, s.SwitchLSN, s.Until = system, l.Origin, l.Timeline, l.SwitchLSN, wal.Position{}
 	s.SyncSet, s.History = l.SyncSet, slices.Clone(l.History)
+	s.resetWatermark(true)
 }
 
 // rollBack returns to the old system, and begins an epoch in which its last primary is elected again.
@@ -229,7 +230,7 @@ func (e *Engine) conductUpgrade() bool {
 		step(UpgradeStep{Stage: UpgradeSwitching})
 	case u.Stage == UpgradeSwitching:
 		step(UpgradeStep{Stage: UpgradeTrial, SystemID: own.SystemID, Timeline: own.Timeline})
-	case e.due(e.lease.until): // the primary of the new version may be cut off, and still confirm commits
+	case e.reached(e.lease.until): // the primary of the new version may be cut off, and still confirm commits
 		e.propose(Command{Elect: &Elect{Epoch: s.Epoch, Node: u.Node, Reason: "it has all commits of that version"}})
 	}
 	return true
@@ -247,7 +248,7 @@ func (e *Engine) upgradeStageDone() bool {
 		case heard && p.Upgrade.Covers(u) && p.Upgrade.Err != "":
 			e.warn("upgrade", fmt.Sprintf("the upgrade waits for %s: %s", m.Name, p.Upgrade.Err))
 			return false
-		case !heard && e.due(later(p.heardAt, e.ledSince).Add(e.state.Settings.PromoteBudget)):
+		case !heard && e.reached(later(p.heardAt, e.ledSince).Add(e.state.Settings.PromoteBudget)):
 			e.warn("upgrade", fmt.Sprintf("the upgrade waits for %s, which does not report: start its companion, or %s", m.Name, u.wayOut()))
 			return false
 		}

@@ -26,12 +26,35 @@ func Hold(dir, name string) (servers []Server, release func() error, err error) 
 	c.Timings, _ = TimingsOf("")
 	// Nothing is sent, but raft needs a transport that can encode addresses.
 	_, unused := raft.NewInmemTransport(raft.ServerAddress(name))
-	known, err := raft.GetConfiguration(c.raft(log), newMachine(), store.logs, store.bolt, store.snapshots, unused)
+	state := newMachine()
+	known, err := raft.GetConfiguration(c.raft(log), state, store.logs, store.bolt, store.snapshots, unused) // restores the snapshot
+	if err == nil {
+		err = store.replay(state)
+	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("consensus: %w", errors.Join(err, store.Close()))
 	}
 	for _, s := range known.Servers {
-		servers = append(servers, Server{Name: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter})
+		m, _ := state.newest.Load().state.Member(string(s.ID))
+		servers = append(servers, Server{Name: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter, Postgres: m.Postgres})
 	}
 	return servers, store.Close, nil
+}
+
+// replay applies the entries after the newest snapshot, whether they are committed or not.
+func (s *store) replay(m *machine) error {
+	first, errFirst := s.logs.FirstIndex()
+	last, errLast := s.logs.LastIndex()
+	snapshots, err := s.snapshots.List()
+	if len(snapshots) > 0 {
+		first = max(first, snapshots[0].Index+1)
+	}
+	err = errors.Join(errFirst, errLast, err)
+	for i := max(first, 1); i <= last && err == nil; i++ {
+		var entry raft.Log
+		if err = s.logs.GetLog(i, &entry); err == nil && entry.Type == raft.LogCommand {
+			m.Apply(&entry)
+		}
+	}
+	return err
 }

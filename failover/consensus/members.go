@@ -17,6 +17,8 @@ type Server struct {
 	Name    string
 	Address string // address of the node's companion
 	Voter   bool
+
+	Postgres string // address of the node's server, if it has one; only [Hold] sets it
 }
 
 // Servers returns the nodes of the Raft cluster, as far as this node knows.

@@ -1,0 +1,172 @@
+package failover
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Watermark is what the log knows about the end of the last ready primary's WAL. It keeps an asynchronous
+// election from losing more than [Settings.LagLimit], or anything after a shutdown, also when all companions
+// have restarted.
+//
+// Only the engine reads it. So a companion of an earlier release, which skips the command, still agrees
+// on the rest of the state.
+type Watermark struct {
+	// Written is a position that the primary has reached. It is renewed only while a standby lacks more than the limit.
+	Written  wal.Position `json:"written,omitzero"`
+	Shutdown Shutdown     `json:"shutdown,omitempty"`
+}
+
+// A Shutdown says how far the planned stop of a node, or of the cluster, has come. It is "" if there is none.
+//
+// The last companions to stop have no majority, and cannot write to the log. So the stop that ends the
+// majority already counts as the beginning of the primary's.
+type Shutdown string
+
+const (
+	// ShutdownBegun means that only the primary itself knows where its WAL ends.
+	ShutdownBegun Shutdown = "begun"
+	// ShutdownDone means that the primary has acknowledged nothing after the position that it has reported.
+	ShutdownDone Shutdown = "done"
+)
+
+// recordedShutdown returns the stage of a member's planned stop, once the log has all that follows from it.
+func (e *Engine) recordedShutdown(node string) Shutdown {
+	stage, logged := e.peer(node).Shutdown, e.state.Watermark
+	differs := func(w Watermark) bool {
+		return w.Shutdown != logged.Shutdown || (w.Shutdown == ShutdownDone && w.Written != logged.Written)
+	}
+	changing := e.pending != nil && e.pending.Watermark != nil && differs(*e.pending.Watermark)
+	if stage == "" || changing || differs(e.watermark()) {
+		return ""
+	}
+	return stage
+}
+
+// resetWatermark is for a primary that has become ready. Companions may still be stopping, so only the
+// engine ends a shutdown.
+func (s *State) resetWatermark(newTimeline bool) {
+	if newTimeline {
+		s.Watermark.Written = wal.Position{}
+	}
+	if s.Watermark.Shutdown == ShutdownDone {
+		s.Watermark.Shutdown = ShutdownBegun
+	}
+}
+
+// noteWritten records how far the last ready primary has written while it may have acknowledged commits.
+func (e *Engine) noteWritten(r Report) {
+	s := e.state
+	ownWAL := r.Primary && r.Timeline == s.Timeline && (r.SystemID == 0 || r.SystemID == s.SystemID)
+	mayAcknowledge := s.Phase == PhaseReady || r.Shutdown == ShutdownDone
+	if r.Node == s.Ruler() && ownWAL && mayAcknowledge {
+		e.writtenLSN = max(e.writtenLSN, r.LSN)
+	}
+}
+
+// written returns the furthest position that the last ready primary is known to have reached.
+func (e *Engine) written() wal.Position {
+	at := wal.Position{Timeline: e.state.Timeline, LSN: e.writtenLSN}
+	if stored := e.state.Watermark.Written; stored.Timeline == at.Timeline {
+		at.LSN = max(at.LSN, stored.LSN)
+	}
+	return at
+}
+
+// atRisk returns written() if an election may lose commits before this position. Otherwise it returns zero.
+func (e *Engine) atRisk() wal.Position {
+	if e.state.SyncSet.Need() > 0 && !e.state.last().Forced {
+		return wal.Position{}
+	}
+	return e.written()
+}
+
+// updateWatermark writes to the log what the next leader must know.
+func (e *Engine) updateWatermark() {
+	if w := e.watermark(); e.state.Epoch != 0 && w != e.state.Watermark {
+		e.propose(Command{Epoch: e.state.Epoch, Watermark: &w})
+	}
+}
+
+// watermark returns the watermark of the log, with the news of the reports.
+func (e *Engine) watermark() Watermark {
+	s := e.state
+	w, p := s.Watermark, e.peer(s.Ruler())
+	serves := s.Phase == PhaseReady && p.WantsLease && p.Epoch == s.Epoch && p.Term == e.term
+	switch {
+	case p.Shutdown != "":
+		w.Shutdown = p.Shutdown
+	case serves && e.majorityStays():
+		w.Shutdown = ""
+	case serves && w.Shutdown == ShutdownDone, w.Shutdown == "" && e.stopEndsMajority():
+		w.Shutdown = ShutdownBegun
+	}
+	if w.Shutdown == ShutdownDone || e.standbyExceedsLimit() {
+		w.Written = e.written()
+	}
+	return w
+}
+
+// majorityStays reports whether most voters report, and are not about to end. Only a report that names this
+// term shows that: any other may be from before the companion's stop.
+func (e *Engine) majorityStays() bool {
+	voters, staying := 0, 0
+	for _, m := range e.state.Members {
+		if m.NonVoter {
+			continue
+		}
+		voters++
+		if e.stays(m.Name) && e.peer(m.Name).Term == e.term {
+			staying++
+		}
+	}
+	return 2*staying > voters
+}
+
+// stopEndsMajority reports whether a companion is about to leave a primary behind that can no longer reach the log.
+func (e *Engine) stopEndsMajority() bool {
+	primaryIsGone := !e.heardRecently(e.state.Primary) && e.reached(e.lease.until)
+	leaves := func(m Member) bool { return e.heardRecently(m.Name) && e.peer(m.Name).Shutdown != "" }
+	return !primaryIsGone && slices.ContainsFunc(e.state.Members, leaves) && !e.majorityStays()
+}
+
+// standbyExceedsLimit reports whether a standby may lack more WAL than an election may lose.
+func (e *Engine) standbyExceedsLimit() bool {
+	s := e.state
+	limit := s.Settings.LagLimit()
+	if s.SyncSet.Need() > 0 || limit == 0 {
+		return false
+	}
+	return slices.ContainsFunc(s.Members, func(m Member) bool {
+		has := e.peer(s.Primary).Confirmed[m.Name]
+		if p := e.peer(m.Name); p.Timeline == s.Timeline {
+			has = max(has, p.LSN)
+		}
+		return !m.Witness && m.Name != s.Primary && has.Behind(e.writtenLSN) > limit
+	})
+}
+
+// shortfall returns why only an operator may elect a node whose WAL will end at p, or "" if the engine may.
+func (e *Engine) shortfall(p wal.Position) string {
+	s := e.state
+	if s.last().Forced || s.SyncSet.Need() > 0 || p.Timeline != s.Timeline { // a newer timeline was begun by a node that has passed this test
+		return ""
+	}
+	lastReady, end, shutdown := s.Ruler(), e.written().LSN, e.watermark().Shutdown
+	if shutdown == ShutdownBegun {
+		a := e.election.sealed[lastReady]
+		if a.Position.LSN == 0 || e.doubt(a) != "" {
+			return fmt.Sprintf("the cluster was shut down, and only %s may have the last commits", lastReady)
+		}
+		end = max(end, a.Position.LSN)
+	}
+	switch lacks, limit := p.LSN.Behind(end), s.Settings.LagLimit(); {
+	case shutdown != "" && lacks > 0:
+		return fmt.Sprintf("%s was shut down with %d bytes of WAL that no standby has", lastReady, lacks)
+	case limit > 0 && lacks > limit:
+		return fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d", p, lacks, lastReady, limit)
+	}
+	return ""
+}
