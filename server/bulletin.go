@@ -158,7 +158,9 @@ func (e *bulletinWriter) compose(s *failover.State, warnings []string, now time.
 		b.Primary = s.Primary
 	}
 	for _, m := range s.Members {
-		b.Nodes = append(b.Nodes, e.describe(s, m, now))
+		n := e.describe(s, m, now)
+		n.Problems = slices.Concat(n.Problems, lossesOf(s, m.Name, e.reports[m.Name].Report))
+		b.Nodes = append(b.Nodes, n)
 	}
 	return b
 }

@@ -29,7 +29,7 @@
 // Failover:
 //   - reporter.go sends the node's reports; conductor.go carries out the engine's actions, and action_log.go logs them
 //   - probe_addresses.go knows where a closed port shows that a companion has ended
-//   - bulletin.go writes and follows the bulletins for drivers; config_differences.go adds warnings to them
+//   - bulletin.go writes and follows the bulletins for drivers; config_differences.go and losses.go add warnings to them
 //
 // Orders and queries of operators:
 //   - orders.go carries out orders; dryrun.go plans them; order_effect.go and order_outcome.go check the result

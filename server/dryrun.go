@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -89,6 +90,11 @@ func (s *Server) switchoverSteps(ctx context.Context, to string) ([]string, erro
 	}
 	if unlogged {
 		steps = append(steps, "lose the rows of the unlogged tables on "+state.Primary+", which no replica has")
+	}
+	for _, r := range reports {
+		if r.Node == to && len(r.UncopiedSlots) > 0 {
+			steps = slices.Insert(steps, 1, fmt.Sprintf("wait for copies of the replication slots %s on %s, and cancel the switchover without them", strings.Join(r.UncopiedSlots, ", "), to))
+		}
 	}
 	return append(steps, s.lostSlots(state.Primary)...), nil
 }

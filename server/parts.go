@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/membership"
 	"github.com/heliosdb/helios/server/internal/nodeconfig"
+	"github.com/heliosdb/helios/wal"
 )
 
 // The released interfaces Node, Log and api.Cluster get no new method, because programs may implement
@@ -31,6 +32,7 @@ type fullCluster interface {
 // nodeExtras are the methods of an agent beyond [Node].
 type nodeExtras interface {
 	leaver
+	finisher
 	unfounder
 	discarder
 	halter
@@ -48,6 +50,10 @@ type nodeExtras interface {
 type (
 	// A leaver keeps its role while its companion is away, until the given time of [Node.Clock].
 	leaver interface{ Away(until time.Duration) }
+	// A finisher acknowledges nothing after the position that it returns. See [agent.Agent.Finish].
+	finisher interface {
+		Finish(ctx context.Context, halts bool) wal.Position
+	}
 	// An unfounder returns its server to the configuration that it had before [Node.Found].
 	unfounder interface {
 		Unfound(ctx context.Context) error
@@ -90,6 +96,7 @@ type (
 type fullNode struct {
 	Node
 	leaver
+	finisher
 	unfounder
 	discarder
 	halter
@@ -112,6 +119,7 @@ func completeNode(n Node) fullNode {
 	return fullNode{
 		Node:              n,
 		leaver:            ownOr[leaver](n, defaults),
+		finisher:          ownOr[finisher](n, defaults),
 		unfounder:         ownOr[unfounder](n, defaults),
 		discarder:         ownOr[discarder](n, defaults),
 		halter:            ownOr[halter](n, defaults),
@@ -155,6 +163,8 @@ func (nodeDefaults) HasUnlogged() bool                       { return false }
 func (nodeDefaults) HasFormerData() bool                     { return false }
 func (nodeDefaults) CheckFormerData() error                  { return nil }
 func (nodeDefaults) PostgresConfig() *nodeconfig.Keeper      { return nil }
+
+func (nodeDefaults) Finish(context.Context, bool) wal.Position { return wal.Position{} }
 
 func (nodeDefaults) RestartReplica(context.Context, time.Time) error {
 	return refused("", cannotRestart)

@@ -130,6 +130,7 @@ func (s *Server) report() failover.Report {
 	if left := s.leaving.Load(); left > 0 {
 		r.Restarting = time.Duration(left)
 	}
+	s.parting.Load().addTo(&r)
 	return r
 }
 

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -31,13 +30,6 @@ import (
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal/relay"
 )
-
-// restartGrace is the time for which the leader waits for a companion that has announced
-// a restart.
-const restartGrace = 5 * time.Second
-
-// leaveBudget limits the time for announcing a restart to the leader.
-const leaveBudget = 2 * time.Second
 
 // Run runs the companion that cfg describes until ctx ends. It then announces a restart
 // to the leader, and leaves PostgreSQL running, unless the cause is [ErrHalt].
@@ -64,14 +56,7 @@ func runOnce(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	done := make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		defer close(done)
-		away := restartGrace
-		if errors.Is(context.Cause(ctx), ErrHalt) {
-			c.server.handOver(running)
-			away = 0 // the leader must not wait for this node
-		}
-		leaving, cancel := context.WithTimeout(running, leaveBudget)
-		defer cancel()
-		c.server.Leave(leaving, away)
+		c.server.depart(running, errors.Is(context.Cause(ctx), ErrHalt))
 		stop(context.Cause(ctx))
 	})()
 	err = c.server.Run(running)
@@ -146,6 +131,7 @@ func assemble(ctx context.Context, cfg config.Config, log *slog.Logger) (*compan
 		}
 	}
 	c.guard = w.guarding
+	cfg.Settings.NoMaxLag = cfg.Settings.MaxLag == 0 // the default is not 0
 	c.server = New(Config{
 		stops:     &w.stops,
 		hook:      w.hook(),
@@ -298,6 +284,9 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 	if err != nil {
 		return agent.Config{}, err
 	}
+	if strings.Contains(w.requireAuth(), "md5") {
+		w.log.Warn("pg_hba.conf has the method md5 for the superuser: the companion permits that method too")
+	}
 	if w.serve == nil {
 		wal.Users, err = w.passwords.Users(password)
 		if err != nil {
@@ -398,13 +387,20 @@ func (w *wiring) requireAuth() string {
 // password file, even if the node has yet to get that file. A cluster that was made by hand has no
 // such file. The parameter then names the file in $PGPASSFILE, because PostgreSQL itself may run
 // without this variable. Without the variable, the parameter is left out if libpq finds ~/.pgpass.
+// A copy of a cluster that companions have made may lack the file too, or may be about to get it from another
+// node. So $PGPASSFILE counts there only if it has a line for the superuser.
 func (w *wiring) passParameter() string {
 	file := w.passwords.Path
 	creates := len(w.cfg.Join)+len(w.cfg.Peers) == 0 && !w.hasData()
-	if password, err := w.passwords.Read(); err == nil && password == "" && !creates && !credentials.MadeWithPassword(w.cfg.PGData) {
-		if others := os.Getenv("PGPASSFILE"); others != "" || (w.hasData() && credentials.HasHomePassFile()) {
+	password, err := w.passwords.Read()
+	switch others := os.Getenv("PGPASSFILE"); {
+	case err != nil || password != "" || creates:
+	case credentials.MadeWithPassword(w.cfg.PGData):
+		if w.passwords.IsIn(others) {
 			file = others
 		}
+	case others != "" || (w.hasData() && credentials.HasHomePassFile()):
+		file = others
 	}
 	if file == "" {
 		return ""

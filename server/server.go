@@ -18,6 +18,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/certs"
+	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
@@ -97,10 +98,11 @@ type Server struct {
 	logger     *slog.Logger
 	page       *page.Page // nil if it is switched off
 
-	run     uint64        // a random number that identifies this start
-	seq     atomic.Uint64 // number of the last report
-	leaving atomic.Int64  // announced absence in nanoseconds; 0 while the companion stays
-	closing chan struct{} // closed when Run ends
+	run     uint64                  // a random number that identifies this start
+	seq     atomic.Uint64           // number of the last report
+	leaving atomic.Int64            // announced absence in nanoseconds; 0 while the companion stays
+	parting atomic.Pointer[parting] // nil while the companion stays
+	closing chan struct{}           // closed when Run ends
 	work    sync.WaitGroup
 }
 
@@ -213,6 +215,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.recheckSubscribers(ctx) })
 	group.Go(func() error { return s.recordFormats(ctx) })
 	group.Go(func() error { return s.announceStart(ctx) })
+	group.Go(func() error { return postmaster.ReapAsInit(ctx) })
 	if s.cfg.Metrics != nil {
 		group.Go(func() error { return s.measureMachine(ctx) })
 	}

@@ -20,6 +20,16 @@ type Archive struct {
 	// Unverified lists the files of earlier primaries that the archive refused while it accepted
 	// other files. The archive probably has them already. The node keeps copies.
 	Unverified []string `json:"unverified,omitempty"`
+	// Lacking has the next files that a primary must archive and does not have, in the form of Missing.
+	Lacking []string `json:"lacking,omitempty"`
+
+	// Saved has the segments that a former primary keeps in SavedDir until they are archived, in the form of Missing.
+	// Rescued has those that it has archived itself. SavedProblem says why it cannot do so.
+	Saved        []string `json:"saved,omitempty"`
+	SavedDir     string   `json:"saved_dir,omitempty"`
+	SavedProblem string   `json:"saved_problem,omitempty"`
+	Rescued      []string `json:"rescued,omitempty"`
+
 	// Dir is the directory on the node with the list of gaps and with the copies; "" if there are none.
 	Dir string `json:"dir,omitempty"`
 }

@@ -28,7 +28,8 @@ nodes. With --dsn it also queries all PostgreSQL servers, as the user of the DSN
 --pgdata, --state and --tls it checks files on this machine. It changes nothing.
 
 An outage comes first: no write is acknowledged. Risks follow, and then notes. Below each cause,
-"also" lists what only follows from it. The exit code is 1 if there is an outage or a risk.`,
+"also" lists what only follows from it. The exit code is 1 if there is an outage or a risk.
+With --json, each node has its own finding.`,
 	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		e := &doctorRun{companion: c}
 		fs.StringVar(&e.dsn, "dsn", "", "`DSN` for queries to PostgreSQL, on its hosts and on all members")
@@ -78,7 +79,7 @@ func (e *doctorRun) request() (doctor.Request, error) {
 	r := doctor.Request{
 		Addrs: c.addresses(), Options: c.options, Timeout: c.timeout,
 		PGData: e.pgdata, State: e.state, Superuser: e.superuser, Certs: cmp.Or(c.tls, os.Getenv("HELIOS_TLS")),
-		Secrets: []string{c.options.Token},
+		Secrets: []string{c.options.Token}, Apart: c.asJSON,
 	}
 	if r.State == "" && r.PGData != "" {
 		r.State = strings.TrimRight(r.PGData, "/") + ".helios"

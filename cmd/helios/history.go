@@ -20,7 +20,7 @@ func historyCommand() cli.Command {
 		About: `Durations are in milliseconds. TOTAL is the time without writes. DETECT lasts from the last sign
 that the old primary took writes to the decision. The next steps are the commit of the fence, the
 answers of enough standbys, the election, and the promotion. FROM is the last node that took writes.
-The first primary has the KIND start.`,
+The first primary has the KIND start. REASON ends with the WAL that a failover has lost, if any.`,
 	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		limit := fs.Int("n", 20, "the newest `N` transitions; 0 is all")
 		return show(c, func(ctx context.Context) (*api.History, error) { return c.client.History(ctx, *limit) }, writeHistory)
@@ -57,6 +57,9 @@ func transitionRow(tr *api.Transition) []cli.Cell {
 		to.Shade, why = cli.Bad, why+"; aborted: "+tr.Aborted
 	case kind == "switchover" && tr.To == tr.From: // the reason says why it was given up
 		to.Shade = cli.Bad
+	}
+	if tr.Loss.Bytes > 0 {
+		why += "; lost " + tr.Loss.String()
 	}
 	row := []cli.Cell{
 		{Text: fmt.Sprint(tr.Epoch)},

@@ -98,7 +98,7 @@ func (fo *founder) checkServer(ctx context.Context, early bool) error {
 }
 
 func (fo *founder) checkOptions(early bool) pgctl.CheckOptions {
-	return pgctl.CheckOptions{Nodes: 3, Gate: gateName, Replication: fo.cfg.serverConninfo(fo.cfg.Self), Early: early, Primary: true}
+	return pgctl.CheckOptions{Nodes: 3, Gate: true, Replication: fo.cfg.serverConninfo(fo.cfg.Self), Early: early, Primary: true}
 }
 
 // checkSyncStandbys refuses a server whose commits wait for more standbys than the settings of the
@@ -109,7 +109,7 @@ func (fo *founder) checkSyncStandbys() error {
 		return err
 	}
 	n := syncStandbys(names)
-	if names == gateName || n <= fo.cfg.SyncStandbys {
+	if pgctl.IsGate(names) || n <= fo.cfg.SyncStandbys {
 		return nil
 	}
 	return fmt.Errorf("agent: synchronous_standby_names is '%s', so commits wait for %d standbys, but in the new cluster they would wait for %d; "+

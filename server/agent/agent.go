@@ -43,7 +43,6 @@ type Agent struct {
 	checks     *checks
 	settings   *settingsKeeper
 	slots      *slotKeeper
-	handover   *archiveHandover
 	copier     *copier
 	upgrade    *upgrader
 	delayed    *delayedReceiver
@@ -57,6 +56,7 @@ type Agent struct {
 	background    sync.WaitGroup // work that continues after a method has returned
 	ordersChanged chan struct{}  // an element requests new orders for the guard
 	runEnded      chan struct{}  // closed when Run ends
+	archiveWait   archiveWait
 
 	// mu protects the fields below. The package comment has the order of locks.
 	mu            sync.Mutex
@@ -127,12 +127,12 @@ const originalFile = "original.conf"
 // makeRelay makes the relay and its commit gate.
 func (a *Agent) makeRelay() error {
 	r := a.cfg.Relay
-	r.Name, r.Source, r.SourceLater = gateName, nil, true
+	r.Name, r.Source, r.SourceLater = relayName, nil, true
 	r.Acknowledge, r.Slot = relay.Policy{}, ""
 	r.Log = a.log
 	r.WALDir, r.WALOwner = cmp.Or(r.WALDir, filepath.Join(a.cfg.DataDir, "pg_wal")), a.cfg.Name
 	a.gate = &gate{clock: a.clock, lease: a.lease, onSettled: a.notifyLeader, onConfirmed: a.cfg.Metrics.GateConfirmed}
-	r.Gate = a.gate.confirm
+	r.Gate, r.NameAt = a.gate.confirm, a.gate.nameAt
 	made, err := relay.New(r)
 	if err != nil {
 		return err
@@ -198,11 +198,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.leaveToGuard()
 	close(a.runEnded)
 	a.background.Wait()
-	a.probeConn.close()
-	a.actionConn.close()
 	if halts {
 		a.halt(context.WithoutCancel(ctx))
 	}
+	a.probeConn.close()
+	a.actionConn.close()
 	a.pg.Release()
 	return context.Cause(ctx)
 }

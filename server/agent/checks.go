@@ -21,6 +21,7 @@ type checks struct {
 	host      checksHost
 	gate      *gate
 	relay     *relay.Relay
+	files     *walFiles
 	probeConn *sharedConn
 
 	mu        sync.Mutex
@@ -58,6 +59,7 @@ func (ck *checks) noteStart(at time.Duration) {
 	defer ck.mu.Unlock()
 	ck.startedAt = at
 	ck.condition.admission, ck.condition.replay, ck.condition.config.version = admission{}, "", ""
+	ck.condition.frozenReceiver, ck.condition.config.risks = 0, nil
 }
 
 // noteFailure records why the server has ended or did not start.

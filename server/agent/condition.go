@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +26,9 @@ type condition struct {
 	failure    string        // why the server has ended or did not start; "" if it has run for failureMemory since
 	failureLog string        // the file with the details of failure
 	upSince    time.Duration // when the running server was first seen to answer after the failure; 0 before
+
+	frozenReceiver int // process ID of a walreceiver that no longer runs; 0 if there is none
+	archive        archiveTrial
 }
 
 // addTo adds the condition of the node to a report that is otherwise complete.
@@ -33,6 +37,7 @@ type condition struct {
 func (c *condition) addTo(r *failover.Report, node nodeState, delay string, parameters []topology.Problem) {
 	answers := r.Postgres == failover.ServerUp
 	r.Problems = slices.Concat(c.disks.problems, c.restore, parameters)
+	r.Saved = c.disks.saved
 	r.Vitals.DiskMB, r.Vitals.DiskUsed = c.disks.sizeMB, c.disks.usedPercent
 	if c.failure != "" {
 		r.Problems = append(r.Problems, topology.Problem{
@@ -64,7 +69,7 @@ func (c *condition) addTo(r *failover.Report, node nodeState, delay string, para
 
 // addAnswering adds what is known only about a server that answers.
 func (c *condition) addAnswering(r *failover.Report, node nodeState, delay string) {
-	r.Problems, r.Compared = append(r.Problems, c.logins...), c.config.compared
+	r.Problems, r.Compared = slices.Concat(r.Problems, c.logins, c.config.risks), c.config.compared
 	r.NextStart = node.process.next
 	r.TransactionRate, r.Vitals.Version = c.activity.rate, c.activity.version
 	if c.admission.denial == "" && c.admission.refusal == "" { // they are counted in a new session
@@ -100,6 +105,18 @@ func (c *condition) addAnswering(r *failover.Report, node nodeState, delay strin
 	r.ReplayAge, r.Unfit = node.facts.ReplayAge, c.unfit(delay)
 	if c.replay == waitsForDelay { // the last commit may be much older, but the next one is not
 		r.ReplayAge = min(r.ReplayAge, topology.ParseDelay(node.facts.Delay))
+	}
+	if c.frozenReceiver != 0 {
+		r.Streaming, r.Reason = false, cmp.Or(r.Reason, "its WAL receiver is frozen")
+		r.Problems = append(r.Problems, topology.Problem{
+			Code: "receiver_frozen", What: "its WAL receiver is frozen",
+			Fix: fmt.Sprintf("the companion has asked the process %d to end; if this lasts, check the disk of pg_wal", c.frozenReceiver),
+		})
+	}
+	if len(r.UncopiedSlots) > 0 {
+		r.Problems = append(r.Problems, topology.Problem{
+			Code: "slot_not_copied", What: "it has no usable copy of the replication slots " + strings.Join(r.UncopiedSlots, ", "), Fix: copyRemedy,
+		})
 	}
 	if problem, ok := c.replay.problem(node.facts); ok && !r.Streaming {
 		r.Problems, r.Reason = append(r.Problems, problem), cmp.Or(r.Reason, problem.What)

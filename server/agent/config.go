@@ -178,9 +178,13 @@ func (c Config) check() error {
 	return nil
 }
 
-// gateName is the application_name of the relay at the local server. It is the only synchronous
-// standby of every primary.
-const gateName = "helios"
+// The application_names of the relay.
+const (
+	// gateName is its name at the local server. It is the only synchronous standby of every primary.
+	gateName = pgctl.GateName
+	// relayName is its name everywhere else. Relays of all releases know each other by it.
+	relayName = "helios"
+)
 
 // gateSetting is the setting that makes commits wait for the gate.
 const gateSetting = "synchronous_standby_names"

@@ -13,6 +13,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/topology"
 )
 
 // configInterval is how often the companion reads PostgreSQL's configuration files if it has seen no
@@ -27,11 +28,14 @@ type configCondition struct {
 	compared map[string]string // see failover.Report.Compared
 	readOnly string            // the problem that an operator's setting makes transactions read-only; "" if none does
 	restored bool              // the cluster was restored from a backup, and lacks the WAL archive that its source had
+
+	risks []topology.Problem // see readRisks
 }
 
 // versionSQL reads cheaply what shows a change of the configuration. $1 are the roles that companions use.
 const versionSQL = `
-SELECT concat(pg_conf_load_time(), (SELECT array_agg(a.xmin) FROM pg_authid a WHERE rolname = ANY ($1))),
+SELECT concat(pg_conf_load_time(), (SELECT array_agg(a.xmin) FROM pg_authid a WHERE rolname = ANY ($1)),
+              pg_is_in_recovery(), (SELECT array_agg(xmin) FROM pg_subscription), (SELECT array_agg(xmin) FROM pg_db_role_setting)),
        ARRAY[current_setting('hba_file'), current_setting('config_file')]`
 
 // checkConfig reads the configuration if it has changed, or if that is due.
@@ -81,6 +85,10 @@ func (ck *checks) readConfig(ctx context.Context, conn *pgx.Conn) (wrong []strin
 	if err := conn.QueryRow(ctx, settingsSQL).Scan(&c.compared, &c.readOnly, &c.restored); err != nil {
 		return nil, c, err
 	}
+	c.risks, err = ck.readRisks(ctx, conn)
+	if err != nil {
+		return nil, c, err
+	}
 	rules, digest, err := readHBA(ctx, conn)
 	if err != nil {
 		return nil, c, err
@@ -112,13 +120,15 @@ func (ck *checks) readConfigErrors(ctx context.Context) {
 	}
 	ck.change(func(all *condition) bool {
 		c := &all.config
-		if c.errors == text && c.readOnly == read.readOnly && c.restored == read.restored && maps.Equal(c.compared, read.compared) {
+		sameFlags := c.errors == text && c.readOnly == read.readOnly && c.restored == read.restored
+		if sameFlags && maps.Equal(c.compared, read.compared) && slices.Equal(c.risks, read.risks) {
 			return false
 		}
 		if c.errors != text && text != "" {
 			ck.log.WarnContext(ctx, "the configuration files of PostgreSQL have errors", "errors", strings.Join(wrong, "; "))
 		}
 		c.errors, c.compared, c.readOnly, c.restored = text, read.compared, read.readOnly, read.restored
+		c.risks = read.risks
 		return true
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/server/internal/walarchive"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -26,7 +27,7 @@ type copier struct {
 	promises *promises
 	files    *walFiles
 	source   *relaySource
-	handover *archiveHandover
+	archive  *walarchive.Keeper
 	wake     chan struct{} // an element requests the agent's next step
 
 	status     cloneStatus

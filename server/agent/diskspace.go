@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/debian"
 	"github.com/heliosdb/helios/internal/companion/space"
 	"github.com/heliosdb/helios/internal/wait"
@@ -19,6 +20,8 @@ type diskCondition struct {
 	problems []topology.Problem
 	unusable string // the problem of a directory that is missing or full; "" if there is none
 	dataFull string // the problem of the data directory, if its disk is full
+
+	saved []failover.Loss // see failover.Report.Saved
 
 	sizeMB      uint64 // of the data directory's disk; 0 if it is not known
 	usedPercent int
@@ -84,8 +87,11 @@ func (ck *checks) watchDisks(ctx context.Context) {
 		}
 		warned = err != nil
 		d := readDisks(ck.cfg.DataDir, ck.cfg.StateDir)
+		for _, s := range ck.pg.DivergedWAL() {
+			d.saved = append(d.saved, failover.Loss{Node: ck.cfg.Name, From: s.From, Bytes: s.Bytes, Dir: s.Dir, Commits: s.Commits})
+		}
 		ck.change(func(c *condition) bool {
-			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems)
+			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems) || !slices.Equal(d.saved, c.disks.saved)
 			c.disks = d
 			return news
 		})

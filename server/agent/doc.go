@@ -25,15 +25,15 @@
 // agent only through a small interface, its host:
 //
 //   - checks (checks.go) observes the node for operators: activity.go, configcheck.go, diskspace.go,
-//     logins.go, replay.go, sessions.go, stall.go, startcheck.go. condition.go adds the results to reports.
-//   - copier (copier.go) rewinds and clones: rejoin.go, reinit.go, clonecommand.go, intruder.go.
+//     logins.go, replay.go, risks.go, sessions.go, stall.go, startcheck.go. condition.go adds the results to reports.
+//   - copier (copier.go) rewinds and clones: rejoin.go, reinit.go, clonecommand.go, intruder.go, handover.go.
 //   - founder (found.go) starts the first server of a cluster: adopt.go, backup.go, preview.go.
 //   - relaySource (source.go, cascade.go) chooses the source of the relay.
 //   - settingsKeeper (settings.go, unconfirmed.go) writes the required settings.
-//   - slotKeeper (slots.go, unreadslot.go) keeps replication slots.
+//   - slotKeeper (slots.go, slotcopies.go, unreadslot.go) keeps replication slots.
 //   - upgrader (upgrade.go) does the node's part in a major upgrade.
 //   - delayedReceiver (delayedreceiver.go) receives the WAL of a delayed standby.
-//   - drainer (drain.go) and archiveHandover (handover.go) work before and after the stop of a primary.
+//   - drainer (drain.go) lets clients finish before a planned stop.
 //   - mover (move.go) restarts a server at a new address.
 //   - archive.go and parameters.go connect the keepers of packages walarchive and nodeconfig.
 //

@@ -130,6 +130,13 @@ func (d *drainer) refuseWrites(ctx context.Context) error {
 	return d.probeConn.do(ctx, func(conn *pgx.Conn) error { return d.pg.ReloadOver(ctx, conn) })
 }
 
+// permitWrites undoes refuseWrites for the next start of a server that stops.
+func (d *drainer) permitWrites(ctx context.Context) {
+	if err := d.pg.Configure(map[string]string{readOnlySetting: "off"}); err != nil {
+		d.log.WarnContext(ctx, "could not reset a setting: a server that is started by hand would refuse writes", "setting", readOnlySetting, "error", err)
+	}
+}
+
 // endIdleSQL ends the other sessions that are in no transaction, and counts all other sessions.
 const endIdleSQL = `SELECT count(CASE WHEN state = 'idle' THEN pg_terminate_backend(pid) ELSE true END)
   FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()`

@@ -28,12 +28,17 @@ type walFiles struct {
 
 func (w *walFiles) dir() string { return filepath.Join(w.dataDir, "pg_wal") }
 
-// tail reads the last WAL before p.
-func (w *walFiles) tail(p wal.Position) (walfile.Tail, error) {
+// segmentSize returns the size of the segments; 0 if there are none.
+func (w *walFiles) segmentSize() wal.SegmentSize {
 	if w.size.Load() == 0 {
 		w.size.Store(uint64(walfile.SegmentSizeIn(w.dir())))
 	}
-	size := wal.SegmentSize(w.size.Load())
+	return wal.SegmentSize(w.size.Load())
+}
+
+// tail reads the last WAL before p.
+func (w *walFiles) tail(p wal.Position) (walfile.Tail, error) {
+	size := w.segmentSize()
 	if size == 0 {
 		return walfile.Tail{}, walfile.ErrNoTail
 	}

@@ -35,6 +35,7 @@ type gate struct {
 	newestEpoch failover.Epoch     // the newest known epoch
 	stopping    bool               // the primary is being stopped for a switchover
 	finished    bool               // the primary has written its last record, so no commit waits
+	closed      bool               // the companion is about to end
 	hasSet      bool               // the set for this epoch is known
 	set         failover.SyncSet   // the standbys whose flushes count
 	changed     wal.LSN            // end of the WAL when this set took effect
@@ -126,7 +127,7 @@ func (g *gate) measureWait(head, confirmed wal.LSN, arrived time.Duration) (wait
 // be.
 func (g *gate) allowsLocked(q relay.Question) (relay.Confirmation, bool) {
 	switch {
-	case !g.hasSet, g.newestEpoch > g.epoch && !g.stopping:
+	case !g.hasSet, g.closed, g.newestEpoch > g.epoch && !g.stopping:
 		return relay.Confirmation{}, false
 	case g.set.K <= 0:
 		return relay.Confirmation{Write: q.Head, Flush: q.Head, Apply: q.Head}, true
@@ -210,6 +211,23 @@ func (g *gate) setSource(local string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.source = local
+}
+
+// nameAt returns the relay's application_name at a source.
+func (g *gate) nameAt(source string) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if source == g.source {
+		return gateName
+	}
+	return relayName
+}
+
+// close ends the confirmations for good.
+func (g *gate) close() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.closed = true
 }
 
 // state returns the gate's part of a report.

@@ -178,6 +178,7 @@ func (a *Agent) watchServer(ctx context.Context) {
 				checked = now
 				a.checks.checkConfig(ctx)
 				a.checks.checkReplay(ctx, &blocked)
+				a.checks.checkReceiver(ctx)
 				a.forgetFailure()
 			}
 		} else {

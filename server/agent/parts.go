@@ -33,7 +33,6 @@ var (
 	_ copierHost   = (*Agent)(nil)
 	_ delayedHost  = (*Agent)(nil)
 	_ founderHost  = (*Agent)(nil)
-	_ handoverHost = (*Agent)(nil)
 	_ moverHost    = (*Agent)(nil)
 	_ upgraderHost = (*Agent)(nil)
 )
@@ -51,7 +50,7 @@ func (a *Agent) currentLocked() nodeState {
 // makeParts makes the parts of an agent that has its relay and its gate.
 func (a *Agent) makeParts() {
 	cfg, log, clock, pg := a.cfg, a.log, a.clock, a.pg
-	a.checks = &checks{cfg: cfg, log: log, clock: clock, pg: pg, host: a, gate: a.gate, relay: a.relay}
+	a.checks = &checks{cfg: cfg, log: log, clock: clock, pg: pg, host: a, gate: a.gate, relay: a.relay, files: a.files}
 	a.probeConn, a.actionConn = newSharedConn(a.checks.openSession), newSharedConn(a.checks.openSession)
 	a.checks.probeConn = a.probeConn
 	a.archive = a.newArchiveKeeper()
@@ -59,14 +58,13 @@ func (a *Agent) makeParts() {
 	a.source = &relaySource{cfg: cfg, pg: pg, relay: a.relay, gate: a.gate, promises: a.promises}
 	a.settings = &settingsKeeper{cfg: cfg, log: log, clock: clock, pg: pg, host: a, gate: a.gate, actionConn: a.actionConn}
 	a.slots = &slotKeeper{cfg: cfg, log: log, pg: pg, host: a, relay: a.relay, wake: a.wake, conn: newSharedConn(pg.ConnectSafely)}
-	a.handover = &archiveHandover{cfg: cfg, log: log, pg: pg, host: a, archive: a.archive}
 	a.copier = &copier{
 		cfg: cfg, log: log, clock: clock, pg: pg, host: a,
-		relay: a.relay, gate: a.gate, promises: a.promises, files: a.files, source: a.source, handover: a.handover, wake: a.wake,
+		relay: a.relay, gate: a.gate, promises: a.promises, files: a.files, source: a.source, archive: a.archive, wake: a.wake,
 	}
 	a.upgrade = &upgrader{
 		cfg: cfg, log: log, pg: pg, host: a,
-		relay: a.relay, gate: a.gate, promises: a.promises, copier: a.copier, handover: a.handover, wake: make(chan struct{}, 1),
+		relay: a.relay, gate: a.gate, promises: a.promises, copier: a.copier, wake: make(chan struct{}, 1),
 	}
 	a.delayed = &delayedReceiver{cfg: cfg, pg: pg, host: a, relay: a.relay, promises: a.promises, files: a.files}
 	a.founder = &founder{cfg: cfg, log: log, pg: pg, host: a, promises: a.promises}

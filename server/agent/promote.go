@@ -116,13 +116,16 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	if err := a.requireMarks(p.Marks); err != nil {
 		return err
 	}
+	if err := a.awaitArchive(ctx, p); err != nil {
+		return err
+	}
 	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.archive.BeforePromotion(ctx, conn) }); err != nil {
 		a.log.WarnContext(ctx, "could not check the WAL archive", "error", err)
 	}
 	a.mu.Lock()
 	own := max(a.facts.Timeline, p.Until.Timeline)
 	a.mu.Unlock()
-	return a.pg.WAL().SkipTimelines(own, p.Timeline, p.Skipped)
+	return a.pg.WAL().SkipTimelines(own, max(p.Timeline, a.checks.archivedTimeline()), p.Skipped)
 }
 
 // prepareStandbyStart makes a stopped server start as a standby, so that it can be promoted. A

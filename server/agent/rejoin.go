@@ -29,14 +29,14 @@ func (cp *copier) becomeStandby(ctx context.Context, as failover.Assignment, fro
 			return cp.host.noteStartResult(err)
 		}
 	}
-	cp.handover.closeArchive(ctx)
+	cp.closeArchive(ctx)
 	opt, err := cp.planRejoin(ctx, as, from)
 	if err != nil {
 		return cp.host.noteStartResult(err)
 	}
 	cp.host.noteStarting("becoming a standby of " + as.Primary.Name)
-	if opt.From != pgctl.Follow {
-		cp.handover.awaitArchiving(ctx)
+	if err := cp.saveUnarchived(ctx, opt); err != nil {
+		return cp.host.noteStartResult(err)
 	}
 	if err := cp.pg.Configure(cp.cfg.settings()); err != nil {
 		return cp.host.noteStartResult(err)

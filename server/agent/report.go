@@ -82,7 +82,7 @@ func (a *Agent) addPrimary(r *failover.Report, status relay.Status) {
 	r.ReplayLSN, r.BoundSlots = r.LSN, a.slots.boundSlots()
 	r.Confirmed, r.Lags = map[string]wal.LSN{}, map[string]time.Duration{}
 	for _, s := range status.Subscribers {
-		if s.Name == gateName || s.Timeline != status.Timeline {
+		if s.Name == relayName || s.Timeline != status.Timeline {
 			continue
 		}
 		r.Confirmed[s.Name] = max(r.Confirmed[s.Name], s.Confirmed.Flush)
@@ -96,7 +96,7 @@ func (a *Agent) addPrimary(r *failover.Report, status relay.Status) {
 
 // addStandby adds what the relay knows about the local standby.
 func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
-	r.Paused = a.facts.Paused
+	r.Paused, r.UncopiedSlots, r.AwaitsArchive = a.facts.Paused, a.slots.uncopiedSlots(), a.archiveWait.active.Load()
 	if r.Paused && r.Reason == "" {
 		r.Reason = "replay is paused"
 	}

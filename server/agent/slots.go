@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -68,8 +67,9 @@ type slotKeeper struct {
 	relay *relay.Relay
 	wake  chan struct{} // an element requests the agent's next step
 
-	mu    sync.Mutex
-	bound []string // see failover.Report.BoundSlots
+	mu       sync.Mutex
+	bound    []string // see failover.Report.BoundSlots
+	uncopied []string // see failover.Report.UncopiedSlots
 
 	// Only the goroutine of keepSlots uses the fields below.
 	conn *sharedConn        // owns the temporary slots
@@ -319,58 +319,6 @@ func (k *slotKeeper) advance(ctx context.Context, conn *pgx.Conn) error {
 		k.at[member] = to
 	}
 	return nil
-}
-
-// synchronize makes a standby copy the logical slots of the primary, if there are any.
-func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary failover.Member) error {
-	there, ready, err := k.askPrimary(ctx, primary)
-	if err != nil || (!ready && len(there) > 0) { // the primary's companion will soon create the slot for this standby
-		return err
-	}
-	if len(there) == 0 {
-		if !k.synchronizesSlots() {
-			return nil
-		}
-		return k.configure(ctx, map[string]string{"sync_replication_slots": "off", "hot_standby_feedback": "off", "primary_slot_name": ""})
-	}
-	// Drop the slots that this node created as the primary. The present primary has continued them,
-	// and PostgreSQL overwrites only slots that it has copied itself.
-	own, err := failoverSlots(ctx, conn, "AND NOT synced AND NOT active")
-	if err != nil {
-		return err
-	}
-	for _, slot := range own {
-		if !slices.Contains(there, slot) {
-			continue
-		}
-		if _, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", slot); err != nil {
-			return err
-		}
-		k.log.InfoContext(ctx, "dropped the old copy of a logical replication slot", "slot", slot, "primary", primary.Name)
-	}
-	return k.configure(ctx, map[string]string{
-		"sync_replication_slots": "on", "hot_standby_feedback": "on", "primary_slot_name": slotOf(standbySlotPrefix, k.cfg.Name),
-		flushedSetting: "", // set while this server was the primary
-	})
-}
-
-// askPrimary returns the logical slots of the primary that are to survive a failover, and whether it
-// has the slot for this standby.
-func (k *slotKeeper) askPrimary(ctx context.Context, primary failover.Member) (slots []string, ready bool, err error) {
-	cfg, err := k.cfg.PeerConn(primary, false)
-	if err != nil {
-		return nil, false, err
-	}
-	conn, err := connectSQL(ctx, cfg)
-	if err != nil {
-		return nil, false, fmt.Errorf("agent: cannot ask %s for its slots: %w", primary.Name, err)
-	}
-	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // it was only queried
-	if slots, err = failoverSlots(ctx, conn, ""); err != nil {
-		return nil, false, err
-	}
-	err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", slotOf(standbySlotPrefix, k.cfg.Name)).Scan(&ready)
-	return slots, ready, err
 }
 
 // configure changes settings of the server if they differ from wanted.

@@ -25,6 +25,9 @@ func (a *Agent) Prepare(ctx context.Context) error {
 		}
 		return a.checkpoint(ctx)
 	}
+	if err := a.slots.awaitCopies(ctx, a.actionConn); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, prepareLimit, fmt.Errorf("PostgreSQL has not answered within %v", prepareLimit))
 	defer cancel()
 	if err := a.lockServer(ctx); err != nil {
@@ -108,7 +111,7 @@ func (a *Agent) stop(ctx context.Context, epoch failover.Epoch, stays bool) (wal
 	a.gate.closeBefore(epoch)
 	a.gate.setStopping(true)
 	a.relay.Release()
-	at, err := a.stopWriting(ctx, epoch, stays)
+	at, err := a.stopWriting(ctx, "a switchover", stays)
 	if err != nil {
 		if errors.Is(context.Cause(ctx), errStopTooSlow) {
 			err = errors.Join(err, a.pg.HardStop(context.WithoutCancel(ctx), endGrace))
@@ -122,8 +125,8 @@ func (a *Agent) stop(ctx context.Context, epoch failover.Epoch, stays bool) (wal
 }
 
 // stopWriting drains the server and begins its shutdown. It returns the end of the WAL when the
-// standbys have it.
-func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch, stays bool) (wal.Position, error) {
+// standbys have it. purpose is for operators.
+func (a *Agent) stopWriting(ctx context.Context, purpose string, stays bool) (wal.Position, error) {
 	began := a.clock()
 	if !a.pg.Running() { // an earlier call has stopped it
 		return a.pg.FastStop(ctx)
@@ -143,11 +146,11 @@ func (a *Agent) stopWriting(ctx context.Context, epoch failover.Epoch, stays boo
 	}
 	stopped := a.clock()
 	a.gate.setFinished(true)
-	a.noteStopped()
+	a.noteStopped("it was stopped for " + purpose)
 	a.relay.Release()
 	a.awaitRelayed(ctx, at.LSN)
 	a.deliver(ctx, at.LSN)
-	a.log.InfoContext(ctx, "stopped the server for a switchover", "epoch", epoch, "at", at, "drained", (drained - began).Round(time.Millisecond),
+	a.log.InfoContext(ctx, "stopped the server for "+purpose, "epoch", a.promises.get().newest(), "at", at, "drained", (drained - began).Round(time.Millisecond),
 		"took", (stopped - drained).Round(time.Millisecond), "delivered", (a.clock() - stopped).Round(time.Millisecond))
 	return at, nil
 }
@@ -184,10 +187,10 @@ func (a *Agent) endSessions(ctx context.Context) error {
 
 // noteStopped records that the server takes no more connections. Otherwise the leader would see a
 // second primary until the server has ended.
-func (a *Agent) noteStopped() {
+func (a *Agent) noteStopped(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.state, a.reason, a.declinesLease = failover.ServerDown, "it was stopped for a switchover", true
+	a.state, a.reason, a.declinesLease = failover.ServerDown, why, true
 	a.notifyLeaderLocked()
 }
 
@@ -201,13 +204,10 @@ func (a *Agent) finishStop(ctx context.Context) {
 	defer a.unlockServer()
 	defer a.gate.setStopping(false)
 	defer a.gate.setFinished(false)
-	if err := a.pg.Configure(map[string]string{readOnlySetting: "off"}); err != nil {
-		a.log.WarnContext(ctx, "could not reset a setting: a server that is started by hand would refuse writes", "setting", readOnlySetting, "error", err)
-	}
+	a.drainer.permitWrites(ctx)
 	if !a.awaitEnd(ctx, endGrace) {
 		a.endStopped(ctx)
 	}
-	a.handover.leaveArchive(ctx)
 	a.lease.GiveBack(a.clock())
 }
 
@@ -266,7 +266,7 @@ func (a *Agent) delivered(at wal.LSN) bool {
 		return false
 	}
 	for _, s := range m.Subscribers {
-		if s.Name != gateName && s.Timeline != 0 && s.Confirmed.Flush < at {
+		if s.Name != relayName && s.Timeline != 0 && s.Confirmed.Flush < at {
 			return false
 		}
 	}

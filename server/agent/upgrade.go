@@ -35,7 +35,6 @@ type upgrader struct {
 	gate     *gate
 	promises *promises
 	copier   *copier
-	handover *archiveHandover
 
 	wake     chan struct{} // an element reports an assignment with work to do
 	checking sync.Mutex    // held during CheckUpgrade
@@ -262,7 +261,6 @@ func (w *upgrader) stopForUpgrade(ctx context.Context) error {
 			return err
 		}
 	}
-	w.handover.awaitArchiving(ctx)
 	return w.pg.Settle(ctx)
 }
 

@@ -50,6 +50,7 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"History": reflect.TypeFor[api.History](), "Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),
 		"Member": reflect.TypeFor[failover.Member](), "Overview": reflect.TypeFor[api.Overview](), "Position": reflect.TypeFor[wal.Position](),
 		"Plan":        reflect.TypeFor[api.Plan](),
+		"Loss":        reflect.TypeFor[failover.Loss](),
 		"Problem":     reflect.TypeFor[topology.Problem](),
 		"LastUpgrade": reflect.TypeFor[failover.Upgrade](),
 		"Quantiles":   reflect.TypeFor[stats.Quantiles](), "ReplicaLag": reflect.TypeFor[stats.ReplicaReport](),

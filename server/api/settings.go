@@ -41,7 +41,7 @@ func SettingsOf(s failover.Settings) Settings {
 	return Settings{
 		Mode: s.Mode, K: s.K, MinReplicas: s.MinReplicas, AutoFailover: s.AutoFailover,
 		Lease: Duration(s.Lease), SealBudget: Duration(s.SealBudget), PromoteBudget: Duration(s.PromoteBudget),
-		StopBudget: Duration(s.StopBudget), MaxLag: s.MaxLag,
+		StopBudget: Duration(s.StopBudget), MaxLag: s.LagLimit(),
 	}
 }
 
@@ -68,7 +68,9 @@ func (p SettingsPatch) Apply(s failover.Settings) (failover.Settings, error) {
 	set(&s.SealBudget, (*time.Duration)(p.SealBudget))
 	set(&s.PromoteBudget, (*time.Duration)(p.PromoteBudget))
 	set(&s.StopBudget, (*time.Duration)(p.StopBudget))
-	set(&s.MaxLag, p.MaxLag)
+	if p.MaxLag != nil {
+		s.MaxLag, s.NoMaxLag = *p.MaxLag, *p.MaxLag == 0
+	}
 	if err := s.Check(); err != nil {
 		return s, &Error{Code: CodeBadRequest, Message: err.Error()}
 	}

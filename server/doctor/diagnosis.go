@@ -10,7 +10,7 @@ import (
 )
 
 // diagnose judges the cluster. It returns the causes by level, each followed by the findings that only
-// follow from it. Equal findings of several nodes are one.
+// follow from it. Equal findings of several nodes are one, unless p.apart is set.
 func (p *picture) diagnose() []Finding {
 	all := p.findings()
 	for i := range all {
@@ -20,7 +20,7 @@ func (p *picture) diagnose() []Finding {
 		}
 	}
 	trees := p.markOutage(foldByNode(all))
-	trees = mergeTrees(trees)
+	trees = p.mergeTrees(trees)
 	levels := []Level{LevelOutage, LevelRisk, LevelNote}
 	slices.SortStableFunc(trees, func(a, b tree) int {
 		return cmp.Compare(slices.Index(levels, a.Level), slices.Index(levels, b.Level))
@@ -28,7 +28,7 @@ func (p *picture) diagnose() []Finding {
 	var found []Finding
 	for _, t := range trees {
 		found = append(found, t.Finding)
-		for _, f := range mergeTrees(byCode(t.follows)) {
+		for _, f := range p.mergeTrees(byCode(t.follows)) {
 			f.Cause, f.Level = t.Code, t.Level
 			found = append(found, f.Finding)
 		}
@@ -127,10 +127,10 @@ func byCode(trees []tree) []tree {
 }
 
 // mergeTrees makes one finding of those that differ only in the name of their node.
-func mergeTrees(trees []tree) []tree {
+func (p *picture) mergeTrees(trees []tree) []tree {
 	var merged []tree
 	for _, t := range trees {
-		at := slices.IndexFunc(merged, func(m tree) bool { return isAlike(m.Finding, t.Finding) })
+		at := slices.IndexFunc(merged, func(m tree) bool { return isAlike(m.Finding, t.Finding) && (!p.apart || m.Node == t.Node) })
 		if at < 0 {
 			merged, at = append(merged, tree{Finding: t.Finding}), len(merged)
 		}

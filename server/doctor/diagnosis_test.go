@@ -183,3 +183,17 @@ func TestNoRemedyDeletesDataWhileNoPrimaryIsUp(t *testing.T) {
 		}
 	}
 }
+
+// Scripts select findings by the name in Node, or split it at commas.
+func TestEachNodeCanHaveItsOwnFinding(t *testing.T) {
+	tier.Quick(t)
+	for apart, want := range map[bool]string{false: "risk disk_space n2, n3", true: "risk disk_space n2; risk disk_space n3"} {
+		p := healthyPicture()
+		p.apart = apart
+		p.report(1, "up", "disk_space", "the disk is full")
+		p.report(2, "up", "disk_space", "the disk is full")
+		if got := outline(p.diagnose()); got != want {
+			t.Errorf("findings with apart = %v: %s, want %s", apart, got, want)
+		}
+	}
+}

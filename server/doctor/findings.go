@@ -347,7 +347,7 @@ func replication(p *picture) []Finding {
 		if n.Role != "replica" || n.State != "up" || n.Streaming || n.Ahead {
 			continue
 		}
-		if slices.ContainsFunc(n.Problems, func(p topology.Problem) bool { return p.Code == "replay_waits" }) {
+		if slices.ContainsFunc(n.Problems, func(p topology.Problem) bool { return p.Code == "replay_waits" || p.Code == "receiver_frozen" }) {
 			continue // reported() has the cause
 		}
 		what := "it does not receive WAL"

@@ -90,6 +90,14 @@ func archiveNotes(n topology.Reported, primary bool) []Finding {
 				a.Dir, n.Name, path.Join(a.Dir, "missing")),
 		})
 	}
+	if a.SavedProblem != "" {
+		found = append(found, Finding{
+			Code: "archive_saved", Severity: Problem, Node: n.Name,
+			What: "only it has the WAL files " + strings.Join(a.Saved, ", ") + ", and " + a.SavedProblem,
+			Why:  "a restore from an older base backup stops before these files",
+			Fix:  fmt.Sprintf("on %s: repair the archiving; or put the files in %s into the archive, and remove them", n.Name, a.SavedDir),
+		})
+	}
 	if len(a.Unverified) > 0 {
 		found = append(found, Finding{
 			Code: "archive_unverified", Severity: Note, Node: n.Name,

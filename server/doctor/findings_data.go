@@ -11,7 +11,7 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// A databaseAnswer describes what one database of the primary needs after an upgrade.
+// A databaseAnswer describes what one database of a server needs after an upgrade.
 type databaseAnswer struct {
 	Name       string
 	Unanalyzed int      // number of tables without statistics; 0 unless the cluster has had a major upgrade
@@ -20,10 +20,10 @@ type databaseAnswer struct {
 
 const (
 	// unanalyzedSQL counts the tables of more than one page that have no statistics. pg_stats hides the tables that the
-	// role may not read in full.
+	// role may not read in full. ANALYZE stores none for a table whose pages are empty.
 	unanalyzedSQL = `
 SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
- WHERE CASE WHEN c.oid < 16384 OR relkind NOT IN ('r', 'm') OR relpersistence = 't' THEN false
+ WHERE CASE WHEN c.oid < 16384 OR relkind NOT IN ('r', 'm') OR relpersistence = 't' OR (reltuples = 0 AND relpages > 0) THEN false
             WHEN NOT has_table_privilege(c.oid, 'SELECT') OR row_security_active(c.oid) THEN false
             WHEN (nspname, relname) IN (SELECT schemaname, tablename FROM pg_stats) THEN false
             ELSE pg_relation_size(c.oid) > current_setting('block_size')::int END`
@@ -36,7 +36,7 @@ SELECT collname::text FROM pg_collation
  WHERE CASE WHEN oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass) THEN collversion <> pg_collation_actual_version(oid) END ORDER BY 1`
 )
 
-// lookAtDatabases queries each database of a primary over a connection like conn. It skips what the role may not
+// lookAtDatabases queries each database of a server over a connection like conn. It skips what the role may not
 // read, and what the time limit leaves no room for.
 func (s *serverAnswer) lookAtDatabases(ctx context.Context, conn *pgx.Conn, upgraded bool) {
 	for _, name := range texts(ctx, conn, "SELECT datname::text FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY 1") {
@@ -82,11 +82,15 @@ func databases(p *picture) []Finding {
 				})
 			}
 			if len(d.Collations) > 0 {
+				fix := "run REINDEX DATABASE there; then ALTER DATABASE … REFRESH COLLATION VERSION for the default, and ALTER COLLATION … REFRESH VERSION for the others"
+				if s.InRecovery {
+					fix = "give it the same versions of glibc and ICU as the primary; if it has them, follow the remedy for the primary"
+				}
 				found = append(found, Finding{
 					Code: "collation_version", Severity: Problem, Node: s.Node,
 					What: fmt.Sprintf("collations of the database %s have another version than its indexes were built with: %s", d.Name, strings.Join(d.Collations, ", ")),
 					Why:  "if the order of texts has changed, queries miss rows, and unique indexes admit duplicates",
-					Fix:  "run REINDEX DATABASE there; then ALTER DATABASE … REFRESH COLLATION VERSION for the default, and ALTER COLLATION … REFRESH VERSION for the others",
+					Fix:  fix,
 				})
 			}
 		}

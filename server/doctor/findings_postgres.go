@@ -9,15 +9,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
 
 // muchWAL is the number of bytes of WAL that an unused slot may retain without being reported.
 const muchWAL = 1 << 30
-
-// ourStandby is the value of synchronous_standby_names on every node.
-const ourStandby = "helios"
 
 func nodeNamed(name string) func(topology.Reported) bool {
 	return func(n topology.Reported) bool { return n.Name == name }
@@ -230,8 +228,8 @@ func settings(s *serverAnswer) []Finding {
 		found = append(found, noRewind(s.Node, "it"))
 		pending = slices.DeleteFunc(slices.Clone(pending), func(name string) bool { return name == "wal_log_hints" })
 	}
-	if names := s.Settings["synchronous_standby_names"]; names != ourStandby {
-		what := fmt.Sprintf("synchronous_standby_names is %q, not %s", names, ourStandby)
+	if names := s.Settings["synchronous_standby_names"]; !pgctl.IsGate(names) {
+		what := fmt.Sprintf("synchronous_standby_names is %q, not %s", names, pgctl.GateName)
 		found = append(found, Finding{
 			Code: "synchronous_standby_names", Severity: Problem, Node: s.Node, What: what,
 			Why: "commits do not wait for the companion, so a primary that is cut off acknowledges commits that will be lost",

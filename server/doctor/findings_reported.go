@@ -15,6 +15,15 @@ var consequences = map[string]string{
 	"config_file":            whyConfigFile,
 	"disk_missing":           "PostgreSQL cannot read the data there, and may not start again",
 	"disk_space":             whyDiskSpace,
+	"gate_taken":             "another client may confirm commits in place of the companion, so a failover may lose them",
+	"lost_commits":           "clients may have been told that these commits have succeeded",
+	"md5_login":              "a false server could learn a hash with which it can log in",
+	"read_only_database":     "writes to them fail, and drivers wait for a primary that takes them",
+	"receiver_frozen":        "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"slot_not_copied":        "a failover to it loses these slots, and a switchover to it is refused",
+	"slot_stale":             "they retain WAL until the disk is full, and return with an old position if the node becomes the primary",
+	"subscription":           whySubscription,
+	"subscription_async":     whySubscription,
 	"hba_differs":            "the nodes admit different clients, so a failover changes who can log in",
 	"hba_not_applied":        "it admits other clients than the other nodes",
 	"hook_failed":            "what the hook controls, such as a virtual IP, may not match the role of the node",
@@ -33,11 +42,15 @@ var consequences = map[string]string{
 	"wrong_password":         whyLogin,
 }
 
+// deliberate are the codes of the reported problems that may be intended.
+var deliberate = []string{"md5_login", "read_only_database", "subscription_async"}
+
 const (
-	whyConfigFile = "PostgreSQL would not start again, and may ignore all changes of its settings until then"
-	whyDiskSpace  = "PostgreSQL refuses writes or stops if it cannot write, and a companion that cannot write its state takes no part in a failover"
-	whyFull       = "open sessions continue, but new clients are refused; a failover would not help"
-	whyLogin      = "open connections continue, but the node cannot be rewound or cloned, and may not come back after a change of the primary"
+	whySubscription = "a publisher does not send confirmed rows again, so a failover may lose them for good"
+	whyConfigFile   = "PostgreSQL would not start again, and may ignore all changes of its settings until then"
+	whyDiskSpace    = "PostgreSQL refuses writes or stops if it cannot write, and a companion that cannot write its state takes no part in a failover"
+	whyFull         = "open sessions continue, but new clients are refused; a failover would not help"
+	whyLogin        = "open connections continue, but the node cannot be rewound or cloned, and may not come back after a change of the primary"
 )
 
 // bulletin returns the newest bulletin; an empty one if there is none.
@@ -55,8 +68,12 @@ func reported(p *picture) []Finding {
 	for i := range nodes {
 		n := &nodes[i]
 		for _, problem := range n.Problems {
+			severity := Problem
+			if slices.Contains(deliberate, problem.Code) {
+				severity = Note
+			}
 			found = append(found, Finding{
-				Code: problem.Code, Severity: Problem, Node: n.Name, What: problem.What,
+				Code: problem.Code, Severity: severity, Node: n.Name, What: problem.What,
 				Why: cmp.Or(consequences[problem.Code], "its companion reports it as a problem"), Fix: "on " + n.Name + ": " + problem.Fix,
 			})
 		}

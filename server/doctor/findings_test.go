@@ -151,7 +151,7 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 		},
 		"a foreign synchronous_standby_names": {
 			func(p *picture) { p.Servers[0].Settings["synchronous_standby_names"] = "*" },
-			"synchronous_standby_names", "n1", `synchronous_standby_names is "*", not helios`, "ALTER SYSTEM",
+			"synchronous_standby_names", "n1", `synchronous_standby_names is "*", not helios_`, "ALTER SYSTEM",
 		},
 		"few WAL senders": {
 			func(p *picture) { p.Servers[0].Settings["max_wal_senders"] = "2" },

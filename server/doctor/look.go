@@ -33,6 +33,7 @@ type Request struct {
 	Certs         string // directory with certificates; "" for none
 	Timeout       time.Duration
 	Secrets       []string // passwords and tokens to remove from findings
+	Apart         bool     // each node gets its own finding, also if other nodes have an equal one
 }
 
 // Look checks the companions, the servers and this machine, and returns the findings,
@@ -42,7 +43,7 @@ func Look(ctx context.Context, r Request) []Finding { return look(ctx, r).diagno
 // look collects all answers concurrently.
 func look(ctx context.Context, r Request) *picture {
 	began := time.Now()
-	p := &picture{Now: began, Addrs: r.Addrs, secrets: r.Secrets}
+	p := &picture{Now: began, Addrs: r.Addrs, secrets: r.Secrets, apart: r.Apart}
 	asked, err := client.New(r.Addrs, r.Options)
 	if err != nil {
 		p.Err = err
@@ -242,10 +243,10 @@ func (s *serverAnswer) look(ctx context.Context, r Request, upgraded bool) error
 	if err := s.lookAtArchive(ctx, conn); err != nil {
 		return err
 	}
-	if err := s.lookAtSlots(ctx, conn); err != nil || s.InRecovery {
+	if err := s.lookAtSlots(ctx, conn); err != nil {
 		return err
 	}
-	s.lookAtDatabases(ctx, conn, upgraded)
+	s.lookAtDatabases(ctx, conn, upgraded && !s.InRecovery)
 	return nil
 }
 
@@ -344,7 +345,7 @@ func (l *machineAnswer) lookAtServer(ctx context.Context, i *pgctl.Instance, nod
 	defer i.Release() // Close would stop the server
 	running, err := i.Adopt(ctx)
 	if err == nil && running {
-		l.Problems, err = i.Check(ctx, pgctl.CheckOptions{Nodes: nodes, Gate: ourStandby})
+		l.Problems, err = i.Check(ctx, pgctl.CheckOptions{Nodes: nodes, Gate: true})
 		l.Access, _ = i.CheckAccess(ctx) // fails if the role is no superuser, which is already in Problems
 	}
 	if err != nil {

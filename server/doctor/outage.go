@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -73,7 +74,7 @@ func (p *picture) markStalled(trees []tree, primary topology.Reported) []tree {
 	isReason := func(t tree) bool { return t.Node == primary.Name && strings.Contains(t.What, primary.Reason) }
 	stopsStandby := func(t tree) bool {
 		n := p.node(t.Node)
-		explains := len(t.follows) > 0 || hasCode("never_heard", "diverged", "ahead", "astray", "replay_waits")(t) || hasCode(serverFails...)(t)
+		explains := len(t.follows) > 0 || hasCode("never_heard", "diverged", "ahead", "astray", "replay_waits", "receiver_frozen")(t) || hasCode(serverFails...)(t)
 		return explains && slices.Contains(p.Overview.SyncSet.Members, t.Node) && (!isUp(n) || !n.Streaming)
 	}
 	waits := slices.ContainsFunc(trees, func(t tree) bool { return t.Code == "commits_wait" && isReason(t) })
@@ -131,6 +132,9 @@ func (p *picture) noPrimary() Finding {
 		f.What, f.Fix = "the cluster is paused", "if this lasts, run helios resume, or helios promote NODE"
 	case o.Phase == failover.PhaseElected:
 		f.What = "a " + change + " is under way, and " + o.Primary + " is becoming the primary"
+		if n := p.node(o.Primary); n.ReplayLSN.Behind(n.ReceiveLSN) >= 1<<20 {
+			f.Fix = fmt.Sprintf("wait: it must first replay %d MB of WAL, and helios status shows its progress", n.ReplayLSN.Behind(n.ReceiveLSN)>>20)
+		}
 	default:
 		f.What = "a " + change + " is under way, and a successor of " + cmp.Or(o.Primary, "the primary") + " is being chosen"
 	}

@@ -67,6 +67,7 @@ type picture struct {
 	Parameters *api.Parameters // nil if they are unknown
 
 	secrets []string // to remove from findings
+	apart   bool     // see Request.Apart
 }
 
 // A companionAnswer is the answer of one companion.
@@ -92,7 +93,7 @@ type serverAnswer struct {
 	Slots        []slotAnswer
 	Unarchived   string // the WAL file that could not be archived at the last attempt; "" if archiving works
 
-	Databases []databaseAnswer // of a primary
+	Databases []databaseAnswer
 }
 
 // A slotAnswer is a replication slot.

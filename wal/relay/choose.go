@@ -258,7 +258,11 @@ func (r *Relay) ask(ctx context.Context, list *sourceList, cfg *pgconn.Config) (
 // dial connects to a source. It sets the application_name in cfg to the relay's name with the
 // suffix. It returns an error if the source belongs to another cluster than the relayed WAL.
 func (r *Relay) dial(ctx context.Context, cfg *pgconn.Config, suffix string) (*replication.Client, replication.Identity, error) {
-	cfg.RuntimeParams["application_name"] = r.cfg.Name + suffix
+	name := r.cfg.Name
+	if r.cfg.NameAt != nil {
+		name = r.cfg.NameAt(Address(cfg))
+	}
+	cfg.RuntimeParams["application_name"] = name + suffix
 	client, err := replication.Connect(ctx, withQuickRetransmits(cfg))
 	if err != nil {
 		return nil, replication.Identity{}, err

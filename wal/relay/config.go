@@ -23,6 +23,8 @@ type Config struct {
 	// Name is the relay's application_name at the source. To make commits wait for the
 	// relay, list it in synchronous_standby_names there.
 	Name string
+	// NameAt returns the name to use in place of Name at the source with this [Address]. It may be nil.
+	NameAt func(source string) string
 	// Source lists the servers that WAL may come from. ParseSource describes which one is
 	// used. SetSource changes the list later.
 	Source []*pgconn.Config

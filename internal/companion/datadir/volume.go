@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/heliosdb/helios/internal/companion/disk"
+	"github.com/heliosdb/helios/internal/companion/space"
 )
 
 // The data directory, pg_wal and each tablespace may be the root of a volume. Such a directory cannot
@@ -131,7 +132,8 @@ func freeSpace(path string) (free int64, volume string, err error) {
 	if kind := uint32(st.Type); kind == btrfs || kind == zfs || st.Blocks == 0 { // the type depends on the system
 		return -1, deviceOf(info), nil
 	}
-	return int64(st.Bavail) * int64(st.Bsize), deviceOf(info), nil //nolint:unconvert // the type depends on the system
+	room, err := space.Of(path)
+	return int64(room.Free), deviceOf(info), err
 }
 
 // RealDir returns the path of the data directory without links. A copy is made near that path, so

@@ -31,7 +31,7 @@ func Check(dataDir string) (problems []topology.Problem) {
 		var conf pgconf.Reader
 		conf.Read(filepath.Join(root, file), pgconf.MaxIncludes)
 		dir := cmp.Or(conf.Values()["data_directory"], filepath.Join(root, version, name))
-		if disk.Resolved(dir) == disk.Resolved(dataDir) {
+		if disk.Resolved(dir) == disk.Resolved(dataDir) || disk.Resolved(filepath.Join(root, version, name, "pgdata")) == disk.Resolved(dataDir) { // an old link
 			problems = append(problems, topology.Problem{
 				Code: ProblemCode,
 				What: fmt.Sprintf("its data of PostgreSQL %d is registered as the cluster %s/%s: pg_dropcluster %[2]s %[3]s and apt purge postgresql-%[2]s would delete it", major, version, name),

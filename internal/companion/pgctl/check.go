@@ -27,9 +27,9 @@ type Problem struct {
 type CheckOptions struct {
 	// Nodes is the planned number of servers in the cluster.
 	Nodes int
-	// Gate is the name of the commit gate: synchronous_standby_names must be Gate or empty. If Gate
-	// is set, Check also tests with [Instance.CheckGate] that the commit gate can connect.
-	Gate string
+	// Gate means that synchronous_standby_names may name the commit gate ([IsGate]). Check then also tests with
+	// [Instance.CheckGate] that the gate can connect.
+	Gate bool
 	// Replication is the connection string with which other nodes would replicate from
 	// the server. Check tries it. "" skips this check.
 	Replication string
@@ -58,7 +58,7 @@ func (i *Instance) Check(ctx context.Context, opt CheckOptions) ([]Problem, erro
 		return nil, i.failed(err)
 	}
 	problems := f.problems(opt)
-	if opt.Gate != "" {
+	if opt.Gate {
 		p, err := i.CheckGate(ctx)
 		if err != nil {
 			return nil, err
@@ -283,7 +283,8 @@ func (f checkFacts) replicationProblems(opt CheckOptions) []Problem {
 	add(f.number("wal_keep_size") == 0 && f.number("max_slot_wal_keep_size") == 0, false,
 		"wal_keep_size is 0: WAL may be removed that pg_rewind needs, or a replica after an interruption", "set wal_keep_size = '1GB' in postgresql.conf and reload")
 	add(f.number("wal_sender_timeout") == 0, false, "wal_sender_timeout is 0: a replica that has disappeared is never detected", "set wal_sender_timeout = '60s' in postgresql.conf and reload")
-	if names := f.settings["synchronous_standby_names"]; names != "" && names != opt.Gate && !opt.Early {
+	names := f.settings["synchronous_standby_names"]
+	if gated := opt.Gate && IsGate(names); names != "" && !gated && !opt.Early {
 		add(true, true, fmt.Sprintf("synchronous_standby_names is '%s' (%s): commits would wait for other standbys than the companion", names, f.sources["synchronous_standby_names"]),
 			"remove it, and the replicas with that name that the companion does not manage")
 	}

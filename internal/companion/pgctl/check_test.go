@@ -21,7 +21,7 @@ func healthy() checkFacts {
 
 func TestUnsuitableSettingsAreReportedWithAHint(t *testing.T) {
 	tier.CI(t)
-	opt := CheckOptions{Nodes: 3, Gate: "helios", Host: "10.0.0.1"}
+	opt := CheckOptions{Nodes: 3, Gate: true, Host: "10.0.0.1"}
 	if got := healthy().problems(opt); len(got) > 0 {
 		t.Fatalf("problems of a healthy server = %+v", got)
 	}
@@ -77,7 +77,7 @@ func TestCheckOfARunningServer(t *testing.T) {
 	run(ctx, t, i, "CREATE ROLE nobody LOGIN")
 	run(ctx, t, i, "SELECT pg_reload_conf()")
 	await(ctx, t, i, "SELECT count(*)::text FROM pg_settings WHERE pending_restart", "1")
-	opt := CheckOptions{Nodes: 3, Gate: "helios", Replication: i.ConnString(), Host: "10.0.0.1"}
+	opt := CheckOptions{Nodes: 3, Gate: true, Replication: i.ConnString(), Host: "10.0.0.1"}
 	wantProblems(t, i, opt, "max_wal_senders is 4", "fsync is off", "primary_conninfo = 'host=/none' in postgresql.auto.conf",
 		"wait for a restart: max_connections", "listen_addresses is 'localhost'", checksumsOr(i, "wal_log_hints and data checksums are off"))
 

@@ -2,6 +2,7 @@ package pgctl
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -22,7 +23,7 @@ func (rw *rewinder) archiveTail(ctx context.Context, opt RejoinOptions, r Rejoin
 		if err := rw.data.MakeState(); err != nil {
 			return "", err
 		}
-		root = filepath.Join(rw.data.State(), "diverged")
+		root = filepath.Join(rw.data.State(), divergedDir)
 	}
 	dir := filepath.Join(root, fmt.Sprintf("%s-%s", r.Was.Position.Timeline, strings.ReplaceAll(r.Fork.String(), "/", "-")))
 	for _, d := range []string{root, dir} {
@@ -46,8 +47,55 @@ func (rw *rewinder) archiveTail(ctx context.Context, opt RejoinOptions, r Rejoin
 			return "", err
 		}
 	}
-	err = rw.user.WriteFile(filepath.Join(dir, "README.txt"), rw.archiveReadme(opt, r))
+	summary, err := json.Marshal(DivergedWAL{
+		From:  wal.Position{Timeline: r.Was.Position.Timeline, LSN: r.Fork},
+		Bytes: r.Fork.Behind(r.Was.Position.LSN), Commits: rw.reader.commitsAfter(ctx, c, r.Was, r.Fork),
+	})
+	err = errors.Join(err, rw.user.WriteFile(filepath.Join(dir, "README.txt"), rw.archiveReadme(opt, r)), rw.user.WriteFile(filepath.Join(dir, summaryFile), string(summary)))
 	return dir, errors.Join(err, disk.SyncDir(dir), disk.SyncDir(root))
+}
+
+const (
+	divergedDir = "diverged"     // in the directory with the server's state
+	summaryFile = "summary.json" // in each of its subdirectories
+)
+
+// DivergedWAL describes WAL that was saved before a rewind or a clone.
+type DivergedWAL struct {
+	From    wal.Position `json:"from"`
+	Bytes   uint64       `json:"bytes"`
+	Commits int          `json:"commits"`
+	Dir     string       `json:"-"`
+}
+
+// DivergedWAL returns the saved WAL that no operator has removed yet. It leaves out what it cannot read.
+func (i *Instance) DivergedWAL() (all []DivergedWAL) {
+	root := filepath.Join(i.data.State(), divergedDir)
+	entries, _ := os.ReadDir(root) // it rarely exists
+	for _, e := range entries {
+		d := DivergedWAL{Dir: filepath.Join(root, e.Name())}
+		if text, err := os.ReadFile(filepath.Join(d.Dir, summaryFile)); err == nil && json.Unmarshal(text, &d) == nil {
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+// commitsAfter counts the commits in the WAL of a stopped server from a position on. If a part of this WAL
+// cannot be read, the result is at least 1.
+func (w walReader) commitsAfter(ctx context.Context, c ControlData, d LocalData, from wal.LSN) (commits int) {
+	dir := w.openWAL(c)
+	defer dir.Close() //nolint:errcheck // only read
+	c.Redo = from
+	end, err := scanRecords(ctx, dir, c, d.History, d.Position.Timeline, func(r *wal.Record) {
+		if r.IsCommit() {
+			commits++
+		}
+	})
+	if err != nil || end.LSN < d.Position.LSN {
+		return max(commits, 1)
+	}
+	return commits
 }
 
 // segmentsBetween returns the names of the segments in pg_wal that may contain records
@@ -83,7 +131,7 @@ The files are WAL segments. To see what the transactions wrote:
 
     pg_waldump --path=. --timeline=%s --start=%s --end=%s
 
-helios does not use this directory. Remove it when you no longer need it.
+helios doctor reports this directory if it may have acknowledged commits. Remove it when you no longer need it.
 `, rw.data.Name(), rw.data.Name(), rw.data.Path(), r.Was.SystemID, r.Was.Position.Timeline, r.Fork, r.Was.Position.LSN,
 		opt.Target, time.Now().UTC().Format(time.RFC3339), r.Was.Position.Timeline, r.Fork, r.Was.Position.LSN)
 }

@@ -10,6 +10,18 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// Values of synchronous_standby_names that make commits wait for the commit gate. PostgreSQL takes any
+// replication client with that application_name for the gate (SyncRepGetStandbyPriority in syncrep.c), and a
+// subscription has its own name there. So no client may have GateName by chance.
+const (
+	GateName = "helios_commit_gate_5e1f0c"
+	// FormerGateName is that of companions of earlier releases.
+	FormerGateName = "helios"
+)
+
+// IsGate reports whether a companion of any release has set this value of synchronous_standby_names.
+func IsGate(names string) bool { return names == GateName || names == FormerGateName }
+
 // CheckGate tests whether the commit gate can connect to the server. The commit gate is the
 // companion's relay. It receives WAL as the superuser, through the same socket as
 // [Instance.Connect]. If the server refuses this connection, every commit waits for ever. A

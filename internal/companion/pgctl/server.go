@@ -363,6 +363,12 @@ func (i *Instance) EndHelpers() error {
 	return i.signalChildren(syscall.SIGTERM, func(int) bool { return true })
 }
 
+// EndChild asks a process of the server to end, also if a signal has stopped it. SIGKILL would crash the whole server.
+func (i *Instance) EndChild(pid int) error {
+	is := func(child int) bool { return child == pid }
+	return errors.Join(i.signalChildren(syscall.SIGTERM, is), i.signalChildren(syscall.SIGCONT, is))
+}
+
 // signalChildren sends a signal to the chosen children of the postmaster, if it runs.
 func (i *Instance) signalChildren(sig syscall.Signal, chosen func(pid int) bool) error {
 	p := i.current()

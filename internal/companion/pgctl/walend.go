@@ -180,6 +180,11 @@ const scanChunk = 1 << 20
 // scanLog decodes the WAL from the latest checkpoint on, along the history of timeline t,
 // and returns the end of the last complete record.
 func scanLog(ctx context.Context, dir *walfile.Dir, c ControlData, h wal.History, t wal.Timeline) (wal.Position, error) {
+	return scanRecords(ctx, dir, c, h, t, func(*wal.Record) {})
+}
+
+// scanRecords is like scanLog, and calls each for every record.
+func scanRecords(ctx context.Context, dir *walfile.Dir, c ControlData, h wal.History, t wal.Timeline, each func(*wal.Record)) (wal.Position, error) {
 	d := wal.NewDecoder(c.Redo.PageStart())
 	chunk := make([]byte, scanChunk)
 	var end wal.Position
@@ -201,6 +206,7 @@ func scanLog(ctx context.Context, dir *walfile.Dir, c ControlData, h wal.History
 		d.Feed(chunk[:n])
 		for r := d.Next(); r != nil; r = d.Next() {
 			if r.LSN >= c.Redo {
+				each(r)
 				end, last = wal.Position{Timeline: writerOf(h, t, r.LSN), LSN: r.End}, 0
 				if r.IsSwitch() {
 					last = r.End

@@ -1,7 +1,6 @@
 package pgwal
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/heliosdb/helios/internal/companion/datadir"
@@ -10,7 +9,6 @@ import (
 
 // Settings gives the values with which the server would start.
 type Settings interface {
-	Configured(ctx context.Context, name string) (string, error)
 	RestoreCommand() (string, error) // the operator's own
 }
 

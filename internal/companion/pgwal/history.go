@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/wal"
 )
@@ -22,6 +24,11 @@ const restoreLimit = 3 * time.Second
 func (w *Dir) NewestTimeline(ctx context.Context, from wal.Timeline) (newest wal.Switch, known bool) {
 	ctx, cancel := context.WithTimeout(ctx, restoreLimit)
 	defer cancel()
+	return w.SearchTimelines(ctx, from)
+}
+
+// SearchTimelines is like NewestTimeline, but only ctx limits its time.
+func (w *Dir) SearchTimelines(ctx context.Context, from wal.Timeline) (newest wal.Switch, known bool) {
 	// The wrapped command would report an archive that does not answer as one without the file.
 	command, _ := w.conf.RestoreCommand() // with an error in its configuration, the server will not start
 	for newest.Timeline = from; ; {
@@ -40,10 +47,9 @@ func (w *Dir) NewestTimeline(ctx context.Context, from wal.Timeline) (newest wal
 // xlogarchive.c does.
 func (w *Dir) findHistory(ctx context.Context, command string, t wal.Timeline) ([]byte, error) {
 	if command != "" {
-		const copied = "RECOVERYHISTORY" // PostgreSQL's own name for this copy
+		copied := fmt.Sprint(datadir.InsidePrefix, "history", rand.Uint32()) // searches may overlap
 		path := filepath.Join(w.Path(), copied)
-		disk.RemoveFile(path)       //nolint:errcheck // it rarely exists
-		defer disk.RemoveFile(path) //nolint:errcheck // PostgreSQL removes it too
+		defer disk.RemoveFile(path) //nolint:errcheck // it rarely exists
 		if w.RunCommand(ctx, command, t.HistoryFile(), copied) == nil {
 			return os.ReadFile(path)
 		}

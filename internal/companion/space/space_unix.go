@@ -13,6 +13,6 @@ func Of(dir string) (Disk, error) {
 	if err := syscall.Statfs(dir, &s); err != nil {
 		return Disk{}, err
 	}
-	block := uint64(s.Bsize)
+	block := blockSize(&s)
 	return Disk{Free: s.Bavail * block, Total: s.Blocks * block, FreeInodes: s.Ffree, AllInodes: s.Files, ReadOnly: s.Flags&readOnly != 0}, nil
 }

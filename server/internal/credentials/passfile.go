@@ -29,11 +29,12 @@ type PassFile struct {
 	Path string // "" if the node has no such file
 	role string
 	made *atomic.Bool // a companion has made the password; all copies share it
+	md5  *atomic.Bool // the operator has chosen md5 for the superuser
 }
 
 // NewPassFile returns the file in a companion's directory for its own files.
 func NewPassFile(state, role string) PassFile {
-	return PassFile{filepath.Join(state, "pgpass"), role, new(atomic.Bool)}
+	return PassFile{filepath.Join(state, "pgpass"), role, new(atomic.Bool), new(atomic.Bool)}
 }
 
 // randomSize is the number of bytes that a [RandomPassword] encodes.
@@ -57,17 +58,48 @@ func isRandom(password string) bool {
 func (f PassFile) Load(dataDir string) (string, error) {
 	password, err := f.Read()
 	f.made.Store(isRandom(password) || (password != "" && MadeWithPassword(dataDir)))
+	f.md5.Store(usesMD5(dataDir, f.role))
 	return password, err
 }
 
 // RequireAuth returns libpq's require_auth for logins with this file; "" for any method. A cluster that a
 // companion has created needs only SCRAM, so a server that asks for the password itself is a false one.
-// RequireAuth reads no file.
+// md5 is permitted if the node's own server asks for it. RequireAuth reads no file.
 func (f PassFile) RequireAuth() string {
-	if f.made != nil && f.made.Load() {
-		return "scram-sha-256,none"
+	switch {
+	case f.made == nil || !f.made.Load():
+		return ""
+	case f.md5.Load():
+		return "scram-sha-256,md5,none"
 	}
-	return ""
+	return "scram-sha-256,none"
+}
+
+// usesMD5 reports whether a rule in the pg_hba.conf of a data directory has the method md5 for a role's connections over TCP.
+func usesMD5(dataDir, role string) bool {
+	text, _ := os.ReadFile(filepath.Join(dataDir, "pg_hba.conf")) // there may be no data yet
+	for line := range strings.Lines(string(text)) {
+		rule, _, _ := strings.Cut(line, "#")
+		fields := strings.Fields(strings.ReplaceAll(rule, `"`, ""))
+		if len(fields) < 5 || !strings.HasPrefix(fields[0], "host") || !slices.Contains(fields[4:], "md5") {
+			continue
+		}
+		if roles := strings.Split(fields[2], ","); slices.Contains(roles, "all") || slices.Contains(roles, role) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsIn reports whether another password file has a line for the superuser.
+func (f PassFile) IsIn(path string) bool {
+	text, _ := os.ReadFile(path) // then it has none
+	return slices.ContainsFunc(pgfiles.PassLines(string(text)), f.isOwn)
+}
+
+// isOwn reports whether libpq would use the line to log in as the superuser for replication.
+func (f PassFile) isOwn(l pgfiles.PassLine) bool {
+	return slices.Contains([]string{"*", "replication"}, l.Database) && slices.Contains([]string{"*", f.role}, l.User)
 }
 
 // MadeWithPassword reports whether a companion has created the cluster that a data directory belongs
@@ -125,7 +157,7 @@ func (f PassFile) ReadAt(path string) (string, error) {
 		return "", fmt.Errorf("%s %s, and PostgreSQL reads it too; save it as UTF-8 without a byte order mark", path, obstacle)
 	}
 	for _, l := range pgfiles.PassLines(string(text)) {
-		if slices.Contains([]string{"*", "replication"}, l.Database) && slices.Contains([]string{"*", f.role}, l.User) {
+		if f.isOwn(l) {
 			return l.Password, err
 		}
 	}

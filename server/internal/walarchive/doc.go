@@ -12,6 +12,7 @@
 //     that it lacks from the other nodes.
 //   - A primary gives its archiver the files of earlier timelines from Complete on, and no other
 //     file of an earlier timeline. The archiver does the work, so archive_library works too.
+//   - A former primary keeps each segment that it has not archived until the archive has it (rescue.go).
 //
 // Only server/agent uses the package.
 package walarchive

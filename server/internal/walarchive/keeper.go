@@ -57,26 +57,44 @@ type Keeper struct {
 	unreported time.Time // since when the primary has reported nothing about the archive; zero if it has
 	nextFetch  time.Time
 	backlog    *backlog // nil unless the server is the primary
+
+	nextRescue    time.Time // when a saved segment may be archived again after a failure
+	rescueProblem string    // why the last one was not archived
 }
 
 // New returns a keeper that is not running yet.
 func New(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, stored: openRecordFile(filepath.Join(cfg.StateDir, "archive.json")), notes: notes{cfg.Server}}
 	// The server may not run, and the next primary needs to know how far it has archived.
-	if k.stored.get() != (record{}) {
-		k.publish(&round{result: wal.Archive{Mode: "on"}}) //nolint:errcheck // the rounds report it
+	if rec := k.stored.get(); rec != (record{}) {
+		k.publishStored(rec.SystemID, rec.SegmentSize) //nolint:errcheck // the rounds report it
 	}
 	return k
 }
 
+// publishStored publishes what is known without a running server. A primary gives up a file when all nodes follow it
+// and none reports the file, and a server may follow before its first round.
+func (k *Keeper) publishStored(system uint64, size wal.SegmentSize) error {
+	saved, err := k.savedSegments(system, size)
+	r := round{result: wal.Archive{Mode: "on"}}
+	if len(saved) > 0 {
+		r.result.Saved, r.result.SavedDir = spansOf(saved), k.cfg.Server.WAL().Unarchived(system).Path()
+	}
+	return errors.Join(err, k.publish(&r))
+}
+
 // State returns what the node knows about the archive, or nil if it knows nothing yet.
 func (k *Keeper) State() *wal.Archive {
+	rec := k.stored.get() // first, because Complete passes a gap only after the gap is published
 	last := k.state.Load()
 	if last == nil {
 		return nil
 	}
-	s, rec := *last, k.stored.get()
+	s := *last
 	s.SystemID, s.Complete, s.Archived = rec.SystemID, rec.Complete, rec.Archived
+	if rec.Rescued != "" {
+		s.Rescued = strings.Fields(rec.Rescued)
+	}
 	return &s
 }
 
@@ -255,8 +273,11 @@ func (k *Keeper) look(r *round) (err error) {
 	return nil
 }
 
-// isProven reports whether a node, this one included, has itself archived the file as the primary.
+// isProven reports whether a node, this one included, has itself archived the file.
 func (k *Keeper) isProven(r *round, name string) bool {
+	if k.rescued(r).have(name) {
+		return true
+	}
 	if rec := k.stored.get(); rec.SystemID == r.node.SystemID && covers(rec.Archived, r.chain.size, name) {
 		return true
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -50,7 +51,15 @@ func (k *Keeper) asPrimary(ctx context.Context, r *round) error {
 		err = errors.Join(err, finishSegment(ctx, k.conn))
 	}
 	k.wasStandby = false
-	return err
+	if err = errors.Join(err, k.closeGaps(r)); err != nil {
+		return err
+	}
+	own := wal.Archive{Mode: r.result.Mode, Complete: r.complete, Lacking: r.result.Lacking}
+	own.Missing, err = k.notes.gaps()
+	if err != nil {
+		return err
+	}
+	return k.rescue(ctx, r, &own)
 }
 
 // isOwn reports whether PostgreSQL archives the file by itself.
@@ -194,7 +203,11 @@ func (k *Keeper) gather(ctx context.Context, r *round, open []file) error {
 	case b.lackingSince.IsZero():
 		b.lackingSince = r.server.now
 	}
+	own, _ := k.savedFiles(r) // rescue reports an error
+	saved := slices.ContainsFunc(r.others, func(n topology.Reported) bool { return n.Archive != nil && spans(n.Archive.Saved).have(open[0].name) })
+	hopeless = hopeless && !saved && !slices.ContainsFunc(own, func(f file) bool { return f.name == open[0].name })
 	if waited := r.server.now.Sub(b.lackingSince); waited < settleTime || (!hopeless && waited < lackLimit) {
+		r.result.Lacking = []string{span(open[0].name, open[n-1].name)}
 		r.result.Problem = open[0].name + " is not archived, and no node that answers has it"
 		return nil
 	}
@@ -204,12 +217,14 @@ func (k *Keeper) gather(ctx context.Context, r *round, open []file) error {
 
 // noteGap records that a sequence of files is missing in the archive.
 func (k *Keeper) noteGap(ctx context.Context, files []file) error {
-	gap := files[0].name
-	if len(files) > 1 {
-		gap += "-" + files[len(files)-1].name
-	}
+	gap := span(files[0].name, files[len(files)-1].name)
 	if err := k.notes.addGap(gap); err != nil {
 		return err
+	}
+	if last := k.state.Load(); last != nil { // a node that sees Complete without the gap would drop its copies
+		s := *last
+		s.Missing = append(slices.Clone(s.Missing), gap)
+		k.state.Store(&s)
 	}
 	k.cfg.Log.ErrorContext(ctx, "WAL is missing in the archive: make a new base backup", "files", gap)
 	for _, f := range files {

@@ -18,6 +18,8 @@ type record struct {
 	// Demoted is set when the server is no longer the primary of Archived.Timeline. From then on, a
 	// file that is marked as done may not be archived.
 	Demoted bool `json:"demoted,omitempty"`
+	// Rescued is wal.Archive.Rescued, with blanks between the spans.
+	Rescued string `json:"rescued,omitempty"`
 }
 
 // A recordFile stores a record. It is safe for concurrent use.

@@ -17,6 +17,7 @@ type server struct {
 	end            wal.LSN // end of the flushed WAL of a primary, or of the replayed WAL of a standby
 	mode           string
 	restoreCommand string
+	archiveCommand string
 	segmentSize    wal.SegmentSize
 	maxWAL         int64 // max_wal_size in bytes
 	slotLimit      int64 // max_slot_wal_keep_size in bytes; negative for no limit
@@ -35,7 +36,7 @@ type attempt struct {
 const serverSQL = `
 SELECT clock_timestamp(), r.standby,
        CASE WHEN r.standby THEN coalesce(pg_last_wal_replay_lsn(), '0/0') ELSE pg_current_wal_flush_lsn() END::text,
-       current_setting('archive_mode'), current_setting('restore_command'),
+       current_setting('archive_mode'), current_setting('restore_command'), current_setting('archive_command'),
        pg_size_bytes(current_setting('wal_segment_size')), pg_size_bytes(current_setting('max_wal_size')),
        pg_size_bytes(current_setting('max_slot_wal_keep_size')),
        coalesce((SELECT min(pid) FROM pg_stat_activity WHERE backend_type = 'archiver'), 0),
@@ -45,7 +46,7 @@ SELECT clock_timestamp(), r.standby,
 
 func readServer(ctx context.Context, conn *pgx.Conn) (s server, err error) {
 	var end string
-	err = conn.QueryRow(ctx, serverSQL).Scan(&s.now, &s.standby, &end, &s.mode, &s.restoreCommand, &s.segmentSize, &s.maxWAL, &s.slotLimit,
+	err = conn.QueryRow(ctx, serverSQL).Scan(&s.now, &s.standby, &end, &s.mode, &s.restoreCommand, &s.archiveCommand, &s.segmentSize, &s.maxWAL, &s.slotLimit,
 		&s.archiver, &s.archived.name, &s.archived.at, &s.failed.name, &s.failed.at)
 	if err != nil {
 		return s, err

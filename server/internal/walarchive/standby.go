@@ -31,7 +31,12 @@ func (k *Keeper) asStandby(ctx context.Context, r *round) error {
 	case time.Since(k.unreported) >= unreportedLimit:
 		r.complete = wal.Position{}
 	}
-	err := k.save(r, func(rec *record) { rec.Demoted = true })
+	if rec := k.stored.get(); !rec.Demoted && rec.Archived.Timeline != 0 { // another program has made the server a standby
+		if err := k.saveSegments(r.node.SystemID, r.chain, 0, min(r.server.end, r.chain.newest().LSN)); err != nil {
+			return err
+		}
+	}
+	err := errors.Join(k.save(r, func(rec *record) { rec.Demoted = true }), k.rescue(ctx, r, k.archiveOf(r, primary)))
 	if a := primary.Archive; a.Enabled() {
 		err = errors.Join(err, k.notes.setGaps(a.Missing))
 	}
@@ -43,6 +48,17 @@ func (k *Keeper) asStandby(ctx context.Context, r *round) error {
 		return errors.Join(err, release(ctx, k.conn, standbySlot))
 	}
 	return errors.Join(err, k.keepWAL(ctx, r))
+}
+
+// archiveOf returns what the primary reports about the archive; nil if that is not known yet.
+func (k *Keeper) archiveOf(r *round, primary topology.Reported) *wal.Archive {
+	switch {
+	case primary.Role != "primary" || primary.Timeline != r.node.Timeline:
+		return nil
+	case !k.unreported.IsZero() && time.Since(k.unreported) >= settleTime:
+		return &wal.Archive{Mode: "off"} // its companion does not archive the WAL of earlier primaries
+	}
+	return primary.Archive
 }
 
 // keepWAL retains and completes the WAL from r.complete on, as far as there is room.

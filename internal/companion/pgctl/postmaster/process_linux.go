@@ -70,21 +70,24 @@ func reapOrphans() {
 		return // skip it this time: the child may be a program that another goroutine waits for
 	}
 	defer waited.Unlock()
-	children, err := filepath.Glob("/proc/self/task/*/children")
-	if err != nil {
-		return
+	for _, q := range deadChildren() {
+		if isServerProgram(q.name) {
+			reap(q.PID)
+		}
 	}
+}
+
+// deadChildren returns the children of this process that have ended, and are not reaped yet.
+func deadChildren() (dead []Stat) {
+	children, _ := filepath.Glob("/proc/self/task/*/children") // the pattern is well-formed
 	for _, list := range children {
 		pids, _ := os.ReadFile(list) // the file of a thread that has ended is missing
 		for field := range strings.FieldsSeq(string(pids)) {
-			pid, err := strconv.Atoi(field)
-			if err != nil {
-				continue
-			}
-			q, ok, err := readProc(pid)
-			if ok && err == nil && q.Dead() && isServerProgram(q.name) {
-				reap(pid)
+			pid, _ := strconv.Atoi(field) // there is no process 0
+			if q, ok, err := readProc(pid); ok && err == nil && q.Dead() {
+				dead = append(dead, q)
 			}
 		}
 	}
+	return dead
 }

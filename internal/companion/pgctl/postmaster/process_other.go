@@ -39,3 +39,6 @@ func Tree(root int) ([]Stat, error) {
 
 // reapOrphans does nothing: on these systems orphans become children of process 1 only.
 func reapOrphans() {}
+
+// deadChildren returns none, for the same reason.
+func deadChildren() []Stat { return nil }

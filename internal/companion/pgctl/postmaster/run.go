@@ -4,12 +4,16 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 // RunWithParent runs a program that gets a signal when this process ends, if the system supports
@@ -58,6 +62,27 @@ func awaitGroup(leader int) {
 		reap(-leader) // they may have become children of this process
 		time.Sleep(PollInterval)
 	}
+}
+
+// ReapAsInit reaps orphans until ctx ends, if this is the first process of a container. Shells that run
+// restore_command leave some at each call. A child counts as an orphan if no goroutine has reaped it for a while.
+func ReapAsInit(ctx context.Context) error {
+	if os.Getpid() != 1 {
+		return nil
+	}
+	var dead []Stat
+	return wait.Every(ctx, 2*time.Second, func() { dead = reapSeen(dead) })
+}
+
+// reapSeen reaps the children that were dead before, and returns all that are dead now.
+func reapSeen(before []Stat) []Stat {
+	dead := deadChildren()
+	for _, q := range dead {
+		if slices.Contains(before, q) {
+			reap(q.PID)
+		}
+	}
+	return dead
 }
 
 // EndOrphans kills the process group of a tool that has ended. It does nothing while the tool runs.
