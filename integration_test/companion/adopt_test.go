@@ -214,9 +214,7 @@ func (s *handMadeServer) withdraw() {
 // the companions, it gets its previous configuration back.
 func TestAHandMadeClusterIsAdoptedAndLeaves(t *testing.T) {
 	tier.CI(t)
-	if secure, err := pgtest.TLSWanted(); err != nil || secure {
-		t.Skip("the cluster made by hand has no certificates", err)
-	}
+	withoutTLS(t)
 	const password = "open-sesame"
 	var primary, replica *handMadeServer
 	var writer *steadyWriter
@@ -302,7 +300,7 @@ func TestAPrimaryLeavesOnlyIfTheOthersHaveAnnouncedTheirStop(t *testing.T) {
 			}
 			pgtest.OK(t, n.StopCompanion())
 			o := newOnlooker(t, n)
-			leave := []string{"leave", "--name=" + n.Name, "--listen=" + n.Companion, "--state=" + n.State, "--pgdata=" + n.Dir, "--postgres=" + n.Postgres}
+			leave := leaveCommand(n)
 			if _, code := o.helios(leave...); (code != 0) != tt.refused {
 				t.Fatalf("helios leave exits with %d, want a refusal: %v", code, tt.refused)
 			}
@@ -311,4 +309,27 @@ func TestAPrimaryLeavesOnlyIfTheOthersHaveAnnouncedTheirStop(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The others have announced their stop, but have run again, and have replaced the primary.
+func TestAReplacedPrimaryDoesNotLeave(t *testing.T) {
+	tier.Nightly(t)
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true})
+	n := c.Nodes[0]
+	others := othersThan(c, n)
+	onEach(t, append(others, n), (*companions.Node).StopCompanion)
+	onEach(t, others, (*companions.Node).Start)
+	if awaitElection(t, c).Primary == "" {
+		forceFailover(t, c, n, others[0])
+	}
+	onEach(t, others, (*companions.Node).StopCompanion)
+	for _, force := range []string{"--force=false", "--force"} {
+		if _, code := newOnlooker(t, n).helios(append(leaveCommand(n), force)...); code == 0 {
+			t.Fatalf("helios leave %s has made a second primary", force)
+		}
+	}
+}
+
+func leaveCommand(n *companions.Node) []string {
+	return []string{"leave", "--name=" + n.Name, "--listen=" + n.Companion, "--state=" + n.State, "--pgdata=" + n.Dir, "--postgres=" + n.Postgres}
 }

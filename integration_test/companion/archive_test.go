@@ -32,9 +32,9 @@ type archivingCluster struct {
 const refusingCommand = "archive_command = 'test ! -f ARCHIVE/%f && cp %p ARCHIVE/%f'\n"
 
 // startArchiving starts two nodes with the given lines in postgresql.conf, and makes a base backup.
-func startArchiving(t *testing.T, conf string) *archivingCluster {
+func startArchiving(t *testing.T, conf string, flags ...string) *archivingCluster {
 	t.Helper()
-	c := &archivingCluster{Cluster: startCompanions(t, companions.Options{Nodes: 1, Flags: []string{"--lease=4s"}}), t: t}
+	c := &archivingCluster{Cluster: startCompanions(t, companions.Options{Nodes: 1, Flags: append(flags, "--lease=4s")}), t: t}
 	c.dir = harness.TempDirOfServers(t)
 	pgtest.OK(t, pgctl.MakeDir(c.archived("")))
 	n1 := c.Nodes[0]
@@ -295,4 +295,48 @@ func TestSwitchoversLeaveTheArchiveComplete(t *testing.T) {
 		t.Errorf("the archive is reported as %+v, want nothing missing or unverified", a)
 	}
 	c.restoreAll()
+}
+
+// The archive fails, and the replica has no room for the WAL. So only the primary has it when it crashes.
+func TestAnOldPrimaryKeepsAndArchivesItsUnarchivedWAL(t *testing.T) {
+	tier.Nightly(t)
+	for _, returns := range []string{"follows", "is rewound"} {
+		t.Run(returns, func(t *testing.T) {
+			c := startArchiving(t, refusingCommand+"max_slot_wal_keep_size = 1MB\n")
+			n1, n2 := c.Nodes[0], c.Nodes[1]
+			c.add("w", true)
+			removes := func(primary, standby *companions.Node, name string) {
+				execOn(t, standby, "ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()")
+				harness.Await(t, standby.Name+" to remove "+name, func() bool {
+					execOn(t, primary, "CHECKPOINT")
+					c.awaitReplay(primary, standby)
+					execOn(t, standby, "CHECKPOINT")
+					return !harness.FileExists(inWAL(standby, name))
+				})
+			}
+			c.breakArchive()
+			only := c.fillSegment(n1)
+			c.fillSegment(n1)
+			c.fillSegment(n1)
+			removes(n1, n2, only)
+			pgtest.OK(t, n1.Kill())
+			awaitBulletin(t, c.Cluster, "n1 is replaced", companions.NewPrimary("n1"))
+			if returns == "is rewound" {
+				pgtest.OK(t, os.Remove(filepath.Join(n1.Dir, "postmaster.pid"))) // the killed process may be a zombie
+				harness.RunAsServer(t, c.dir, "INSERT INTO t VALUES (0)\n", "postgres", "--single", "-D", n1.Dir, "-c", "synchronous_commit=local", "postgres")
+			}
+			pgtest.OK(t, n1.Start())
+			c.awaitHealthy()
+			removes(n2, n1, only)
+			c.repairArchive()
+			if a := c.awaitComplete(n2); len(a.Missing) > 0 {
+				t.Fatalf("the archive lacks %v", a.Missing)
+			}
+			c.restoreAll()
+			harness.Await(t, "n1 to drop its copies", func() bool {
+				copies, err := filepath.Glob(n1.Dir + ".pgctl/archive/unarchived-*/0*")
+				return err == nil && len(copies) == 0
+			})
+		})
+	}
 }

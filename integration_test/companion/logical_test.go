@@ -136,3 +136,32 @@ func TestLogicalSlotsThatStayBehindAreNamed(t *testing.T) {
 		return slices.Equal(reportedIn(b, primary).BoundSlots, []string{"audit"})
 	})
 }
+
+// The old primary gets a new copy of its slot. That copy is not usable while the subscriber is stopped.
+func TestASwitchoverBackKeepsAFailoverSlot(t *testing.T) {
+	tier.Nightly(t)
+	if harness.Major < 17 {
+		t.Skip("needs PostgreSQL 17")
+	}
+	c := startCompanions(t, companions.Options{Nodes: 2})
+	decodeWAL(t, c)
+	s := newSubscriber(t, c)
+	first, second := primaryOf(t, c), standbyOf(t, c)
+	pgtest.OK(t, s.node.Exec(pgtest.Context(t), "ALTER SUBSCRIPTION events DISABLE"))
+	harness.Await(t, "the subscriber to stop", func() bool {
+		return !queryOn[bool](t, first, "SELECT active FROM pg_replication_slots WHERE slot_name = 'events'")
+	})
+	s.insert()
+	awaitSwitchover(t, c, second)
+	awaitBulletin(t, c, "the old primary follows", companions.Healthy(2))
+	refusesSwitchover(t, c, first.Name, "would lose the replication slots events")
+	awaitFinding(t, c, "slot_not_copied", first, "events")
+	plan, err := operator(t, c.Nodes...).PlanSwitchover(pgtest.Context(t), first.Name)
+	if err != nil || !strings.Contains(fmt.Sprint(plan), "wait for copies of the replication slots events") {
+		t.Errorf("the dry run = %v, %v; want it to name the slot", plan, err)
+	}
+	pgtest.OK(t, s.node.Exec(pgtest.Context(t), "ALTER SUBSCRIPTION events ENABLE"))
+	s.awaitCopies()
+	awaitSwitchover(t, c, first)
+	s.continues("after the switchover back")
+}

@@ -1,0 +1,50 @@
+package companion_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/lab/companions"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
+	"github.com/heliosdb/helios/topology"
+)
+
+// awaitReported waits until a node reports a problem with a code and a text, or no longer does.
+func awaitReported(t *testing.T, c *companions.Cluster, n *companions.Node, want bool, code, text string) {
+	t.Helper()
+	awaitBulletin(t, c, fmt.Sprintf("%s reports %s: %v", n.Name, code, want), func(b *topology.Bulletin) bool {
+		return want == slices.ContainsFunc(reportedIn(b, n).Problems, func(p topology.Problem) bool { return p.Code == code && strings.Contains(p.What, text) })
+	})
+}
+
+// Each finding ends when its remedy is followed.
+func TestRisksOfAWorkingClusterAreFound(t *testing.T) {
+	tier.CI(t)
+	c := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{semisyncFlag}})
+	n1, n2 := c.Nodes[0], c.Nodes[1]
+	execOn(t, n1, "CREATE SUBSCRIPTION feed CONNECTION 'host=/nonexistent' PUBLICATION p WITH (connect = false)", "ALTER SUBSCRIPTION feed ENABLE",
+		"ALTER DATABASE template1 SET default_transaction_read_only = true", "SELECT pg_create_physical_replication_slot('forgotten', true)")
+	awaitReported(t, c, n1, true, "subscription", "feed")
+	awaitReported(t, c, n1, true, "read_only_database", "template1")
+	execOn(t, n1, "ALTER SUBSCRIPTION feed SET (synchronous_commit = on)", "ALTER DATABASE template1 RESET default_transaction_read_only")
+	awaitReported(t, c, n1, false, "subscription", "")
+	awaitReported(t, c, n1, false, "read_only_database", "")
+	awaitSwitchover(t, c, n2)
+	awaitReported(t, c, n1, true, "slot_stale", "forgotten")
+}
+
+func TestAFrozenWALReceiverIsReplaced(t *testing.T) {
+	tier.Nightly(t)
+	c := startCompanions(t, companions.Options{Nodes: 2})
+	primary, replica := c.Nodes[0], c.Nodes[1]
+	frozen := queryOn[int](t, replica, "SELECT pid FROM pg_stat_wal_receiver")
+	pgtest.OK(t, syscall.Kill(frozen, syscall.SIGSTOP))
+	execOn(t, primary, "CREATE TABLE t ()")
+	harness.Await(t, "the replica to receive WAL again", func() bool { return queryOn[bool](t, replica, "SELECT to_regclass('t') IS NOT NULL") })
+	awaitNoProblem(t, c)
+}
