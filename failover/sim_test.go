@@ -78,9 +78,9 @@ func TestSim(t *testing.T) {
 // TestSimFindsFlaws checks that the simulation finds each flaw with some seed.
 func TestSimFindsFlaws(t *testing.T) {
 	for f, hint := range map[flaw]uint64{ // a seed that has found the flaw; the search starts there
-		flawNoWait: 572, flawNoQuorum: 112, flawNoDriftRoom: 163, flawNotSettled: 8874,
-		flawDeadIfSilent: 3, flawNoLease: 51, flawOldAssignments: 14272, flawNoReign: 3167, flawStranded: 926, flawOnlyLast: 1,
-		flawTrustsNames: 5, flawTrustsNumbers: 8,
+		flawNoWait: 703, flawNoQuorum: 121, flawNoDriftRoom: 615, flawNotSettled: 9770,
+		flawDeadIfSilent: 3, flawNoLease: 82, flawOldAssignments: 18874, flawNoReign: 6489, flawStranded: 1850, flawOnlyLast: 1,
+		flawTrustsNames: 6, flawTrustsNumbers: 30,
 	} {
 		t.Run(string(f), func(t *testing.T) {
 			var found atomic.Pointer[string]

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -132,11 +133,12 @@ func (e *Engine) stopEndsMajority() bool {
 	return !primaryIsGone && slices.ContainsFunc(e.state.Members, leaves) && !e.majorityStays()
 }
 
-// standbyExceedsLimit reports whether a standby may lack more WAL than an election may lose.
+// standbyExceedsLimit reports whether a standby may lack more WAL than an election may lose. Without a limit, the default
+// counts: the next leader needs the position to wait for the archive, and to report the loss.
 func (e *Engine) standbyExceedsLimit() bool {
 	s := e.state
-	limit := s.Settings.LagLimit()
-	if s.SyncSet.Need() > 0 || limit == 0 {
+	limit := cmp.Or(s.Settings.LagLimit(), Settings{}.LagLimit())
+	if s.SyncSet.Need() > 0 {
 		return false
 	}
 	return slices.ContainsFunc(s.Members, func(m Member) bool {
