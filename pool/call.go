@@ -90,6 +90,11 @@ type Call struct {
 	Commit         CommitMode                // answer to HelperDurability, or else to HelperCommitted: what the commit has waited for
 	Inserted       bool                      // CommitLSN is the insert position, which also covers commits that are not flushed
 
+	progress
+}
+
+// A progress is the state of the parser within a call.
+type progress struct {
 	gathered   bool            // keepResults was called
 	recalled   bool            // Recall has made the kept results available
 	unread     []byte          // those of them that Next has not returned

@@ -100,7 +100,7 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 		}
 	}
 	var check func(*pool.Call) bool
-	if f.check && !r.conn.AllKnown(texts) {
+	if f.Check && !r.conn.AllKnown(texts) {
 		check = r.provedFresh
 	}
 	prepared, err := r.conn.PrepareAll(ctx, texts, check)
@@ -110,7 +110,7 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 	case err != nil:
 		return err
 	case check != nil && !r.conn.Pooled():
-		f.check, r.place.mustProve = false, false
+		f.Check, r.place.mustProve = false, false
 	}
 	for i := range all {
 		if all[i] != nil {

@@ -11,7 +11,8 @@
 //	global.go  with consistency=global, the primary first tells what a replica must have
 //	shared.go  on a crowded node, a read first tries to share a round trip with others
 //	acquire.go the attempt takes a pool.Conn of the node
-//	send.go    the statement and the driver's own queries are sent through it; provedFresh judges a replica's proof
+//	frame.go   the driver's own queries around the statement are chosen
+//	send.go    all of them are sent through the connection; provedFresh judges a replica's proof
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows, which decode.go converts
 //	finish.go  the WAL position of the commit or the read is recorded in package ledger

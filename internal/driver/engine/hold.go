@@ -44,8 +44,9 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 	}
 	dc.busy = true
 	dc.heldNode.Begin()
-	f := r.heldFrame()
-	dc.ownBlock = dc.tx == nil && f.begin != ""
+	dc.tx.place(r)
+	f := r.chooseFrame()
+	dc.ownBlock = dc.tx == nil && f.Begin != ""
 	event, err := r.send(ctx, &f)
 	if err == nil || dc.pinned { // a failed statement may have left state too
 		dc.pin(r.q.stmt)

@@ -189,10 +189,10 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		r.sentAt = time.Now().UnixNano()
 	}
 	if tx := r.dc.tx; tx != nil {
-		f := tx.openingFrame(r)
-		return r.send(ctx, &f)
+		tx.begun = false // an earlier attempt has ended with its connection
+		tx.place(r)
 	}
-	f := r.autocommit()
+	f := r.chooseFrame()
 	return r.send(ctx, &f)
 }
 

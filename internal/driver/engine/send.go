@@ -12,85 +12,51 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/front"
-	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
 
-// A frame lists the driver's own queries that are sent before and after a statement, in the same
-// flush. They cost no round trip. See [pool.Call], which has a field for each.
-type frame struct {
-	check        bool        // before: the replica must prove its position
-	checkApart   bool        // the proof has its own Sync
-	primaryLSN   bool        // before: ask the primary for its WAL position, which then covers the session's earlier writes
-	begin        string      // before: the BEGIN; "" for none
-	snapshotLSN  bool        // after: ask for the upper bound of the WAL that the statement's snapshot can include
-	identify     bool        // after: ask for the transaction ID
-	durability   bool        // after: ask whether the COMMIT will wait for its flush
-	end          pool.Helper // after: the COMMIT; HelperNone for none
-	endApart     bool        // the COMMIT is sent when the statement was answered
-	commitLSN    bool        // after: ask for the position of the commit
-	noLastValue  bool        // before: discard the values of sequences that another client has left
-	separateSync bool        // the statement has its own Sync, which commits it
-}
-
-// autocommit returns the frame of a statement outside a transaction.
-//
-// A write that can run in a transaction block is sent as BEGIN, statement, COMMIT and the query
-// for the position of the commit, with one Sync. One Sync is enough, because the COMMIT ends the
-// transaction when it is executed. The server writes its answers at every Sync, so each further
-// Sync would cost time. The position must be queried after the COMMIT: a position from
-// within the transaction is before the commit record.
-//
-// A statement that cannot run in a block has its own Sync. Most writes without a session ask for no
-// position, see package ledger.
-//
-// A write that joins the queue of a pooler is sent as with resolve=all. If the server has failed behind
-// the pooler, the write can then run on the next primary.
-func (r *run) autocommit() frame {
-	q := &r.q
-	r.deferredOn = 0
-	if r.place.replica {
-		return frame{check: r.place.mustProve, checkApart: r.place.mustProve && r.checkApart(), snapshotLSN: q.tracked}
+// chooseFrame returns the frame of the statement on r.conn.
+func (r *run) chooseFrame() frame {
+	q, c, tx := &r.q, r.dc.cluster, r.dc.tx
+	s := situation{
+		stmt:           q.stmt,
+		place:          &r.place,
+		batch:          q.batch != nil,
+		tracked:        q.tracked,
+		writes:         q.writes(),
+		inBlock:        r.conn.TxStatus() != 'I',
+		provesApart:    r.place.mustProve && r.checkApart(),
+		mayMissPrimary: r.conn.Pooled() && r.meantForPrimary() && !c.config.ReplicasOnly,
+		hidesSet:       q.hidesSet,
+		ownSession:     q.session != c.ledger.Shared(),
 	}
-	if !q.writes() {
-		return frame{primaryLSN: r.place.unlocated != 0 || r.place.checkVisible, snapshotLSN: q.tracked}
-	}
-	config := r.dc.cluster.config
-	eager, all := config.LSN == ledger.Eager, config.ResolveAll || r.place.node.MayHold()
-	routes := r.dc.cluster.nodes.Routes()
-	switch {
-	case r.place.node != routes.Primary:
-		return frame{}
-	case q.stmt.ByCatalog && q.atomic() && config.LSN != ledger.Off:
-		return frame{begin: "BEGIN", identify: true, durability: true, end: pool.HelperCommit, endApart: all, commitLSN: true}
-	case q.batch != nil && q.mode == pgx.QueryExecModeSimpleProtocol && q.stmt.Count > 1 && !q.stmt.TxControl:
-		// pgx sends one text, which is a transaction block (exec_simple_query in postgres.c).
-		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, endApart: all, commitLSN: eager}
-	case !eager && !all:
-		return frame{}
-	}
-	if eager && !q.stmt.Invalidates && !r.dc.cluster.ledger.WriteAsksPosition(q.session) && !q.setsLocal() {
-		r.deferredOn, eager = routes.View.Timeline, false
-		if !all {
-			return frame{}
+	if tx != nil {
+		s.inTx, s.readOnlyTx, s.identifies = true, tx.mayUseReplica, tx.asksIdentity(q)
+		if !tx.begun {
+			s.begin = tx.begin
 		}
 	}
-	switch {
-	case (q.atomic() || (all && r.fitsBlock())) && q.stmt.Verb != "LOCK":
-		// LOCK gets no BEGIN, because it must fail outside a transaction block of the application. In a
-		// block of the driver it would succeed and lock nothing.
-		return frame{begin: "BEGIN", identify: all, durability: q.setsLocal(), end: pool.HelperCommit, endApart: all, commitLSN: eager}
-	case !eager, q.stmt.Is(router.CopiesWithClient), q.stmt.Is(router.EndsWithSession):
-		return frame{}
-	case q.stmt.TxControl:
-		// A query for the position could become the first query in a transaction of the application. The
-		// transaction would then keep the snapshot of that moment.
-		return frame{}
-	default:
-		return frame{commitLSN: true, separateSync: true}
+	r.deferredOn = 0
+	if !s.writes {
+		return s.frame()
 	}
+	routes := c.nodes.Routes()
+	s.lsn = c.config.LSN
+	s.onPrimary = r.place.node == routes.Primary
+	s.resolves = c.config.ResolveAll || r.place.node.MayHold() // if the server has failed behind a pooler, the write can then run on the next primary
+	s.atomic = q.atomic()
+	s.fitsBlock = s.resolves && r.fitsBlock()
+	s.oneText = s.batch && q.mode == pgx.QueryExecModeSimpleProtocol
+	s.warns = r.conn.Warns() && !r.conn.Touched()
+	s.wantSnapshot = c.nodes.PrimarySnapshot().Requested()
+	f := s.frame()
+	if f.mayDefer && !c.ledger.WriteAsksPosition(q.session) {
+		r.deferredOn, s.deferred = routes.View.Timeline, true
+		f = s.frame()
+	}
+	return f
 }
 
 // fitsBlock reports whether a write that is not atomic() does the same between BEGIN and COMMIT, as most DDL
@@ -114,19 +80,6 @@ func (r *run) keepsResults() bool {
 		return r.dc.tx == nil && (r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write)
 	}
 	return r.q.writes() && !r.inOpenTx()
-}
-
-// heldFrame returns the frame of a statement on the connection that dc keeps.
-func (r *run) heldFrame() frame {
-	dc := r.dc
-	switch {
-	case dc.tx != nil && !dc.tx.begun:
-		return dc.tx.openingFrame(r)
-	case r.conn.TxStatus() != 'I':
-		return frame{identify: dc.tx != nil && dc.tx.asksIdentity(&r.q), snapshotLSN: r.q.tracked}
-	default:
-		return r.autocommit()
-	}
 }
 
 // send prepares the statement, sends it in the frame f, and waits for its first event.
@@ -174,37 +127,25 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	}
 	r.markState()
 	r.trace.sent(&r.place)
-	if f.commitLSN || f.primaryLSN {
+	if f.Committed || f.ReadLSN {
 		r.asked = r.dc.cluster.ledger.Ask()
 	}
 	r.tenure = r.place.node.Tenure()
 	call := r.place.node.NewCall(conn)
-	call.Check, call.CheckApart = f.check, f.checkApart
-	call.ReadLSN, call.Begin = f.primaryLSN, f.begin
-	call.Look, call.Identify = f.snapshotLSN, f.identify
-	call.CommitApart = f.endApart
-	call.Assign = call.CommitApart && q.stmt.Is(router.MayNotify)
+	f.request(call)
 	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
-	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.
-	outsideTx := r.dc.tx == nil && !r.inBlock
-	call.Locks = outsideTx && q.stmt.Class == router.Session && q.stmt.Is(router.MayLeaveNoLock)
-	call.Durability, call.End, call.Committed, call.ApartFromEnd = f.durability, f.end, f.commitLSN, f.separateSync || call.Locks
-	call.Shown = r.place.checkVisible || (f.commitLSN && r.dc.cluster.nodes.PrimarySnapshot().Requested())
-	call.Relaxed = r.mayCoverUnflushed(f)
-	call.Confirm, call.NoLastValue = q.writes() && r.mustConfirmCommit(), f.noLastValue
-	if q.setsLocal() && !f.durability && r.dc.tx == nil { // the question for the durability switches warnings on
+	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the question for the durability switches warnings on
 		call.MaySilence, call.RunsCode = q.stmt.SetsLocal && q.maySilence(), q.maySetInCode()
 	}
 	switch {
 	case q.batch != nil:
 		call.Batch = q.batch.bound
+	case f.guardsText:
+		call.Text = front.RequirePrimary + q.stmt.SQL
 	case q.stmt.Count > 1:
 		call.Text = q.stmt.SQL
 	default:
 		call.Main = r.prepared
-	}
-	if conn.Pooled() && r.meantForPrimary() && !r.inBlock && !r.dc.cluster.config.ReplicasOnly {
-		r.requirePrimary(call)
 	}
 	if err := conn.Send(ctx); err != nil {
 		return pool.EventEnd, err
@@ -212,34 +153,8 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	return r.firstEvent(ctx)
 }
 
-// mayCoverUnflushed reports whether the position that the call asks for must cover commits that are not flushed.
-func (r *run) mayCoverUnflushed(f *frame) bool {
-	q := &r.q
-	switch {
-	case q.hidesSet: // a deferred trigger runs after the question for the durability
-		return true
-	case f.separateSync && q.stmt.SetsLocal: // the setting has ended when the question runs
-		return true
-	case r.place.unflushed && (f.primaryLSN || q.stmt.ByCatalog): // the position is also for earlier writes
-		return true
-	default: // a session must see commits that the functions have seen before their flush
-		return q.stmt.ByCatalog && q.session != r.dc.cluster.ledger.Shared()
-	}
-}
-
 // meantForPrimary reports whether the driver has chosen the node because it is the primary.
 func (r *run) meantForPrimary() bool { return !r.place.replica && r.q.options.Node == "" }
-
-// requirePrimary makes the call fail on a standby, to which a pooler may pass it.
-func (r *run) requirePrimary(call *pool.Call) {
-	switch stmt := r.q.stmt; {
-	case stmt.Count == 1 && stmt.Is(router.ChangesRows): // a standby refuses it anyway
-	case call.Text == "":
-		call.OnPrimary, call.CheckApart = true, r.dc.tx != nil || stmt.Class > router.Write
-	case !r.q.writes() && r.dc.tx == nil: // a standby refuses the writes of other texts
-		call.Text = front.RequirePrimary + call.Text
-	}
-}
 
 // markState records what the statement may change on the connection and in the transaction. It is
 // called before the statement is sent, because the answer may not arrive.
@@ -282,10 +197,10 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	switch {
 	case q.oneShot():
 		r.prepared = pool.OneShot(q.stmt.SQL)
-	case f.check && !r.conn.Known(q.stmt.SQL):
+	case f.Check && !r.conn.Known(q.stmt.SQL):
 		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), r.provedFresh)
 		if err == nil && !r.conn.Pooled() {
-			f.check, r.place.mustProve = false, false
+			f.Check, r.place.mustProve = false, false
 		}
 	default:
 		r.prepared, err = r.conn.Prepare(ctx, q.stmt.SQL, q.unnamed())
@@ -327,23 +242,6 @@ type argumentError struct{ err error }
 
 func (e *argumentError) Error() string { return "helios: " + e.err.Error() }
 func (e *argumentError) Unwrap() error { return e.err }
-
-// mustConfirmCommit reports whether the call of a write must check that the commit has waited for
-// its standbys. Normally the server sends a warning if the commit has not waited. But
-// client_min_messages=error suppresses this warning.
-func (r *run) mustConfirmCommit() bool {
-	stmt := r.q.stmt
-	switch {
-	case r.conn.Warns() && !r.touchedBefore && !r.q.setsLocal():
-		return false
-	case r.dc.tx != nil || r.place.replica || stmt.Is(router.CopiesWithClient) || stmt.Is(router.EndsWithSession):
-		return false
-	case stmt.TxControl:
-		return stmt.Is(router.EndsWithCommit)
-	default:
-		return !r.inBlock
-	}
-}
 
 // firstEvent waits for the first event of the statement. It returns errBehind or errHidden if the
 // node has not proved that the result is new enough for the session.

@@ -39,7 +39,7 @@ func (w *lastWrites) areOn(conn *pool.Conn, number uint64) bool {
 func (r *run) isolateSequences(ctx context.Context, f *frame) (discarded bool, err error) {
 	dc := r.dc
 	if r.conn.Pooled() && r.conn.TxStatus() == 'I' { // another round trip would reach another session
-		f.noLastValue = true
+		f.NoLastValue = true
 		return true, nil
 	}
 	own := dc.writes.areOn(r.conn, dc.number)

@@ -273,14 +273,12 @@ func (t *tx) runsOnReplica(n *nodes.Node) bool {
 	return t.onReplica // n was removed from the cluster
 }
 
-// openingFrame returns the frame of the first statement. The transaction takes its snapshot with
-// the first query after the BEGIN. A replica must therefore prove its position before the BEGIN,
-// with a separate Sync.
-func (t *tx) openingFrame(r *run) frame {
-	t.onReplica, t.replayed = r.place.replica, r.place.minLSN
-	r.q.onReplica = t.mayUseReplica && t.runsOnReplica(r.place.node)
-	locates := t.mayUseReplica && r.place.unlocated != 0 // otherwise all later transactions would stay on the primary too
-	return frame{check: r.place.mustProve, checkApart: true, primaryLSN: r.place.checkVisible || locates, begin: t.begin, identify: t.asksIdentity(&r.q), snapshotLSN: r.q.tracked}
+// place records the node of r if r begins the transaction. t may be nil.
+func (t *tx) place(r *run) {
+	if t != nil && !t.begun {
+		t.onReplica, t.replayed = r.place.replica, r.place.minLSN
+		r.q.onReplica = t.mayUseReplica && t.runsOnReplica(r.place.node)
+	}
 }
 
 // asksIdentity reports whether the driver asks for the transaction ID after the statement. The
