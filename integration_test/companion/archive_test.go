@@ -297,6 +297,23 @@ func TestSwitchoversLeaveTheArchiveComplete(t *testing.T) {
 	c.restoreAll()
 }
 
+// The archiver takes longer than a switchover waits, and the next primary does not archive.
+func TestAPlannedStopLeavesNoGapInTheArchive(t *testing.T) {
+	tier.Nightly(t)
+	c := startArchiving(t, "archive_command = 'sleep 2; cp %p ARCHIVE/%f'\n")
+	n1, n2 := c.Nodes[0], c.Nodes[1]
+	execOn(t, n2, "ALTER SYSTEM SET archive_mode = off")
+	pgtest.OK(t, n2.StopPostgres(pgtest.Context(t), pgctl.Fast))
+	harness.Await(t, "the restart", func() bool { return valueOn(t, n2, "SHOW archive_mode") == "off" })
+	c.add("w", true)
+	names := []string{c.fillSegment(n1), c.fillSegment(n1), c.fillSegment(n1)}
+	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), n2.Name)
+	pgtest.OK(t, err)
+	for _, name := range names {
+		harness.Await(t, name+" in the archive", func() bool { return harness.FileExists(c.archived(name)) })
+	}
+}
+
 // The archive fails, and the replica has no room for the WAL. So only the primary has it when it crashes.
 func TestAnOldPrimaryKeepsAndArchivesItsUnarchivedWAL(t *testing.T) {
 	tier.Nightly(t)

@@ -79,7 +79,8 @@ func (o onlooker) agreed() (doctor.Finding, error) {
 	}
 	f := firstProblem(status.Findings)
 	for place, other := range map[string]doctor.Finding{"the page": firstProblem(page.Findings), "doctor": firstProblem(checked.Findings)} {
-		if other.Code != f.Code || other.Level != f.Level || other.Node != f.Node {
+		sameNode := other.Node == f.Node || (place == "doctor" && strings.HasPrefix(f.Node, other.Node+",")) // its JSON has one finding for each node
+		if other.Code != f.Code || other.Level != f.Level || !sameNode {
 			return f, fmt.Errorf("status says %+v, but %s %+v", f, place, other)
 		}
 	}

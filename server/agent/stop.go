@@ -150,8 +150,8 @@ func (a *Agent) stopWriting(ctx context.Context, purpose string, stays bool) (wa
 	a.relay.Release()
 	a.awaitRelayed(ctx, at.LSN)
 	a.deliver(ctx, at.LSN)
-	a.log.InfoContext(ctx, "stopped the server for "+purpose, "epoch", a.promises.get().newest(), "at", at, "drained", (drained - began).Round(time.Millisecond),
-		"took", (stopped - drained).Round(time.Millisecond), "delivered", (a.clock() - stopped).Round(time.Millisecond))
+	a.log.InfoContext(ctx, "stopped the server", "for", purpose, "epoch", a.promises.get().newest(), "at", at,
+		"drained", (drained - began).Round(time.Millisecond), "took", (stopped - drained).Round(time.Millisecond), "delivered", (a.clock() - stopped).Round(time.Millisecond))
 	return at, nil
 }
 

@@ -1,12 +1,10 @@
 package agent
 
 import (
-	"path/filepath"
 	"syscall"
 	"testing"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -56,31 +54,6 @@ func TestAPlannedStopWaitsForNoOtherProgram(t *testing.T) {
 			await(t, "n1 follows n2", func() bool { return n1.Report().Streaming })
 		})
 	}
-}
-
-// PostgreSQL is stopped before its archiver has archived all WAL. No WAL is missing in the
-// archive.
-func TestAPlannedStopLeavesNoGapInTheArchive(t *testing.T) {
-	tier.CI(t)
-	m := newCluster(t)
-	archive := filepath.Join(m.dir, "archive")
-	pgtest.OK(t, pgctl.MakeDir(archive))
-	n1 := m.add("n1", func(c *Config) {
-		// The archiver takes longer than the stop waits.
-		c.Settings = map[string]string{"archive_mode": "on", "archive_command": "sleep 2; cp %p '" + archive + "/%f'"}
-	})
-	n2 := m.add("n2")
-	m.found(async)
-	n1.exec("SELECT pg_switch_wal()")
-	var last string
-	pgtest.OK(t, n1.conn().QueryRow(pgtest.Context(t), "SELECT pg_walfile_name(pg_current_wal_lsn())").Scan(&last))
-	n1.exec("CREATE TABLE t (i int)") // the stop ends this segment
-	epoch := m.fence()
-	m.stopPrimary(n1, epoch)
-	m.seal(n2, epoch)
-	m.elect(n2, async)
-	m.promote(n2, failover.Promote{Node: "n2", Epoch: epoch})
-	await(t, last+" is archived", func() bool { return exists(filepath.Join(archive, last)) })
 }
 
 // The shutdown of the primary hangs. When the switchover is given up, the primary takes writes again.
