@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/router"
@@ -92,7 +93,9 @@ type Config struct {
 	// companions.
 	CompanionMembers MembersMode
 
-	noCatchUp bool // whether the DSN has catch_up=0, which also holds at the level Global
+	template  *pgx.ConnConfig // see ConfigOf; nil for a Config from a DSN
+	noCatchUp bool            // whether the DSN has catch_up=0, which also holds at the level Global
+	ambient   Consistency     // the level of HELIOS_DRIVER_DEFAULTS if the DSN names none; else the zero value
 }
 
 // globalCatchUp returns how long reads with the level Global wait for a replica.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/dsn"
 	"github.com/heliosdb/helios/router"
 )
@@ -198,7 +199,7 @@ func (c *Config) checkDurations() error {
 }
 
 // mostConns is the upper limit of max_connections in PostgreSQL.
-const mostConns = 262143
+const mostConns = engine.NoLimit
 
 func (c *Config) checkNumbers() error {
 	for _, n := range []struct {

@@ -36,24 +36,33 @@ func (c *Config) ConnConfig(h Host) (*pgx.ConnConfig, error) {
 
 // connConfig is ConnConfig without the prefix of its errors.
 func (c *Config) connConfig(h Host) (*pgx.ConnConfig, error) {
+	conf, _, err := c.renewableConfig(h)
+	return conf, err
+}
+
+// renewableConfig is like connConfig. renew gives a copy of the result the present content of its files; it may be nil.
+func (c *Config) renewableConfig(h Host) (conf *pgx.ConnConfig, renew func(*pgconn.Config), err error) {
+	if c.template != nil {
+		return c.fromTemplate(h), nil, nil
+	}
 	text := dsn.FormatKeywords(slices.Concat(c.public(), []dsn.Pair{
 		{Key: "host", Value: h.Host},
 		{Key: "port", Value: strconv.Itoa(int(h.Port))},
 		{Key: sessionAttrsKey, Value: TargetAny.String()},
 	}))
-	conf, err := pgfiles.Parse(text, func(text string) (*pgx.ConnConfig, error) {
-		return pgx.ParseConfigWithOptions(text, pgx.ParseConfigOptions{ParseConfigOptions: c.secrets()})
-	})
+	options := pgx.ParseConfigOptions{ParseConfigOptions: c.secrets()}
+	conf, files, err := pgfiles.Open(text, func(text string) (*pgx.ConnConfig, error) { return pgx.ParseConfigWithOptions(text, options) })
 	if err != nil {
-		return nil, fmt.Errorf("node %s: %w", h, withoutDSN(err))
+		return nil, nil, fmt.Errorf("node %s: %w", h, withoutDSN(err))
 	}
 	if err := dropClientKeys(conf.RuntimeParams); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if c.Password != "" {
 		conf.Password = c.Password
+		files.KeepPassword()
 	}
-	return conf, nil
+	return conf, files.Renew, nil
 }
 
 // connString returns a connection string with which pgx finds the primary among the hosts, or a replica if

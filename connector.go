@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -23,8 +24,12 @@ import (
 )
 
 // Connector opens connections on one cluster. All *sql.DB made from it share the cluster.
-// Closing one of them closes the cluster.
-type Connector struct{ cluster *Cluster }
+// Closing one of them closes the cluster. If the program drops a connector without Close, and has not asked for its
+// cluster, the cluster is closed with its last connection.
+type Connector struct {
+	cluster *Cluster
+	cleanup runtime.Cleanup
+}
 
 // extras are the settings that a program can make but a DSN cannot.
 type extras struct {
@@ -55,6 +60,8 @@ func WithLogger(log *slog.Logger) ClusterOption {
 // WithBeforeConnect calls f before each attempt to connect to any node, for any purpose. f gets a
 // copy of the configuration and can change this copy, for example to set a password that expires.
 // Several goroutines may call f at the same time. Each call counts against connect_timeout.
+// Changes of DefaultQueryExecMode and Tracer have no effect on statements, for which the driver chooses them before it has a
+// connection: use the key default_query_exec_mode and [WithPgxTracer].
 func WithBeforeConnect(f func(context.Context, *pgx.ConnConfig) error) ClusterOption {
 	return func(s *extras) { s.beforeConnect = f }
 }
@@ -143,33 +150,48 @@ func NewConnector(cfg *Config, options ...ClusterOption) (*Connector, error) {
 			cluster.inner().OnClose(closed)
 		}
 	}
-	return &Connector{cluster: cluster}, nil
+	c := &Connector{cluster: cluster}
+	c.cleanup = runtime.AddCleanup(c, (*engine.Cluster).Abandon, cluster.inner())
+	return c, nil
 }
 
 // Connect implements driver.Connector. It does not need the network: a [Conn] borrows a
 // physical connection only when it executes a statement.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return (*Conn)(conn), nil
+}
+
+func (c *Connector) connect(ctx context.Context) (*engine.Conn, error) {
+	defer runtime.KeepAlive(c) // until the cluster counts the connection
 	conn, err := c.cluster.inner().NewConn()
 	if err != nil {
 		return nil, err
 	}
 	if conn.ResetSession(ctx) != nil {
-		return nil, ErrClosed
+		return nil, cmp.Or(conn.Close(), ErrClosed)
 	}
-	return (*Conn)(conn), nil
+	return conn, nil
 }
 
 // Driver implements driver.Connector.
 func (c *Connector) Driver() driver.Driver { return Driver{connector: c} }
 
 // Cluster returns the cluster on which the connector's connections run.
-func (c *Connector) Cluster() *Cluster { return c.cluster }
+func (c *Connector) Cluster() *Cluster {
+	c.cleanup.Stop()
+	return c.cluster
+}
 
 // Close implements io.Closer. The Close method of *sql.DB calls it. If no connection is in use, all
 // goroutines of the cluster have ended and all its network connections are closed before it returns.
 // Otherwise Close does not wait: running statements, open rows, transactions and each sql.Conn go on, and the
 // cluster is closed when the last of them ends. [Cluster.Close] ends them at once.
 func (c *Connector) Close() error {
+	c.cleanup.Stop()
 	c.cluster.inner().CloseWhenUnused()
 	return nil
 }
@@ -192,7 +214,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 				TLS: map[string][]*tls.Config{}, TokenFile: cfg.CompanionTokenFile, Dial: s.dial, Members: cfg.CompanionMembers == MembersOn,
 			},
 		},
-		Level: cfg.Consistency.level, LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, GlobalCatchUp: cfg.globalCatchUp(), SessionTimeout: cfg.SessionTimeout,
+		Level: cfg.Consistency.level, DefaultLevel: cfg.hasDefaultLevel(), LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, GlobalCatchUp: cfg.globalCatchUp(), SessionTimeout: cfg.SessionTimeout,
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
 		Target: cfg.TargetSessionAttrs.String(), TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
@@ -228,9 +250,9 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 
 // address returns the configuration for connections to one node.
 func (s *extras) address(cfg *Config, host Host) (nodes.Address, error) {
-	config, err := cfg.ConnConfig(host)
+	config, renew, err := cfg.renewableConfig(host)
 	if err != nil {
-		return nodes.Address{}, err
+		return nodes.Address{}, fmt.Errorf("helios: %w", err)
 	}
 	if s.dial != nil {
 		config.DialFunc = s.dial
@@ -238,11 +260,17 @@ func (s *extras) address(cfg *Config, host Host) (nodes.Address, error) {
 	if s.lookup != nil {
 		config.LookupFunc = s.lookup
 	}
-	config.OnNotice, config.OnNotification = s.notice, s.notification
+	if s.notice != nil {
+		config.OnNotice = s.notice
+	}
+	if s.notification != nil {
+		config.OnNotification = s.notification
+	}
 	if s.pgxTracer != nil {
 		config.Tracer = s.pgxTracer
 	}
-	return nodes.Address{Name: host.String(), Weight: 1, Config: config}, nil
+	ordinary := s.dial == nil && s.lookup == nil && s.beforeConnect == nil
+	return nodes.Address{Name: host.String(), Weight: 1, Config: config, Renew: renew, Ordinary: ordinary && cfg.template == nil}, nil
 }
 
 // parseAddress is like address, for the text of a host. reported means that a companion, Patroni or Aurora has named it.
@@ -281,7 +309,7 @@ func WithTracer(f func(ctx context.Context, e Execution)) ClusterOption {
 // a connection is ready for them, as with a pgxpool.Pool. If the tracer also implements
 // pgx.BatchTracer, pgx.CopyFromTracer, pgx.PrepareTracer or pgx.ConnectTracer, it gets these calls
 // of pgx. The tracer must not use the connections that it gets, except for their configuration and
-// process ID.
+// process ID. For a read that shares its round trip, it gets any connection to the same node.
 func WithPgxTracer(t pgx.QueryTracer) ClusterOption {
 	return func(s *extras) { s.pgxTracer = t }
 }

@@ -4,6 +4,9 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"strings"
+
+	"github.com/heliosdb/helios/internal/driver/engine"
 )
 
 // Names under which the driver is registered. The second is for ent, which accepts any name
@@ -34,20 +37,25 @@ func (Driver) OpenConnector(dsn string) (driver.Connector, error) {
 	return NewConnector(cfg)
 }
 
-// Open implements driver.Driver. database/sql calls OpenConnector instead. A program that
-// calls Open itself gets a connection with a cluster of its own. Closing the connection closes
-// the cluster.
-func (d Driver) Open(dsn string) (driver.Conn, error) {
-	c, err := d.OpenConnector(dsn)
-	if err != nil {
-		return nil, err
-	}
-	conn, err := c.Connect(context.Background())
-	if err != nil {
-		return nil, err
-	}
-	conn.(*Conn).inner().OwnCluster() //nolint:forcetypeassert // Connect returns nothing else
-	return conn, nil
+// opened has the connectors of [Driver.Open].
+var opened engine.Registry[*Connector]
+
+// Open implements driver.Driver. database/sql calls OpenConnector instead. Connections with the same dsn share a
+// cluster, which is closed with the last of them. Its pools have no limit, unless pool_max_conns is set.
+func (Driver) Open(dsn string) (driver.Conn, error) {
+	return opened.Open(dsn, func() (*Connector, error) {
+		cfg, err := ParseDSN(dsn)
+		if err != nil {
+			return nil, err
+		}
+		if !strings.Contains(dsn+variable(defaultsVariable), "pool_max_conns") {
+			cfg.PoolMaxConns = engine.NoLimit
+		}
+		return NewConnector(cfg)
+	}, func(c *Connector) (driver.Conn, *engine.Conn, error) {
+		conn, err := c.connect(context.Background())
+		return (*Conn)(conn), conn, err
+	})
 }
 
 // Open opens a database handle for the cluster that dsn describes. In contrast to

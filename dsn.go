@@ -30,7 +30,8 @@ import (
 //
 // The parameters are those of [Keys], the parameters of libpq that pgx also has, and
 // the PostgreSQL parameters that a client may set. A name with a dot is a custom
-// parameter of PostgreSQL. Other names are refused. libpq's load_balance_hosts=random
+// parameter of PostgreSQL, except for one of [Keys] after "helios.", which takes precedence
+// over the key itself, and may also stand in options. Other names are refused. libpq's load_balance_hosts=random
 // means balance=random unless dsn sets balance. load_balance_hosts=disable has no
 // effect: reads are still balanced over the replicas. Parameters of libpq that only
 // tune the client, such as keepalives, are accepted and have no effect.
@@ -88,12 +89,15 @@ func parseDSN(text string) (*Config, error) {
 	if err != nil {
 		return nil, publicError(err)
 	}
+	own := DefaultConfig().keys()
+	pairs.TakePrefixed(func(key string) bool { return own.Lookup(key) != nil })
 	defaults, err := defaultsOfEnvironment()
 	if err != nil {
 		return nil, err
 	}
+	_, namesLevel := pairs["consistency"]
 	maps.Copy(defaults, pairs)
-	c, err := newConfig(defaults)
+	c, err := newConfig(defaults, namesLevel)
 	if err != nil && dsn.MisplacedAt(text) {
 		return nil, dsn.ErrMisplacedAt
 	}
@@ -101,13 +105,19 @@ func parseDSN(text string) (*Config, error) {
 }
 
 // newConfig makes a Config of the parameters of a DSN and checks it.
-func newConfig(pairs dsn.Pairs) (*Config, error) {
+func newConfig(pairs dsn.Pairs, namesLevel bool) (*Config, error) {
 	c := DefaultConfig()
 	if err := c.fill(pairs); err != nil {
 		return nil, err
 	}
+	if !namesLevel {
+		c.ambient = c.Consistency
+	}
 	if err := c.discover(pairs); err != nil {
 		return nil, err
+	}
+	if c.replicasOnly() && (c.ambient == Global || c.ambient == Strong) { // these levels need the primary
+		c.Consistency, c.ambient = Consistency{}, Consistency{}
 	}
 	if err := c.check(); err != nil {
 		return nil, err
@@ -203,7 +213,15 @@ func (c *Config) DSN() string {
 			params = append(params, dsn.Pair{Key: key, Value: own.Lookup(key).Value.String()})
 		}
 	}
+	if c.hasDefaultLevel() && defaults["consistency"] == c.Consistency.String() {
+		params = slices.DeleteFunc(params, func(p dsn.Pair) bool { return p.Key == "consistency" })
+	}
 	return c.url(params)
+}
+
+// hasDefaultLevel reports whether the level is only a default of the environment.
+func (c *Config) hasDefaultLevel() bool {
+	return c.ambient != Consistency{} && c.ambient == c.Consistency
 }
 
 // String returns c as a URL for logs and messages. Passwords are replaced by xxxxx, and

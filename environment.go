@@ -17,10 +17,13 @@ const (
 	logVariable      = "HELIOS_DRIVER_LOG"
 )
 
+// variable returns an environment variable without the white space and the quotes that env files leave around it.
+func variable(name string) string { return strings.Trim(os.Getenv(name), " \t\r\n\"'") }
+
 // defaultsOfEnvironment returns the defaults for the keys of [Keys]. They are separated by white space or &.
 func defaultsOfEnvironment() (dsn.Pairs, error) {
 	pairs, own := dsn.Pairs{}, DefaultConfig().keys()
-	for i, field := range strings.FieldsFunc(os.Getenv(defaultsVariable), func(r rune) bool { return r == '&' || unicode.IsSpace(r) }) {
+	for i, field := range strings.FieldsFunc(variable(defaultsVariable), func(r rune) bool { return r == '&' || unicode.IsSpace(r) }) {
 		key, value, found := strings.Cut(field, "=")
 		f := own.Lookup(key)
 		if !found || f == nil { // the text is not quoted, because it may be a connection string with a password
@@ -36,9 +39,14 @@ func defaultsOfEnvironment() (dsn.Pairs, error) {
 
 // loggerOfEnvironment returns the logger for a program that has given none.
 func loggerOfEnvironment() (*slog.Logger, error) {
-	text := strings.TrimSpace(os.Getenv(logVariable))
-	if text == "" || text == "off" {
+	text := strings.ToLower(variable(logVariable))
+	switch text {
+	case "", "off", "0", "false":
 		return slog.New(slog.DiscardHandler), nil
+	case "on", "1", "true":
+		text = "info"
+	case "warning":
+		text = "warn"
 	}
 	var level slog.Level
 	if level.UnmarshalText([]byte(text)) != nil {

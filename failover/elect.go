@@ -108,7 +108,8 @@ func (e *Engine) recordSealed(a SealAnswer) {
 	if a.SystemID != 0 && a.SystemID == e.state.Upgrade.Retired() {
 		a.Err = "its data is of a major version that the cluster has given up"
 	}
-	if e.election.refusals[a.Node] = a.Err; a.Err != "" {
+	e.election.refusals[a.Node] = a.Err
+	if a.Err != "" {
 		return
 	}
 	a.Sealed.Node = a.Node

@@ -346,7 +346,8 @@ func (s *stage) report(line string, words []string) {
 
 func (a *actor) setRole(what string) error {
 	a.Primary, a.Streaming, a.WantsLease, a.Reason = false, false, false, ""
-	switch a.Postgres = ServerUp; what {
+	a.Postgres = ServerUp
+	switch what {
 	case "primary":
 		a.Primary, a.WantsLease, a.GivesBack = true, true, false
 	case "standby":

@@ -2,11 +2,14 @@ package heliospgx
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/pgfiles"
 )
@@ -36,6 +39,7 @@ func poolConfig(own *engine.Config) (*pgxpool.Config, error) {
 		return nil, fmt.Errorf("helios: %w", err)
 	}
 	to, from := config.ConnConfig, own.Addresses[0].Config
+	to.Password = from.Password
 	to.RuntimeParams = maps.Clone(from.RuntimeParams)
 	to.DialFunc, to.LookupFunc, to.Tracer = from.DialFunc, from.LookupFunc, from.Tracer
 	to.OnNotice, to.OnNotification = from.OnNotice, from.OnNotification
@@ -46,4 +50,25 @@ func poolConfig(own *engine.Config) (*pgxpool.Config, error) {
 	config.MaxConnIdleTime = cmp.Or(limits.MaxIdle, config.MaxConnIdleTime)
 	config.HealthCheckPeriod, config.PingTimeout = cmp.Or(limits.CheckPeriod, config.HealthCheckPeriod), own.PingTimeout
 	return config, nil
+}
+
+// withLimits gives cfg the limits of a configuration of pgxpool.
+func withLimits(cfg *helios.Config, config *pgxpool.Config) *helios.Config {
+	cfg.PoolMaxConns, cfg.PoolMinConns, cfg.PoolMinIdleConns = int(config.MaxConns), int(config.MinConns), int(config.MinIdleConns)
+	cfg.PoolMaxConnLifetime, cfg.PoolMaxConnLifetimeJitter = config.MaxConnLifetime, config.MaxConnLifetimeJitter
+	cfg.PoolMaxConnIdleTime = config.MaxConnIdleTime
+	cfg.PoolHealthCheckPeriod, cfg.PoolPingTimeout = config.HealthCheckPeriod, config.PingTimeout
+	return cfg
+}
+
+// optionsOf returns the hooks of a configuration of pgxpool.
+func optionsOf(config *pgxpool.Config) []helios.ClusterOption {
+	prepare := config.PrepareConn
+	if accepts := config.BeforeAcquire; prepare == nil && accepts != nil { //nolint:staticcheck // programs still set it
+		prepare = func(ctx context.Context, conn *pgx.Conn) (bool, error) { return accepts(ctx, conn), nil }
+	}
+	return []helios.ClusterOption{
+		helios.WithBeforeConnect(config.BeforeConnect), helios.WithAfterConnect(config.AfterConnect), helios.WithPrepareConn(prepare),
+		helios.WithAfterRelease(config.AfterRelease), helios.WithBeforeClose(config.BeforeClose), helios.WithPgxTracer(config.ConnConfig.Tracer),
+	}
 }

@@ -31,6 +31,29 @@ func Open(dsn string, options ...helios.ClusterOption) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
+	return owning(db)
+}
+
+// NewWithConfig takes the place of pgxpool.NewWithConfig. config must come from pgxpool.ParseConfig, and may have been
+// changed. Its numbers of connections apply to each node, and ShouldPing has no effect. See also [helios.ConfigOf].
+func NewWithConfig(_ context.Context, config *pgxpool.Config, options ...helios.ClusterOption) (*Pool, error) {
+	cfg, err := helios.ConfigOf(config.ConnConfig)
+	if err != nil {
+		return nil, err
+	}
+	connector, err := helios.NewConnector(withLimits(cfg, config), append(optionsOf(config), options...)...)
+	if err != nil {
+		return nil, err
+	}
+	p, err := owning(sql.OpenDB(connector))
+	if p != nil {
+		p.config = config.Copy()
+	}
+	return p, err
+}
+
+// owning returns a pool whose Close closes db.
+func owning(db *sql.DB) (*Pool, error) {
 	p, err := FromDB(db)
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
@@ -191,12 +214,12 @@ func (p *Pool) AcquireFunc(ctx context.Context, f func(*Conn) error) error {
 	return f(c)
 }
 
-// Ping reports whether the primary answers.
+// Ping reports whether the primary answers. If the DSN has only standbys, one of them is enough.
 func (p *Pool) Ping(ctx context.Context) error {
 	dc, err := p.take(ctx)
 	if err != nil {
 		return err
 	}
 	defer p.giveBack(dc)
-	return dc.Ping(ctx)
+	return dc.PingAny(ctx)
 }

@@ -143,7 +143,8 @@ func (r *rows) Values() ([]any, error) {
 	values := make([]any, len(r.values))
 	for i, src := range r.values {
 		var err error
-		if values[i], err = decode(r.raw.TypeMap(), &r.raw.Fields()[i], src); err != nil {
+		values[i], err = decode(r.raw.TypeMap(), &r.raw.Fields()[i], src)
+		if err != nil {
 			return nil, r.fail(err)
 		}
 	}

@@ -7,13 +7,22 @@ import (
 	"math"
 	"reflect"
 	"strconv"
+	"strings"
 	"time"
+	"unicode/utf8"
+	"unsafe"
 
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/lib/pq"
 
 	"github.com/heliosdb/helios/internal/driver/engine"
 )
+
+// A codec converts arguments and results as lib/pq does. It is safe for concurrent use.
+type codec struct {
+	binaryParameters bool
+	times            times
+}
 
 // CheckNamedValue implements driver.NamedValueChecker. As in lib/pq (conn.go), slices become arrays, a uint64 may be
 // larger than an int64, and database/sql converts everything else.
@@ -24,7 +33,7 @@ func (c *conn) CheckNamedValue(nv *driver.NamedValue) (err error) {
 	if driver.IsValue(nv.Value) || engine.IsOption(nv.Value) {
 		return nil
 	}
-	if v, ok := nv.Value.(interface{ BinaryValue() ([]byte, error) }); ok && c.connector.binaryParameters {
+	if v, ok := nv.Value.(interface{ BinaryValue() ([]byte, error) }); ok && c.codec.binaryParameters {
 		nv.Value, err = v.BinaryValue()
 		return err
 	}
@@ -49,7 +58,7 @@ func (c *conn) CheckNamedValue(nv *driver.NamedValue) (err error) {
 
 // appendArguments is a pool.Encoder. The server gets every value as text and parses it, as with lib/pq (encode.go).
 // Strings and bytes for a bytea are the value itself.
-func (c *Connector) appendArguments(b []byte, types []uint32, args []any) ([]byte, error) {
+func (c *codec) appendArguments(b []byte, types []uint32, args []any) ([]byte, error) {
 	b = binary.BigEndian.AppendUint16(b, uint16(len(args)))
 	for i, arg := range args {
 		format := uint16(pgtype.TextFormatCode)
@@ -74,8 +83,30 @@ func (c *Connector) appendArguments(b []byte, types []uint32, args []any) ([]byt
 	return b, nil
 }
 
+// untyped is engine.Dialect.Untyped. Only a bytea gets another value than other types. The server reads valid text without
+// a backslash as the same bytes (byteain in varlena.c), unless it converts the text to another encoding.
+func (c *codec) untyped(args []any) (untyped, needsUTF8 bool) {
+	if c.binaryParameters { // lib/pq does not ask for the types either
+		return true, false
+	}
+	for _, arg := range args {
+		var text string
+		switch v := arg.(type) {
+		case string:
+			text = v
+		case []byte:
+			text = unsafe.String(unsafe.SliceData(v), len(v)) // only for this call
+		}
+		if strings.ContainsAny(text, "\\\x00") || !utf8.ValidString(text) {
+			return false, false
+		}
+		needsUTF8 = needsUTF8 || utf8.RuneCountInString(text) != len(text)
+	}
+	return true, needsUTF8
+}
+
 // isBinary reports whether arg, the argument with the index i, is sent in the binary format.
-func (c *Connector) isBinary(arg any, types []uint32, i int) bool {
+func (c *codec) isBinary(arg any, types []uint32, i int) bool {
 	forBytea := i < len(types) && types[i] == pgtype.ByteaOID
 	switch arg.(type) {
 	case []byte:
@@ -88,7 +119,7 @@ func (c *Connector) isBinary(arg any, types []uint32, i int) bool {
 }
 
 // appendValue appends the text of a driver.Value that is not nil.
-func (c *Connector) appendValue(b []byte, value any) ([]byte, error) {
+func (c *codec) appendValue(b []byte, value any) ([]byte, error) {
 	switch v := value.(type) {
 	case int64:
 		return strconv.AppendInt(b, v, 10), nil

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
@@ -17,9 +18,9 @@ import (
 
 // A conn is a connection of database/sql. It converts the errors of the engine, and adds COPY.
 type conn struct {
-	connector *Connector
-	inner     *engine.Conn
-	copying   *copyIn // has inner while a COPY is running; nil otherwise
+	codec   *codec
+	inner   *engine.Conn
+	copying *copyIn // has inner while a COPY is running; nil otherwise
 }
 
 // Interfaces that database/sql looks for in a connection.
@@ -44,6 +45,8 @@ func (c *conn) ExecContext(ctx context.Context, sql string, args []driver.NamedV
 	if c.isCopying() {
 		return nil, errCopying
 	}
+	ctx, done := c.withinTx(ctx)
+	defer done()
 	c.inner.FailOnServer(ctx)
 	result, err := c.inner.ExecContext(ctx, sql, args)
 	return result, c.statementError(ctx, err, sql, args)
@@ -54,12 +57,29 @@ func (c *conn) QueryContext(ctx context.Context, sql string, args []driver.Named
 	if c.isCopying() {
 		return nil, errCopying
 	}
+	ctx, done := c.withinTx(ctx)
 	c.inner.FailOnServer(ctx)
 	inner, err := c.inner.QueryContext(ctx, sql, args)
 	if err != nil {
+		defer done()
 		return nil, c.statementError(ctx, err, sql, args)
 	}
-	return rows{inner.(engineRows)}, nil //nolint:forcetypeassert // the engine has no other rows
+	return rows{inner.(engineRows), done}, nil //nolint:forcetypeassert // the engine has no other rows
+}
+
+// withinTx returns a context that also ends with that of BeginTx, which cancels a running statement in lib/pq. The caller
+// must call done after the statement.
+func (c *conn) withinTx(ctx context.Context) (_ context.Context, done func()) {
+	ofTx := c.inner.TxContext()
+	if ofTx.Done() == nil || ofTx.Done() == ctx.Done() {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(ofTx, func() { cancel(context.Cause(ofTx)) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // statementError converts the error of a statement. lib/pq prepares every text with arguments, so the server
@@ -90,10 +110,11 @@ func (c *conn) PrepareContext(ctx context.Context, sql string) (driver.Stmt, err
 
 // prepareText returns a statement for sql, unless the server refuses to prepare it.
 func (c *conn) prepareText(ctx context.Context, sql string) (driver.Stmt, error) {
+	now := time.Now()
 	if err := c.inner.Check(ctx, sql); err != nil {
 		return nil, convertError(err, sql)
 	}
-	return &stmt{c, sql}, nil
+	return &stmt{c, sql, now}, nil
 }
 
 // Prepare implements driver.Conn.
@@ -162,19 +183,24 @@ func (t tx) Rollback() error {
 	return convertError(t.inner.Rollback(), "")
 }
 
-// A stmt is a prepared statement. Like those of helios, it is only a text.
+// A stmt is a prepared statement. Each physical connection prepares its text before the first execution there.
 type stmt struct {
 	conn *conn
 	sql  string
+	made time.Time
 }
 
 // ExecContext implements driver.StmtExecContext.
 func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	s.conn.inner.AsPrepared(s.made)
+	defer s.conn.inner.AsPrepared(time.Time{})
 	return s.conn.ExecContext(ctx, s.sql, args)
 }
 
 // QueryContext implements driver.StmtQueryContext.
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	s.conn.inner.AsPrepared(s.made)
+	defer s.conn.inner.AsPrepared(time.Time{})
 	return s.conn.QueryContext(ctx, s.sql, args)
 }
 

@@ -185,7 +185,7 @@ func (in *copyIn) addRow(values []driver.NamedValue) error {
 			row = hex.AppendEncode(append(row, `\\x`...), v)
 		default:
 			var err error
-			in.value, err = in.conn.connector.appendValue(in.value[:0], v)
+			in.value, err = in.conn.codec.appendValue(in.value[:0], v)
 			if err != nil {
 				return err
 			}

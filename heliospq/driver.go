@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"reflect"
+	"runtime"
 
 	"github.com/jmoiron/sqlx"
 
@@ -24,28 +25,33 @@ func init() {
 // Driver is the database/sql driver. It is registered as "helios-pq", and as "postgres-helios-pq" for
 // libraries that recognize PostgreSQL by the name of the driver.
 type Driver struct {
-	cluster *helios.Cluster // nil for the registered driver
+	connector *Connector // nil for the registered driver
 }
 
 // Cluster returns the cluster of the *sql.DB to which d belongs; nil for the registered driver.
 // [helios.ClusterOf] calls it.
-func (d Driver) Cluster() *helios.Cluster { return d.cluster }
+func (d Driver) Cluster() *helios.Cluster {
+	if d.connector == nil {
+		return nil
+	}
+	return d.connector.Cluster()
+}
 
 // OpenConnector implements driver.DriverContext.
 func (Driver) OpenConnector(dsn string) (driver.Connector, error) { return NewConnector(dsn) }
 
-// Open implements driver.Driver. The connection has a cluster of its own, which is closed with it.
+// opened has the connectors of [Driver.Open].
+var opened engine.Registry[*Connector]
+
+// Open implements driver.Driver. Connections with the same dsn share a cluster, which is closed with the last of them.
 func (Driver) Open(dsn string) (driver.Conn, error) {
-	connector, err := NewConnector(dsn)
-	if err != nil {
-		return nil, err
-	}
-	c, err := connector.connect(context.Background())
-	if err != nil {
-		return nil, err
-	}
-	c.inner.OwnCluster()
-	return c, nil
+	return opened.Open(dsn, func() (*Connector, error) { return NewConnector(dsn) }, func(c *Connector) (driver.Conn, *engine.Conn, error) {
+		conn, err := c.connect(context.Background())
+		if err != nil {
+			return nil, nil, err
+		}
+		return conn, conn.inner, nil
+	})
 }
 
 // Open is like sql.Open with the name "helios-pq", but accepts options.
@@ -59,9 +65,9 @@ func Open(dsn string, options ...helios.ClusterOption) (*sql.DB, error) {
 
 // A Connector opens connections on one cluster. It takes the place of pq.Connector.
 type Connector struct {
-	inner            *helios.Connector
-	binaryParameters bool
-	times            times
+	inner   *helios.Connector
+	codec   *codec
+	cleanup runtime.Cleanup // see helios.Connector
 }
 
 // errTwoHooks means that an option has replaced the function that applies keys for TLS. Connections would not verify the server.
@@ -79,16 +85,17 @@ func NewConnector(dsn string, options ...helios.ClusterOption) (*Connector, erro
 	if err != nil {
 		return nil, err
 	}
-	c := &Connector{inner: inner, binaryParameters: s.binaryParameters}
+	c := &Connector{inner: inner, codec: &codec{binaryParameters: s.binaryParameters}}
 	cluster := (*engine.Cluster)(inner.Cluster())
 	if s.changeTLS != nil && reflect.ValueOf(cluster.Config().BeforeConnect).Pointer() != reflect.ValueOf(s.changeTLS).Pointer() {
 		return nil, errors.Join(errTwoHooks, inner.Close())
 	}
-	dialect := &engine.Dialect{Arguments: c.appendArguments, Reader: c.reader, LoneLevel: cluster.Config().Level}
-	if s.levelByDefault { // with one server, both levels are the same, and lib/pq also reads from a lone standby
-		dialect.LoneLevel = engine.Level{Kind: engine.LevelSession}
+	dialect := &engine.Dialect{Arguments: c.codec.appendArguments, Reader: c.codec.reader}
+	if !s.keepsStatements {
+		dialect.Untyped = c.codec.untyped
 	}
-	cluster.UseDialect(dialect)
+	cluster.UseDialect(dialect, s.levelByDefault)
+	c.cleanup = runtime.AddCleanup(c, (*engine.Cluster).Abandon, cluster)
 	return c, nil
 }
 
@@ -102,19 +109,26 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (c *Connector) connect(ctx context.Context) (*conn, error) {
+	defer runtime.KeepAlive(c) // until the cluster counts the connection
 	inner, err := c.inner.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	public, err := helios.ConnOf(inner)
-	return &conn{connector: c, inner: (*engine.Conn)(public)}, err
+	return &conn{codec: c.codec, inner: (*engine.Conn)(public)}, err
 }
 
 // Driver implements driver.Connector.
-func (c *Connector) Driver() driver.Driver { return Driver{c.Cluster()} }
+func (c *Connector) Driver() driver.Driver { return Driver{c} }
 
 // Cluster returns the cluster on which the connections run.
-func (c *Connector) Cluster() *helios.Cluster { return c.inner.Cluster() }
+func (c *Connector) Cluster() *helios.Cluster {
+	c.cleanup.Stop()
+	return c.inner.Cluster()
+}
 
 // Close is like [helios.Connector.Close].
-func (c *Connector) Close() error { return c.inner.Close() }
+func (c *Connector) Close() error {
+	c.cleanup.Stop()
+	return c.inner.Close()
+}

@@ -21,6 +21,7 @@ import (
 	"github.com/lib/pq"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/dsn"
 )
 
@@ -30,7 +31,8 @@ type settings struct {
 	options          []helios.ClusterOption
 	changeTLS        func(context.Context, *pgx.ConnConfig) error // nil unless options has it
 	binaryParameters bool
-	levelByDefault   bool // whether neither the connection string nor the environment names a level
+	keepsStatements  bool // whether the program has asked for the cache of statements
+	levelByDefault   bool // whether the connection string names no level
 }
 
 var (
@@ -66,11 +68,13 @@ func parseDSN(text string) (*settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, named := cfg.Runtime["consistency"]
-	named = named || strings.Contains(os.Getenv("HELIOS_DRIVER_DEFAULTS"), "consistency=")
+	s.levelByDefault, s.keepsStatements = !isNamed(&cfg, "consistency"), s.config.Params["default_query_exec_mode"] == "cache_statement"
+	if !isSet(&cfg, "pool_max_conns") {
+		s.config.PoolMaxConns = engine.NoLimit
+	}
 	replicasOnly := s.config.TargetSessionAttrs == helios.TargetReadOnly || s.config.TargetSessionAttrs == helios.TargetStandby
-	if !named && !replicasOnly {
-		s.config.Consistency, s.levelByDefault = helios.Global, true
+	if !isSet(&cfg, "consistency") && !replicasOnly {
+		s.config.Consistency = helios.Global
 	}
 	if cfg.SSLInline || cfg.SSLMinProtocolVersion != "" || cfg.SSLMaxProtocolVersion != "" {
 		s.changeTLS, err = tlsChange(&cfg)
@@ -88,6 +92,18 @@ func parseDSN(text string) (*settings, error) {
 		}))
 	}
 	return s, nil
+}
+
+// isNamed reports whether the connection string has a key of helios.
+func isNamed(cfg *pq.Config, key string) bool {
+	_, plain := cfg.Runtime[key]
+	_, prefixed := cfg.Runtime[dsn.Prefix+key]
+	return plain || prefixed || strings.Contains(cfg.Options, dsn.Prefix+key+"=")
+}
+
+// isSet is like isNamed, but also looks at the environment.
+func isSet(cfg *pq.Config, key string) bool {
+	return isNamed(cfg, key) || strings.Contains(os.Getenv("HELIOS_DRIVER_DEFAULTS"), key+"=")
 }
 
 // asKeywords converts a URL to keywords, and returns other texts as they are. It does what convertURL does in lib/pq's

@@ -22,7 +22,10 @@ type engineRows interface {
 }
 
 // rows converts the errors of the engine's rows, and describes their columns as lib/pq does (rows.go).
-type rows struct{ engineRows }
+type rows struct {
+	engineRows
+	done func() // see withinTx
+}
 
 // Next implements driver.Rows.
 func (r rows) Next(dest []driver.Value) error { return unlessEOF(r.engineRows.Next(dest)) }
@@ -31,7 +34,10 @@ func (r rows) Next(dest []driver.Value) error { return unlessEOF(r.engineRows.Ne
 func (r rows) NextResultSet() error { return unlessEOF(r.engineRows.NextResultSet()) }
 
 // Close implements driver.Rows.
-func (r rows) Close() error { return convertError(r.engineRows.Close(), "") }
+func (r rows) Close() error {
+	defer r.done()
+	return convertError(r.engineRows.Close(), "")
+}
 
 func unlessEOF(err error) error {
 	if err == io.EOF { //nolint:errorlint // database/sql compares it in the same way
@@ -99,7 +105,7 @@ func (r rows) ColumnTypeScanType(i int) reflect.Type {
 }
 
 // reader is engine.Dialect.Reader, with the values of textDecode in lib/pq's encode.go.
-func (c *Connector) reader(f pgconn.FieldDescription, parameter func(string) string) func([]byte) (driver.Value, error) {
+func (c *codec) reader(f pgconn.FieldDescription, parameter func(string) string) func([]byte) (driver.Value, error) {
 	if f.Format == pgtype.BinaryFormatCode {
 		if f.DataTypeOID == pgtype.ByteaOID {
 			return readBytes

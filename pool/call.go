@@ -39,7 +39,7 @@ type Call struct {
 	Locks       bool      // send HelperLocks
 
 	Shown        bool // for Committed and ReadLSN: true sends HelperShown, false sends HelperCommitted
-	OfOthers     bool // for Committed, instead of Shown: set Relaxed if other sessions may have another synchronous_commit by default
+	OfOthers     bool // for Committed, instead of Shown: set Relaxed if other sessions may have synchronous_commit = off by default
 	ApartFromEnd bool // Main has its own Sync, which commits Main; the later helpers are executed even if Main fails
 	Whole        bool // Next returns the results only after the end of the call
 

@@ -87,7 +87,7 @@ func (p *Pool) startLocked() {
 	// The context is the pool's own, so that a waiter who gives up does not cancel the attempt
 	// that others wait for.
 	ctx, cancel := context.WithCancelCause(context.Background())
-	p.slots[d.slot].stop = cancel
+	p.slots()[d.slot].stop = cancel
 	p.running.Go(func() {
 		d.conn, d.err = p.connect(ctx)
 		p.dialed(d)
@@ -134,7 +134,7 @@ func (p *Pool) settle(d dial) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.armLocked()
-	s := &p.slots[d.slot]
+	s := p.slots()[d.slot]
 	s.stop(nil)
 	s.stop = nil
 	p.dialing--

@@ -65,8 +65,8 @@ const (
 	helperWarns
 	// helperPrimary fails on a standby. Behind a pooler, a connection outlives the role of its server.
 	helperPrimary
-	// helperOfOthers is like HelperCommitted, but also asks whether synchronous_commit has a default for this database or
-	// for a role. The setting of this session then does not show that of others.
+	// helperOfOthers is like HelperCommitted, but also asks whether other sessions have synchronous_commit = off by
+	// default: those of a role or of this database, and the workers of a subscription (CREATE SUBSCRIPTION).
 	helperOfOthers
 	// helperEnd ends the transaction of sendApart. It is not HelperCommit, whose answer is that of the call.
 	helperEnd
@@ -95,8 +95,8 @@ var helperSQL = [helperCount]string{
 	HelperCommitted: committedSQL,
 	HelperShown:     committedSQL + `, pg_catalog.pg_current_snapshot()::pg_catalog.text`,
 	helperOfOthers: committedSQL + `, EXISTS (SELECT FROM pg_catalog.pg_db_role_setting` +
-		` WHERE pg_catalog.strpos(setconfig::pg_catalog.text, 'synchronous_commit=') > 0 AND (setdatabase = 0` +
-		` OR setdatabase = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())))`,
+		` WHERE setconfig::pg_catalog.text ~* 'synchronous_commit=(off|false|no|0)' AND setdatabase IN (0, ` + databaseSQL + `))` +
+		` OR EXISTS (SELECT FROM pg_catalog.pg_subscription WHERE subenabled AND subdbid = ` + databaseSQL + `)`,
 	HelperDurability: `SELECT pg_catalog.current_setting('synchronous_commit'),` +
 		` CASE WHEN ` + warningsOff + ` THEN pg_catalog.set_config('client_min_messages', 'warning', true) END`,
 	helperWarns: `SELECT ` + warningsOff + `, pg_catalog.current_setting('synchronous_standby_names'), pg_catalog.current_setting('synchronous_commit')`,
@@ -135,6 +135,9 @@ var helperSQL = [helperCount]string{
 // committedSQL is the query of HelperCommitted.
 const committedSQL = `SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_wal_insert_lsn(),` +
 	` pg_catalog.current_setting('synchronous_commit'), pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn())`
+
+// databaseSQL is the OID of the current database.
+const databaseSQL = `(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())`
 
 // startedSQL is a further column for positions behind a pooler, where each answer may come from another server.
 const startedSQL = `, pg_catalog.pg_postmaster_start_time()`

@@ -29,7 +29,8 @@ func (c *chunks) Read(b []byte) (int, error) {
 		return 0, c.err
 	}
 	n := copy(b, c.pieces[0])
-	if c.pieces[0] = c.pieces[0][n:]; len(c.pieces[0]) == 0 {
+	c.pieces[0] = c.pieces[0][n:]
+	if len(c.pieces[0]) == 0 {
 		c.pieces = c.pieces[1:]
 	}
 	return n, nil

@@ -47,11 +47,10 @@ type Config struct {
 // last, and so finds its prepared statements again. A session takes the lock only if it must wait,
 // because no connection is idle.
 type Pool struct {
-	cfg   Config
-	slots []slot
+	cfg Config
 
-	used    atomic.Int32 // slots with a higher index were never used
-	waiting atomic.Int32 // number of waiters; written with mu held
+	made    atomic.Pointer[[]*slot] // the slots that were needed so far; written with mu held
+	waiting atomic.Int32            // number of waiters; written with mu held
 
 	_ [64]byte // separates the fields above, which are read often, from those that change often
 
@@ -77,7 +76,9 @@ func New(cfg Config) *Pool {
 	cfg.MaxConns = max(cfg.MaxConns, 1)
 	cfg.MaxDials = max(cfg.MaxDials, 1)
 	cfg.MinConns = min(max(cfg.MinConns, 0), cfg.MaxConns)
-	return &Pool{cfg: cfg, slots: make([]slot, cfg.MaxConns)}
+	p := &Pool{cfg: cfg}
+	p.made.Store(new([]*slot))
+	return p
 }
 
 // Hint remembers which connection a session used last. The zero Hint has none. It belongs to the
@@ -105,6 +106,23 @@ func (p *Pool) Acquire(ctx context.Context, hint *Hint) (*Conn, error) {
 		}
 		p.Discard(c)
 	}
+}
+
+// TryAcquire lends an idle connection. It returns nil if there is none, or if sessions wait.
+func (p *Pool) TryAcquire() *Conn {
+	for {
+		c := p.takeIdle(nil)
+		if c == nil || c.Usable() {
+			return c
+		}
+		p.Discard(c)
+	}
+}
+
+// Has reports whether c is a connection of this pool.
+func (p *Pool) Has(c *Conn) bool {
+	all := p.slots()
+	return int(c.slot) < len(all) && all[c.slot].conn.Load() == c
 }
 
 // Release gives a connection back to the pool. The connection's method Clean must return true. If
@@ -240,8 +258,8 @@ func (p *Pool) fenceLocked(cause error) {
 	for w := p.popLocked(); w != nil; w = p.popLocked() {
 		w.fail(cause)
 	}
-	for i := range p.slots {
-		if stop := p.slots[i].stop; stop != nil {
+	for _, s := range p.slots() {
+		if stop := s.stop; stop != nil {
 			stop(cause)
 		}
 	}
@@ -250,13 +268,13 @@ func (p *Pool) fenceLocked(cause error) {
 // abort closes the sockets of all connections. Idle ones are discarded at once, the others when
 // they are released.
 func (p *Pool) abort(cause error) {
-	for i := range p.slots {
-		if c := p.slots[i].conn.Load(); c != nil {
+	for _, s := range p.slots() {
+		if c := s.conn.Load(); c != nil {
 			c.Abort(cause)
 		}
 	}
-	for i := range p.slots {
-		if s := &p.slots[i]; s.take() {
+	for _, s := range p.slots() {
+		if s.take() {
 			p.Release(s.conn.Load(), nil) // keeps the connection only if it was made after the Fence
 		}
 	}

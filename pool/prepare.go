@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -26,6 +27,7 @@ type Prepared struct {
 	unparsed    bool        // whether the name is not in use yet, see giveName
 	description []byte      // the last RowDescription that checkColumns has accepted
 	params      []paramKind // how to encode the arguments; set together with head
+	made        time.Time   // when it got its name
 }
 
 // ParamCount returns how many parameters the statement takes.
@@ -63,7 +65,7 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 		c.giveName(p)
 	}
 	p.desc.SQL = sql
-	if err := c.describeAll(ctx, []*Prepared{p}, wanted); err != nil {
+	if err := c.describeAll(ctx, []*Prepared{p}, wanted, false); err != nil {
 		if errors.Is(err, ErrUnwanted) {
 			c.discarded = append(c.discarded, p.desc.Name)
 		}
@@ -82,6 +84,7 @@ func (c *Conn) PrepareIf(ctx context.Context, sql string, unnamed bool, wanted f
 // Without the types, it would describe a statement of an older schema, or parse it in a new session with other types
 // than those of the arguments.
 func (c *Conn) giveName(p *Prepared) {
+	p.made = time.Now()
 	if !c.unnamed {
 		c.named++
 		p.desc.Name, p.unparsed = "helios_"+strconv.Itoa(c.named), c.fronted
@@ -104,7 +107,8 @@ func (p *Prepared) Unnamed() *Prepared {
 }
 
 // describeAll parses and describes statements. The function wanted is that of PrepareIf, or nil.
-func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Call) bool) error {
+// limitLocks is [Call.LimitLocks].
+func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Call) bool, limitLocks bool) error {
 	r := c.NewCall()
 	r.sentBefore = c.wire.sent.Load()
 	if ctx.Err() != nil {
@@ -114,6 +118,9 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	r.Check, r.CheckApart = wanted != nil, wanted != nil
 	c.sendBefore(r)
 	c.avoidSerializable(r)
+	if limitLocks && len(all) > 1 {
+		c.sendStep(r, helperLockTimeout)
+	}
 	for _, p := range all {
 		name := p.desc.Name
 		if p.unparsed {
@@ -189,6 +196,13 @@ func (c *Conn) makeRoom(sql string) {
 func (c *Conn) Forget(sql string) {
 	if p := c.prepared.remove(sql); p != nil {
 		c.discarded = append(c.discarded, p.desc.Name)
+	}
+}
+
+// ForgetBefore is like Forget, if sql was prepared before t.
+func (c *Conn) ForgetBefore(sql string, t time.Time) {
+	if p := c.prepared.find(sql); p != nil && p.made.Before(t) {
+		c.Forget(sql)
 	}
 }
 
@@ -360,6 +374,15 @@ func (c *Conn) Encode(p *Prepared, args []any, formats []int16) (*Bound, error) 
 // PrepareAll prepares the statements of a batch. It needs one round trip for all statements that
 // are not prepared yet. The parameter wanted and the errors are those of PrepareIf.
 func (c *Conn) PrepareAll(ctx context.Context, texts []string, wanted func(*Call) bool) ([]*Prepared, error) {
+	return c.prepareAll(ctx, texts, wanted, false)
+}
+
+// PrepareGroup is like PrepareAll, for a batch with [Call.LimitLocks]. Parsing takes the locks of a statement too.
+func (c *Conn) PrepareGroup(ctx context.Context, texts []string, wanted func(*Call) bool) ([]*Prepared, error) {
+	return c.prepareAll(ctx, texts, wanted, true)
+}
+
+func (c *Conn) prepareAll(ctx context.Context, texts []string, wanted func(*Call) bool, limitLocks bool) ([]*Prepared, error) {
 	all := make([]*Prepared, len(texts))
 	known := map[string]*Prepared{}
 	var missing []*Prepared
@@ -379,7 +402,7 @@ func (c *Conn) PrepareAll(ctx context.Context, texts []string, wanted func(*Call
 	if missing == nil {
 		return all, nil
 	}
-	if err := c.describeAll(ctx, missing, wanted); err != nil {
+	if err := c.describeAll(ctx, missing, wanted, limitLocks); err != nil {
 		for _, p := range missing {
 			c.discarded = append(c.discarded, p.desc.Name) // closing a name that does not exist is no error
 		}

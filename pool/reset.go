@@ -19,8 +19,9 @@ import (
 // resetSession resets the session's state, but keeps prepared statements. It does what DISCARD
 // ALL does (discard.c), without DEALLOCATE ALL and DISCARD PLANS. Unlike DISCARD ALL, it may run
 // in a transaction block.
-const resetSession = `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *;` +
-	` SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD TEMP; DISCARD SEQUENCES`
+const resetSession = `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *;` + unlockAll + ` DISCARD TEMP; DISCARD SEQUENCES`
+
+const unlockAll = ` SELECT pg_catalog.pg_advisory_unlock_all();`
 
 // lookFurther is sent after resetSession if the session has executed code whose effects the driver
 // does not know, such as a function of the application. It sets a new seed for random(). It also
@@ -95,7 +96,12 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 		c.dirty, c.opaque, c.unknown = false, false, false
 		return nil
 	}
-	if err := c.resetState(ctx); err != nil {
+	return c.reset(ctx, resetSession, afterConnect)
+}
+
+// reset ends the session's state with the given text, and prepares the session again.
+func (c *Conn) reset(ctx context.Context, text string, afterConnect func(context.Context, *pgx.Conn) error) error {
+	if err := c.resetState(ctx, text); err != nil {
 		return err
 	}
 	c.dropNotifications()
@@ -116,8 +122,7 @@ func (c *Conn) rollback(ctx context.Context) error {
 }
 
 // resetState resets the session's state.
-func (c *Conn) resetState(ctx context.Context) error {
-	reset := resetSession
+func (c *Conn) resetState(ctx context.Context, reset string) error {
 	if c.AvoidSerializable {
 		reset = helperSQL[helperReadCommitted] + "; " + reset
 	}

@@ -3,6 +3,7 @@ package pool
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -58,9 +59,12 @@ func (s *slot) change(from, to uint64) {
 // state returns the slot's current state.
 func (s *slot) state() uint64 { return s.word.Load() & stateMask }
 
+// slots returns the slots that exist.
+func (p *Pool) slots() []*slot { return *p.made.Load() }
+
 // slotOf returns the slot of a lent connection.
 func (p *Pool) slotOf(c *Conn) *slot {
-	s := &p.slots[c.slot]
+	s := p.slots()[c.slot]
 	if s.conn.Load() != c {
 		panic("pool: connection released twice")
 	}
@@ -71,8 +75,8 @@ func (p *Pool) slotOf(c *Conn) *slot {
 // most, and the last ones become idle when there is less load. While sessions are waiting, it takes
 // only the slot of the hint: other idle connections are for the waiting sessions.
 func (p *Pool) takeIdle(hint *Hint) *Conn {
-	if hint != nil && hint.slot > 0 && int(hint.slot) <= len(p.slots) {
-		if s := &p.slots[hint.slot-1]; s.take() {
+	if hint != nil && hint.slot > 0 && int(hint.slot) <= len(p.slots()) {
+		if s := p.slots()[hint.slot-1]; s.take() {
 			return s.conn.Load()
 		}
 	}
@@ -84,8 +88,8 @@ func (p *Pool) takeIdle(hint *Hint) *Conn {
 
 // scan takes the first idle slot and returns its connection; nil if there is none.
 func (p *Pool) scan() *Conn {
-	for i := range p.slots[:p.used.Load()] {
-		if s := &p.slots[i]; s.take() {
+	for _, s := range p.slots() {
+		if s.take() {
 			return s.conn.Load()
 		}
 	}
@@ -94,28 +98,24 @@ func (p *Pool) scan() *Conn {
 
 // idleConns returns the number of idle connections.
 func (p *Pool) idleConns() (n int) {
-	for i := range p.slots[:p.used.Load()] {
-		if p.slots[i].state() == idle {
+	for _, s := range p.slots() {
+		if s.state() == idle {
 			n++
 		}
 	}
 	return n
 }
 
-// reserveLocked takes the first empty slot for a new connection. The caller must know that there
-// is one.
+// reserveLocked takes the first empty slot for a new connection. The caller must know that
+// MaxConns permits one.
 func (p *Pool) reserveLocked() int {
-	for i := range p.slots {
-		s := &p.slots[i]
-		if s.state() != empty {
-			continue
-		}
-		s.change(empty, dialing)
-		p.taken++
-		if int(p.used.Load()) <= i {
-			p.used.Store(int32(i) + 1)
-		}
-		return i
+	all := p.slots()
+	i := slices.IndexFunc(all, func(s *slot) bool { return s.state() == empty })
+	if i < 0 {
+		i, all = len(all), append(all, new(slot)) // readers of the old slice do not see the new element
+		p.made.Store(&all)
 	}
-	panic("pool: no empty slot, although the count of taken slots is lower")
+	all[i].change(empty, dialing)
+	p.taken++
+	return i
 }

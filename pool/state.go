@@ -42,21 +42,24 @@ const codeSQL = `SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384`
 const viewsSQL = `SELECT pg_catalog.replace(pg_catalog.pg_get_ruledef(oid), '::text', '') FROM pg_catalog.pg_rewrite` +
 	` WHERE oid >= 16384 AND ev_action::pg_catalog.text LIKE '%:funcid 2078 %'`
 
+// dynamicSet finds a string that begins with SET, as for EXECUTE.
+const dynamicSet = `(=|execute|\()\s*('|\$\w*\$)\s*set\s+(?!local\s)`
+
 // settingOfCodeSQL looks at the code that a query returns. It is true if some of it changes settings, and computes the name
 // of one, or has a name whose setting has a value.
 func settingOfCodeSQL(code string) string {
-	return `SELECT EXISTS (SELECT FROM (` + code + `) code (prosrc) WHERE prosrc ~* $$set_config|\mset\s+(session\s+)?"?\w+"?\.$$` +
-		` AND (prosrc ~* $$set_config\s*\((?!\s*'[\w.]+'\s*,)$$` +
+	return `SELECT EXISTS (SELECT FROM (` + code + `) code (prosrc) WHERE prosrc ~* $$set_config|\mset\s+(session\s+)?"?\w+"?\.|` + dynamicSet + `$$` +
+		` AND (prosrc ~* $$set_config\s*\((?!\s*'[\w.]+'\s*,)|` + dynamicSet + `$$` +
 		` OR EXISTS (SELECT FROM pg_catalog.regexp_matches(prosrc, $$[\w.]+\.\w+$$, 'g') name WHERE pg_catalog.current_setting(name[1], true) <> '')))`
 }
 
-// MayHaveSettingOfCode reports whether a function or procedure may have left a setting with a dot in its name. The server
+// MayHaveSettingOfCode reports whether a function, procedure or view may have left a setting with a dot in its name. The server
 // does not list such settings. If it does not answer, the result is true. No transaction must be open.
 func (c *Conn) MayHaveSettingOfCode(ctx context.Context) bool {
-	return c.mayBeTrue(ctx, settingOfCodeSQL(codeSQL))
+	return c.mayBeTrue(ctx, settingOfCodeSQL(codeSQL+" UNION ALL "+viewsSQL))
 }
 
-// MayHaveSettings is like MayHaveSettingOfCode, but also looks at views, and at all that AskState calls other state.
+// MayHaveSettings is like MayHaveSettingOfCode, but also looks at all that AskState calls other state.
 func (c *Conn) MayHaveSettings(ctx context.Context) bool {
 	return c.mayBeTrue(ctx, settingOfCodeSQL(codeSQL+" UNION ALL "+viewsSQL)+" OR "+otherStateSQL)
 }

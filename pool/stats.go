@@ -37,7 +37,7 @@ func (p *Pool) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	st := Stats{
-		Max:        len(p.slots),
+		Max:        p.cfg.MaxConns,
 		Waiting:    p.line.length,
 		Waits:      p.counts.waits,
 		WaitTime:   p.counts.waitTime,
@@ -49,8 +49,8 @@ func (p *Pool) Stats() Stats {
 		Unused:     p.counts.unused,
 		Canceled:   p.counts.canceled,
 	}
-	for i := range p.slots {
-		word := p.slots[i].word.Load()
+	for _, s := range p.slots() {
+		word := s.word.Load()
 		st.Acquired += word / oneUse
 		switch word & stateMask {
 		case dialing:

@@ -51,8 +51,8 @@ func (p *Pool) startSweep() {
 // MinConns.
 func (p *Pool) sweep() {
 	now := time.Now()
-	for i := range p.slots[:p.used.Load()] {
-		if c := p.expire(&p.slots[i], now); c != nil {
+	for _, s := range p.slots() {
+		if c := p.expire(s, now); c != nil {
 			p.Discard(c)
 		}
 	}

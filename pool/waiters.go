@@ -154,7 +154,7 @@ func (p *Pool) handOver(c *Conn) bool {
 	if w == nil {
 		return false
 	}
-	p.slots[c.slot].word.Add(oneUse)
+	p.slots()[c.slot].word.Add(oneUse)
 	w.give(c)
 	return true
 }

@@ -35,7 +35,8 @@ func throughput(bal Balance, replicas, slow int) float64 {
 	free := make([][atOnce]float64, replicas) // when each replica has finished its last statements
 	capacity := 0.0
 	for i := range list {
-		if service[i] = 20; i < slow {
+		service[i] = 20
+		if i < slow {
 			service[i] = 100
 		}
 		capacity += atOnce / service[i] * (end - warmUp)

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -65,6 +66,8 @@ const (
 	UsesTransactionTime
 	// ReadsLastValue means that the text calls lastval or currval, whose results belong to the server session.
 	ReadsLastValue
+	// SetsConstants is like OnlySets, for values that follow from the text and its arguments alone.
+	SetsConstants
 
 	traitsKnown Trait = 1 << 31
 )
@@ -110,6 +113,7 @@ func (s *Statement) findTraits() uint32 {
 	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
 	set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
 	set(ReadsLastValue, s.UsesState && s.hasName("lastval", "currval"))
+	set(SetsConstants, all&OnlySets != 0 && (s.Verb == "SET" || (all&UsesTransactionTime == 0 && s.onlyCalls("set_config", "current_setting"))))
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }
@@ -171,6 +175,18 @@ func (s *Statement) setsBuiltInParameter() bool {
 		before, prev = prev, t
 	}
 	return false
+}
+
+// onlyCalls reports whether the text calls no other functions, and has no constant for the present time.
+func (s *Statement) onlyCalls(functions ...string) bool {
+	var prev token
+	for t := range s.tokens() {
+		if s.SQL[t.start:t.end] == "(" && prev.isName() && !s.isOneOf(prev, append(functions, "cast", "select")...) {
+			return false
+		}
+		prev = t
+	}
+	return !s.mentions("'now", "'today")
 }
 
 func (s *Statement) endsWithCommit() bool {
@@ -240,3 +256,19 @@ var newPassword = regexp.MustCompile(`(?is)\bpassword(\s|/\*.*?\*/|--[^\n]*\n)*(
 // WithoutPassword returns the text of a statement for a log. The text is cut off before a new
 // password.
 func WithoutPassword(sql string) string { return newPassword.ReplaceAllString(sql, "PASSWORD …") }
+
+// Parameters returns the highest number of a parameter such as $1 in the text; 0 if there is none.
+func (s *Statement) Parameters() int {
+	if n := s.params.Load(); n > 0 {
+		return int(n - 1)
+	}
+	var highest uint64
+	for t := range s.tokens() {
+		if digits, ok := strings.CutPrefix(s.SQL[t.start:t.end], "$"); ok {
+			n, _ := strconv.ParseUint(digits, 10, 16) // 0 for a string in dollar quotes
+			highest = max(highest, n)
+		}
+	}
+	s.params.Store(int32(highest) + 1)
+	return int(highest)
+}

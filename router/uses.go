@@ -259,7 +259,7 @@ func (r *useReader) keyword() {
 	case w == wordSelect, w == wordTable:
 		*r.frame() &^= inFrom | inColumns
 		r.looks = true
-	case w == wordWhere, w == wordGroup, w == wordOrder, w == wordLimit, w == wordOffset, w == wordFetch, w == wordSetOperation:
+	case slices.Contains([]word{wordWhere, wordGroup, wordOrder, wordLimit, wordOffset, wordFetch, wordSetOperation}, w):
 		*r.frame() &^= inFrom
 	case r.is(r.cur, "RETURNING"):
 		*r.frame() &^= inFrom

@@ -93,7 +93,8 @@ func ownDifferences(stored failover.PostgresConfig, nodes []nodeAnswer[nodeconfi
 			if !slices.Contains(values, value) {
 				values = append(values, value)
 			}
-			if d.Values[n.node] = value; pgconfig.Shown(name, value) != value {
+			d.Values[n.node] = value
+			if pgconfig.Shown(name, value) != value {
 				d.Values[n.node] = fmt.Sprintf("(hidden %d)", slices.Index(values, value)+1)
 			}
 		}

@@ -89,8 +89,9 @@ func (s *Server) planUpgrade(ctx context.Context, o api.Order) (c failover.Comma
 	state := s.log.State()
 	u, step := state.Upgrade, failover.UpgradeStep{}
 	switch {
-	case o.Upgrade != nil && o.Upgrade.To == u.To && (u.Open() || u.Stage == failover.UpgradeFinished),
-		o.RollBackUpgrade != nil && u.Stage == failover.UpgradeRolledBack, o.FinishUpgrade && u.Stage == failover.UpgradeFinished:
+	case o.Upgrade != nil && o.Upgrade.To == u.To && (u.Open() || u.Stage == failover.UpgradeFinished):
+		return c, nil, nil
+	case o.RollBackUpgrade != nil && u.Stage == failover.UpgradeRolledBack, o.FinishUpgrade && u.Stage == failover.UpgradeFinished:
 		return c, nil, nil
 	case o.Upgrade != nil:
 		step, steps, err = s.planBeginning(ctx, state, *o.Upgrade)

@@ -222,7 +222,8 @@ func (n *Node) SameServer(o *Node) bool { return n.SystemID == o.SystemID && n.s
 // only move forward, so that a delayed report does no harm. A probe sent before the report does not
 // undo a promotion.
 func (n *Node) updateReported(v *View, b *Bulletin, r *Reported, isPrimary bool, at time.Time) {
-	switch n.warnedRun = r.StartedAt; {
+	n.warnedRun = r.StartedAt
+	switch {
 	case r.State == statePastFork:
 		n.warning = cmp.Or(r.Reason, "its companion reports that it has diverged")
 	case !isPrimary && (r.ApplyDelay != "" || (r.Role == roleUnknown && n.warning == warningDelayed)): // a new leader knows nothing at first

@@ -43,14 +43,7 @@ func isHex32(s string) bool {
 	if len(s) < 1 || len(s) > 8 {
 		return false
 	}
-	for i := range len(s) {
-		switch c := s[i]; {
-		case '0' <= c && c <= '9', 'a' <= c && c <= 'f', 'A' <= c && c <= 'F':
-		default:
-			return false
-		}
-	}
-	return true
+	return strings.Trim(s, "0123456789abcdefABCDEF") == ""
 }
 
 // String returns PostgreSQL's text form, such as 16/B374D848.

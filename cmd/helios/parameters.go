@@ -216,7 +216,8 @@ func parameterTable(parameters []api.Parameter) *cli.Table {
 		nodes := map[string][]string{}
 		for _, n := range p.Nodes {
 			kind := fmt.Sprintf("is '%s', %s", n.Value, n.Reason)
-			if nodes[kind] = append(nodes[kind], n.Node); len(nodes[kind]) == 1 {
+			nodes[kind] = append(nodes[kind], n.Node)
+			if len(nodes[kind]) == 1 {
 				kinds = append(kinds, kind)
 			}
 		}

@@ -114,33 +114,24 @@ func connectAs(t *testing.T, c *pgtest.Cluster, user string) *pgx.Conn {
 	return conn
 }
 
-func TestGlobalReadsOfATransactionMoveToThePrimaryIfReplayIsPaused(t *testing.T) {
+func TestAGlobalTransactionStaysTheSameTransactionIfReplayIsPaused(t *testing.T) {
 	tier.CI(t)
 	c, ctx := newSlowlyFlushingCluster(t), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE VIEW clock AS SELECT now()::text AS at; GRANT SELECT ON clock TO app"))
 	db := openAs(t, c, "app", "consistency=global")
-	var tx *sql.Tx
-	harness.Await(t, "a transaction on the replica", func() bool {
-		tx = beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
-		harness.Exec(t, ctx, tx, "SET LOCAL app.tenant = 'a'")
-		if harness.Value[bool](t, ctx, tx, standbySQL) {
-			return true
-		}
-		pgtest.OK(t, tx.Rollback())
-		return false
-	})
+	harness.Await(t, "a read on the replica", func() bool { return harness.Value[bool](t, ctx, db, "SELECT pg_is_in_recovery() FROM clock") })
+	tx := beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
 	defer tx.Rollback()
-	replica := c.Nodes[1]
-	pgtest.OK(t, replica.Exec(ctx, "SELECT pg_wal_replay_pause()"))
+	harness.Exec(t, ctx, tx, "SELECT set_config('app.t', gen_random_uuid()::text, true)")
+	const identity = "SELECT at || current_setting('app.t') FROM clock"
+	before := harness.Value[string](t, ctx, tx, identity)
+	pgtest.OK(t, c.Nodes[1].Exec(ctx, "SELECT pg_wal_replay_pause()"))
 	pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO flushes DEFAULT VALUES")) // a replica that is waiting for WAL may replay one more record
 	want := harness.ValueOf[int](t, ctx, c.Primary(), raiseSQL)
-
-	var got int
-	var onReplica bool
-	var tenant, readOnly string
-	pgtest.OK(t, tx.QueryRowContext(ctx, "SELECT n, pg_is_in_recovery(), current_setting('app.tenant'), current_setting('transaction_read_only') FROM counter").Scan(&got, &onReplica, &tenant, &readOnly))
-	if got != want || onReplica || tenant != "a" || readOnly != "on" {
-		t.Errorf("the read returns %d, on the replica %t, with the tenant %q, read-only %s; want %d, false, a, on", got, onReplica, tenant, readOnly, want)
+	if got := harness.Value[int](t, ctx, tx, "SELECT n FROM counter"); got != want {
+		t.Errorf("the read returns %d, want %d", got, want)
 	}
-	pgtest.OK(t, tx.Commit())
-	pgtest.OK(t, replica.Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE state = 'idle in transaction')"))
+	if after := harness.Value[string](t, ctx, tx, identity); after != before {
+		t.Errorf("the time and the setting of the transaction were %s, and are %s", before, after)
+	}
 }

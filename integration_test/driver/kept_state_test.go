@@ -173,3 +173,28 @@ func TestTheTextOfAValuerArrivesUnchanged(t *testing.T) {
 		}
 	}
 }
+
+func TestAKeptAdvisoryLockKeepsNoOtherState(t *testing.T) {
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Shared: true}), pgtest.Context(t)
+	db := open(t, c)
+	db.SetMaxOpenConns(1)
+	harness.Value[bool](t, ctx, db, "SELECT pg_try_advisory_lock(-7)")
+	for range 2 {
+		harness.Exec(t, ctx, db, "SET application_name = 'first caller'")
+		harness.Exec(t, ctx, db, "CREATE TEMP TABLE scratch ()")
+	}
+	conn, err := db.Conn(ctx)
+	pgtest.OK(t, err)
+	harness.Exec(t, ctx, conn, "SET application_name = 'second caller'")
+	harness.Exec(t, ctx, conn, "SELECT pg_advisory_lock(-8), pg_advisory_lock(-8), pg_advisory_lock_shared(1, -2)")
+	awaitAdvisoryLocks(t, c, 3)
+	pgtest.OK(t, conn.Close())
+	awaitAdvisoryLocks(t, c, 1)
+	if got := harness.Value[string](t, ctx, db, "SHOW application_name"); got != "" {
+		t.Errorf("application_name is %q", got)
+	}
+	if !harness.Value[bool](t, ctx, db, "SELECT pg_advisory_unlock(-7)") {
+		t.Error("the lock was not held any more")
+	}
+}

@@ -90,3 +90,25 @@ func readConcurrently(t *testing.T, ctx context.Context, db *sql.DB) int64 {
 	reading.Wait()
 	return lost.Load()
 }
+
+// The function is volatile only by default. The position after its call has the commit of another program, which is lost.
+func TestAProgramThatWritesNothingLosesNoWrite(t *testing.T) {
+	tier.CI(t)
+	t.Parallel()
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t (i int); CREATE FUNCTION one() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	db := open(t, c, "consistency=global")
+	harness.Await(t, "a read on the replica", func() bool { return harness.Value[bool](t, ctx, db, "SELECT pg_is_in_recovery()") })
+	pgtest.OK(t, c.Nodes[1].Exec(ctx, "ALTER SYSTEM SET primary_conninfo = ''"))
+	pgtest.OK(t, c.Nodes[1].Exec(ctx, "SELECT pg_reload_conf()"))
+	pgtest.OK(t, c.Primary().Await(ctx, "SELECT NOT EXISTS (SELECT FROM pg_stat_replication)"))
+	pgtest.OK(t, c.Primary().Exec(ctx, "INSERT INTO t VALUES (1)"))
+	for range 3 {
+		harness.Value[int](t, ctx, db, "SELECT one()")
+	}
+	promoted, err := c.Failover(ctx)
+	pgtest.OK(t, err)
+	awaitRoles(t, harness.ClusterOf(t, db), promoted, 0)
+	harness.Value[int](t, ctx, db, "SELECT count(*) FROM t")
+}

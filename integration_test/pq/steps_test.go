@@ -20,8 +20,9 @@ import (
 
 // A client is a program with one connection of database/sql.
 type client struct {
-	db *sql.DB
-	tx *sql.Tx // nil outside a transaction
+	db    *sql.DB
+	tx    *sql.Tx // nil outside a transaction
+	other *sql.DB // of another program on the same database
 }
 
 // A handle is a *sql.DB or a *sql.Tx.
@@ -243,7 +244,7 @@ func newComparison(t *testing.T) comparison {
 	t.Helper()
 	t.Parallel()
 	ctx := pgtest.Context(t)
-	c := pgtest.New(t, pgtest.Options{Replicas: 1, Database: "compared"})
+	c := pgtest.New(t, pgtest.Options{Replicas: 1, Database: "compared", Settings: map[string]string{"max_connections": "150"}})
 	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE DATABASE reference"))
 	for _, database := range []string{"reference", "compared"} {
 		harness.Exec(t, ctx, openAs(t, "postgres", inDatabase(c.Primary().DSN(), database)), schema)
@@ -271,6 +272,7 @@ func (c comparison) pairOn(t *testing.T, nodes []*pgtest.Node, driverName string
 		want: client{db: openAs(t, "postgres", inDatabase(c.Primary().DSN(params...), "reference"))},
 		got:  client{db: openAs(t, driverName, c.DSNOf(nodes, params...))},
 	}
+	p.want.other, p.got.other = openAs(t, "postgres", inDatabase(c.Primary().DSN(), "reference")), openAs(t, "postgres", c.Primary().DSN())
 	p.want.db.SetMaxOpenConns(1)
 	p.got.db.SetMaxOpenConns(1)
 	return p

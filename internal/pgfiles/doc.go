@@ -5,5 +5,6 @@
 // temporary directory that exists while it parses the connection string. Files that pgx can read
 // are never copied, and no key is decrypted for a copy.
 //
-// [PassLines] reads a password file for code that needs the password itself.
+// Service files and password files are read by the rules of libpq where those of pgx differ. [Credentials] follows changes of
+// the files. [PassLines] reads a password file for code that needs the password itself.
 package pgfiles

@@ -1,6 +1,13 @@
 package pgfiles
 
-import "strings"
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
 
 // A PassLine is a line of a password file. In each field but Password, * matches any value.
 type PassLine struct {
@@ -44,4 +51,21 @@ func (l PassLine) Text() string {
 		host = `\` + host
 	}
 	return strings.Join([]string{host, escape(l.Port), escape(l.Database), escape(l.User), escape(l.Password)}, ":") + "\n"
+}
+
+// findPassword returns the password of the first line that matches c; "" if there is none. The host of a Unix socket is
+// also localhost, and the default of the database is the name of the user.
+func findPassword(text string, c *pgconn.Config) string {
+	matches := func(field string, values ...string) bool { return field == "*" || slices.Contains(values, field) }
+	hosts := []string{c.Host}
+	if network, _ := pgconn.NetworkAddress(c.Host, c.Port); network == "unix" {
+		hosts = append(hosts, "localhost")
+	}
+	for _, l := range PassLines(text) {
+		server := matches(l.Host, hosts...) && matches(l.Port, strconv.Itoa(int(c.Port)))
+		if server && matches(l.Database, cmp.Or(c.Database, c.User)) && matches(l.User, c.User) {
+			return l.Password
+		}
+	}
+	return ""
 }

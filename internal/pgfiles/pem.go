@@ -2,6 +2,7 @@ package pgfiles
 
 import (
 	"bytes"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/asn1"
 	"encoding/pem"
@@ -90,4 +91,28 @@ func isDERKey(content []byte) bool {
 	_, notRSA := x509.ParsePKCS1PrivateKey(content)
 	_, notEC := x509.ParseECPrivateKey(content)
 	return notPKCS8 == nil || notRSA == nil || notEC == nil
+}
+
+// addIssuers completes the client's certificate with the intermediate authorities among roots, as libpq and lib/pq do.
+// config may be nil.
+func addIssuers(config *tls.Config, roots []byte) {
+	if config == nil || len(config.Certificates) != 1 {
+		return
+	}
+	var intermediates []*x509.Certificate
+	for block, rest := pem.Decode(roots); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !bytes.Equal(c.RawIssuer, c.RawSubject) {
+			intermediates = append(intermediates, c)
+		}
+	}
+	own := config.Certificates[0]
+	for range intermediates {
+		last, err := x509.ParseCertificate(own.Certificate[len(own.Certificate)-1])
+		i := slices.IndexFunc(intermediates, func(c *x509.Certificate) bool { return err == nil && last.CheckSignatureFrom(c) == nil })
+		if i < 0 {
+			break
+		}
+		own.Certificate = append(slices.Clip(own.Certificate), intermediates[i].Raw)
+	}
+	config.Certificates = []tls.Certificate{own}
 }

@@ -1,6 +1,12 @@
 package pgfiles
 
 import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
 	"os"
 	"path/filepath"
@@ -50,5 +56,27 @@ func TestCredentialsAreReadOrRefusedByName(t *testing.T) {
 		case err == nil && c.TLSConfig != nil && len(c.TLSConfig.Certificates) != 1:
 			t.Errorf("%s: the client has no certificate", name)
 		}
+	}
+}
+
+func TestAClientSendsTheIntermediatesOfItsRootFile(t *testing.T) {
+	var issuer *x509.Certificate
+	var issuerKey ed25519.PrivateKey
+	var chain [][]byte
+	for _, name := range []string{"root", "intermediate", "client"} {
+		public, key, _ := ed25519.GenerateKey(nil)
+		c := &x509.Certificate{Subject: pkix.Name{CommonName: name}, IsCA: name != "client", BasicConstraintsValid: true}
+		if issuer == nil {
+			issuer, issuerKey = c, key
+		}
+		der, err := x509.CreateCertificate(rand.Reader, c, issuer, public, issuerKey)
+		must.OK(t, err)
+		issuer, issuerKey, chain = c, key, append(chain, der)
+	}
+	roots := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[1]})...)
+	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: chain[2:]}}}
+	addIssuers(config, roots)
+	if got := config.Certificates[0].Certificate; len(got) != 2 || !bytes.Equal(got[1], chain[1]) {
+		t.Errorf("the client has %d certificates, want its own and the intermediate one", len(got))
 	}
 }

@@ -13,26 +13,60 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgservicefile"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/dsn"
 	"github.com/heliosdb/helios/internal/textfile"
 )
 
 // Parse calls parse, a ParseConfig of pgx, with a connection string in which readable copies replace
-// the files that pgx would misread.
-func Parse[T any](conninfo string, parse func(string) (T, error)) (config T, err error) {
+// the files that pgx would misread. A *pgconn.Config or *pgx.ConnConfig then gets what libpq would find in the files.
+func Parse[T any](conninfo string, parse func(string) (T, error)) (T, error) {
+	config, _, err := parseFiles(conninfo, parse)
+	return config, err
+}
+
+// parseFiles does the work of Parse. f is nil after an error.
+func parseFiles[T any](conninfo string, parse func(string) (T, error)) (config T, f *files, err error) {
 	given, err := new(dsn.Parser).Parse(conninfo)
 	if err != nil {
-		return parse(conninfo) // pgx has its own errors
+		config, err = parse(conninfo) // pgx has its own errors
+		return config, nil, err
 	}
-	f := files{conninfo: conninfo, given: given}
+	f = &files{conninfo: conninfo, given: given, texts: map[string][]byte{}}
+	if config, err = parseCopies(f, parse); err != nil {
+		return config, nil, err
+	}
+	switch c := any(config).(type) {
+	case *pgconn.Config:
+		f.complete(c)
+	case *pgx.ConnConfig:
+		f.complete(&c.Config)
+	}
+	return config, f, nil
+}
+
+// complete adds what libpq takes from the files, and pgx does not.
+func (f *files) complete(c *pgconn.Config) {
+	if f.setting("password") == "" {
+		c.Password = cmp.Or(findPassword(string(f.texts["passfile"]), c), c.Password)
+	}
+	f.useHostAddresses(c)
+	addIssuers(c.TLSConfig, f.texts["sslrootcert"])
+	for _, way := range c.Fallbacks {
+		addIssuers(way.TLSConfig, f.texts["sslrootcert"])
+	}
+}
+
+func parseCopies[T any](f *files, parse func(string) (T, error)) (config T, err error) {
 	defer f.removeCopies()
 	if err := f.readService(); err != nil {
 		return config, err
 	}
 	for _, key := range append([]string{"passfile"}, pemKeys...) {
-		if _, err := f.read(key); err != nil {
+		f.texts[key], err = f.read(key)
+		if err != nil {
 			return config, err
 		}
 	}
@@ -59,6 +93,7 @@ type files struct {
 	conninfo string
 	given    map[string]string // parameters in the connection string
 	service  map[string]string // parameters in the service file
+	texts    map[string][]byte // by parameter: the text of its file; nil if there is none
 	dir      string            // of the copies; "" if there are none
 }
 
@@ -107,30 +142,12 @@ func isFile(name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// readService reads the parameters of the service, which may name further files.
-func (f *files) readService() error {
-	name := f.setting("service")
-	if name == "" {
-		return nil
-	}
-	text, err := f.read("servicefile")
-	if err != nil || text == nil {
-		return err
-	}
-	all, err := pgservicefile.ParseServicefile(bytes.NewReader(text))
-	if err != nil {
-		return fmt.Errorf("failed to read service file %s: %w", f.setting("servicefile"), err)
-	}
-	if service, err := all.GetService(name); err == nil { // pgx reports a missing service
-		f.service = service.Settings
-	}
-	return nil
-}
-
 // read returns the text in the file of a parameter, and gives pgx a copy if it needs one. The text is
 // nil if the file cannot be read: pgx knows whether that is an error.
-func (f *files) read(key string) ([]byte, error) {
-	name := f.setting(key)
+func (f *files) read(key string) ([]byte, error) { return f.readAt(key, f.setting(key)) }
+
+// readAt is like read, for the file with the given name.
+func (f *files) readAt(key, name string) ([]byte, error) {
 	if key == "sslrootcert" && name == "system" {
 		return nil, nil
 	}

@@ -3,6 +3,8 @@ package agent
 import (
 	"context"
 	"time"
+
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
 
 // Halt stops the server at once, and keeps the agent from starting it until Run has ended. Call it
@@ -12,14 +14,14 @@ func (a *Agent) Halt(ctx context.Context) error {
 		return err
 	}
 	a.lease.GiveBack(a.clock())
-	return a.stopIfRunning(ctx)
+	return stopIfRunning(ctx, a.pg)
 }
 
-func (a *Agent) stopIfRunning(ctx context.Context) error {
-	if running, err := a.pg.Adopt(ctx); err != nil || !running {
+func stopIfRunning(ctx context.Context, pg *pgctl.Instance) error {
+	if running, err := pg.Adopt(ctx); err != nil || !running {
 		return err
 	}
-	return a.pg.HardStop(ctx, time.Second)
+	return pg.HardStop(ctx, time.Second)
 }
 
 // Discard stops and deletes the server. Call it only for a server that [Agent.Found] has just created
@@ -30,7 +32,7 @@ func (a *Agent) Discard(ctx context.Context) error {
 		return err
 	}
 	defer a.unlockServer()
-	if err := a.stopIfRunning(ctx); err != nil {
+	if err := stopIfRunning(ctx, a.pg); err != nil {
 		return err
 	}
 	err := a.pg.Data().Discard()

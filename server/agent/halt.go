@@ -43,7 +43,7 @@ func (a *Agent) Finish(ctx context.Context, halts bool) (end wal.Position) {
 
 // haltPrimary shuts the server down as for a switchover, and returns the end of its WAL; zero if that fails.
 func (a *Agent) haltPrimary(ctx context.Context) (end wal.Position) {
-	err := a.whileShuttingDown(ctx, func(ctx context.Context) (err error) {
+	err := whileShuttingDown(ctx, a.pg, func(ctx context.Context) (err error) {
 		if err := a.lockServer(ctx); err != nil { // never unlocked, so that no step starts the server again
 			return err
 		}
@@ -62,7 +62,7 @@ func (a *Agent) haltPrimary(ctx context.Context) (end wal.Position) {
 // halt shuts PostgreSQL down, or waits for the end of its shutdown. The relay must have ended: a shutdown
 // waits for its confirmations.
 func (a *Agent) halt(ctx context.Context) {
-	err := a.whileShuttingDown(ctx, func(ctx context.Context) error {
+	err := whileShuttingDown(ctx, a.pg, func(ctx context.Context) error {
 		if a.pg.Running() {
 			a.pg.StopWriting(ctx, a.drainer.otherWalsenders(ctx)) //nolint:errcheck // Stop tells whether it has ended
 		}
@@ -84,7 +84,7 @@ const haltLimit = 30 * time.Second
 
 // whileShuttingDown calls do with a context that ends after haltLimit. A primary that is writing its last
 // checkpoint then gets checkpointBudget more, because an immediate shutdown would empty its unlogged tables.
-func (a *Agent) whileShuttingDown(ctx context.Context, do func(context.Context) error) error {
+func whileShuttingDown(ctx context.Context, pg *pgctl.Instance, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -92,7 +92,7 @@ func (a *Agent) whileShuttingDown(ctx context.Context, do func(context.Context) 
 	watching.Go(func() {
 		limit := haltLimit
 		wait.For(ctx, limit)
-		if c, err := a.pg.ControlData(ctx); err == nil && c.State == pgctl.StateShuttingDown {
+		if c, err := pg.ControlData(ctx); err == nil && c.State == pgctl.StateShuttingDown {
 			limit += checkpointBudget
 			wait.For(ctx, checkpointBudget)
 		}

@@ -216,7 +216,7 @@ func (a *Agent) awaitGate(ctx context.Context, t wal.Timeline) {
 // file, where pg_rewind of PostgreSQL 15 and older looks for it.
 func (a *Agent) checkpointLater(ctx context.Context) {
 	a.inBackground(ctx, func(ctx context.Context) {
-		if err := a.checkpoint(ctx); err != nil && ctx.Err() == nil {
+		if err := checkpoint(ctx, a.pg); err != nil && ctx.Err() == nil {
 			a.log.WarnContext(ctx, "the checkpoint after the promotion failed", "error", err)
 		}
 	})
@@ -225,10 +225,10 @@ func (a *Agent) checkpointLater(ctx context.Context) {
 // checkpointBudget limits how long a checkpoint may take.
 const checkpointBudget = 5 * time.Minute
 
-func (a *Agent) checkpoint(ctx context.Context) error {
+func checkpoint(ctx context.Context, pg *pgctl.Instance) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, checkpointBudget, errors.New("no checkpoint within 5 minutes"))
 	defer cancel()
-	conn, err := a.pg.ConnectSafely(ctx)
+	conn, err := pg.ConnectSafely(ctx)
 	if err != nil {
 		return err
 	}

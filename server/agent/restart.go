@@ -92,7 +92,7 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 		return err
 	}
 	// On a standby this is a restartpoint. The stop then has little to write.
-	if err := errors.Join(a.CheckRestart(ctx), a.checkpoint(ctx)); err != nil {
+	if err := errors.Join(a.CheckRestart(ctx), checkpoint(ctx, a.pg)); err != nil {
 		return err
 	}
 	if err := a.lockServer(ctx); err != nil {

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
+	"github.com/heliosdb/helios/wal/relay"
 )
 
 // prepareLimit is the time limit for a standby to show that it can take over.
@@ -23,7 +25,7 @@ func (a *Agent) Prepare(ctx context.Context) error {
 		if err := errors.Join(a.checks.checkRestart(ctx), a.checks.checkReturn(ctx)); err != nil {
 			return err
 		}
-		return a.checkpoint(ctx)
+		return checkpoint(ctx, a.pg)
 	}
 	if err := a.slots.awaitCopies(ctx, a.actionConn); err != nil {
 		return err
@@ -148,7 +150,7 @@ func (a *Agent) stopWriting(ctx context.Context, purpose string, stays bool) (wa
 	a.gate.setFinished(true)
 	a.noteStopped("it was stopped for " + purpose)
 	a.relay.Release()
-	a.awaitRelayed(ctx, at.LSN)
+	awaitRelayed(ctx, a.relay, at.LSN)
 	a.deliver(ctx, at.LSN)
 	a.log.InfoContext(ctx, "stopped the server", "for", purpose, "epoch", a.promises.get().newest(), "at", at,
 		"drained", (drained - began).Round(time.Millisecond), "took", (stopped - drained).Round(time.Millisecond), "delivered", (a.clock() - stopped).Round(time.Millisecond))
@@ -205,18 +207,18 @@ func (a *Agent) finishStop(ctx context.Context) {
 	defer a.gate.setStopping(false)
 	defer a.gate.setFinished(false)
 	a.drainer.permitWrites(ctx)
-	if !a.awaitEnd(ctx, endGrace) {
+	if !awaitEnd(ctx, a.pg, endGrace) {
 		a.endStopped(ctx)
 	}
 	a.lease.GiveBack(a.clock())
 }
 
 // awaitEnd waits until the server or ctx has ended. It returns false after the time limit.
-func (a *Agent) awaitEnd(ctx context.Context, limit time.Duration) bool {
+func awaitEnd(ctx context.Context, pg *pgctl.Instance, limit time.Duration) bool {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
-	case <-a.pg.Done():
+	case <-pg.Done():
 	case <-ctx.Done():
 	case <-timer.C:
 		return false
@@ -231,7 +233,7 @@ const fileGrace = 3 * time.Second
 // endStopped ends a server that has written its last record, and still waits for its archiver or for
 // clients.
 func (a *Agent) endStopped(ctx context.Context) {
-	if !a.pg.WAL().HasUnarchived() || a.pg.EndHelpers() != nil || !a.awaitEnd(ctx, fileGrace) {
+	if !a.pg.WAL().HasUnarchived() || a.pg.EndHelpers() != nil || !awaitEnd(ctx, a.pg, fileGrace) {
 		a.log.InfoContext(ctx, "the server has written all WAL, but still waits for its archiver or for clients: stopping it immediately")
 		if err := a.pg.HardStop(ctx, time.Second); err != nil {
 			a.log.WarnContext(ctx, "could not end PostgreSQL after a switchover", "error", err)
@@ -241,9 +243,9 @@ func (a *Agent) endStopped(ctx context.Context) {
 
 // awaitRelayed waits until the relay has the last WAL of the stopping server. Once the server has
 // ended, the next primary can fetch this WAL only from the relay.
-func (a *Agent) awaitRelayed(ctx context.Context, at wal.LSN) {
+func awaitRelayed(ctx context.Context, r *relay.Relay, at wal.LSN) {
 	wait.Until(ctx, 2*time.Millisecond, func() (bool, error) {
-		s := a.relay.Status()
+		s := r.Status()
 		return s.Head >= at || !s.Connected, nil
 	})
 }
@@ -257,11 +259,11 @@ const deliverBudget = 300 * time.Millisecond
 func (a *Agent) deliver(ctx context.Context, at wal.LSN) {
 	ctx, cancel := context.WithTimeout(ctx, deliverBudget)
 	defer cancel()
-	wait.Until(ctx, 2*time.Millisecond, func() (bool, error) { return a.delivered(at), nil })
+	wait.Until(ctx, 2*time.Millisecond, func() (bool, error) { return delivered(a.relay, at), nil })
 }
 
-func (a *Agent) delivered(at wal.LSN) bool {
-	m := a.relay.Replicator().Metrics()
+func delivered(r *relay.Relay, at wal.LSN) bool {
+	m := r.Replicator().Metrics()
 	if m.Head < at {
 		return false
 	}

@@ -92,7 +92,8 @@ func (w *upgrader) finish(u failover.Upgrade, err error) bool {
 
 // addTo adds the node's part in u to its report.
 func (w *upgrader) addTo(r *failover.Report, u failover.Upgrade) {
-	switch r.Upgrade = w.report(); {
+	r.Upgrade = w.report()
+	switch {
 	case u.Stage == failover.UpgradeRolledBack && u.NewSystemID != 0 && r.SystemID == u.NewSystemID:
 		r.Ahead, r.Reason = false, strings.TrimSuffix(fmt.Sprintf("it returns to PostgreSQL %d: %s", u.From, r.Upgrade.Err), ": ")
 	case !u.Offline() || r.Postgres == failover.ServerUp:

@@ -14,7 +14,8 @@ type cloneCommand []string
 func (c *cloneCommand) String() string {
 	words := make([]string, len(*c))
 	for n, word := range *c {
-		if words[n] = word; word == "" || strings.ContainsAny(word, "\" \t\n\r\f") {
+		words[n] = word
+		if word == "" || strings.ContainsAny(word, "\" \t\n\r\f") {
 			words[n] = `"` + strings.ReplaceAll(word, `"`, `""`) + `"`
 		}
 	}

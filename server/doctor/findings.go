@@ -377,7 +377,8 @@ func syncStandbys(p *picture) []Finding {
 	for _, m := range o.Members {
 		delayed := slices.ContainsFunc(p.bulletin().Nodes, func(n topology.Reported) bool { return n.Name == m.Name && n.ApplyDelay != "" })
 		rests := m.Maintenance
-		switch m.Maintenance = false; {
+		m.Maintenance = false
+		switch {
 		case !m.CanSync() || m.Name == o.Primary || delayed:
 		case rests:
 			resting = cmp.Or(resting, m.Name)

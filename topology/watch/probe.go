@@ -65,6 +65,10 @@ type Prober struct {
 	// nodes may overlap.
 	Heard func(o *topology.Observation)
 
+	// Peers, if not nil, is called after each answer. All probers of the process for which it returns the same text take
+	// each other's answers for the node. "" means that the answers are not for others.
+	Peers func(node string) string
+
 	// Mark allows a temporary view on the primary, with which replicas prove their timeline to an
 	// ordinary user. See the package's documentation.
 	Mark bool
@@ -115,7 +119,7 @@ func (p *Prober) Run(ctx context.Context) error {
 // start begins to probe a node, until ctx ends or the returned function is called.
 func (p *Prober) start(ctx context.Context, node string, running *sync.WaitGroup) context.CancelFunc {
 	ctx, stop := context.WithCancel(ctx)
-	w := &watcher{Prober: p, node: node, kick: make(chan struct{}, 1)}
+	w := &watcher{Prober: p, node: node, kick: make(chan struct{}, 1), peers: peering{told: make(chan topology.Observation, 1)}}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.kicks == nil {
@@ -171,6 +175,7 @@ type watcher struct {
 	failed bool      // the last probe failed
 	crisis time.Time // start of the time without a primary; zero while there is one
 
+	peers     peering
 	refusal   refusal
 	place     place
 	questions sync.WaitGroup
@@ -180,6 +185,7 @@ func (w *watcher) run(ctx context.Context) {
 	defer w.questions.Wait()
 	defer w.leave()
 	defer w.hangUp()
+	defer w.join("")
 	for ctx.Err() == nil {
 		begun := time.Now()
 		w.probe(ctx)
@@ -198,6 +204,12 @@ func (w *watcher) wait(ctx context.Context, begun time.Time) {
 		select {
 		case <-timer.C:
 			return
+		case o := <-w.peers.told:
+			if timer.Stop(); !w.take(o) {
+				return
+			}
+			begun, spread = time.Now(), 1.25+0.2*rand.Float64() // longer than the peer's, which therefore goes on
+			continue
 		case <-w.kick:
 		case <-ctx.Done():
 		case <-changed: // the cluster may have lost its primary
@@ -319,8 +331,13 @@ func (w *watcher) report(ctx context.Context, o topology.Observation, err error)
 		}
 	}
 	w.failed = err != nil
-	w.Board.Observe(o)
+	w.observe(&o)
+	w.tellPeers(&o)
+}
+
+func (w *watcher) observe(o *topology.Observation) {
+	w.Board.Observe(*o)
 	if w.Heard != nil {
-		w.Heard(&o)
+		w.Heard(o)
 	}
 }

@@ -102,7 +102,7 @@ func (c Counts) Progressed(before Counts) error {
 		return fmt.Errorf("no write of pgx was acknowledged after the first %d", c.Writes)
 	}
 	for _, w := range ways {
-		if c.ByWay[w.name] == before.ByWay[w.name] {
+		if c.ByWay[w.name] == before.ByWay[w.name] && w.name != onPrimary {
 			return fmt.Errorf("no replica has answered a global read of the kind %q; errors: %v", w.name, c.Errors)
 		}
 	}

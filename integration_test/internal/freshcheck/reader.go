@@ -19,6 +19,9 @@ const (
 	settingSQL  = "SET LOCAL app.tenant = 'a'"
 )
 
+// onPrimary is the way to read that uses no replica.
+const onPrimary = "read committed"
+
 // ways has each way to read.
 var ways = []struct {
 	name string
@@ -29,7 +32,7 @@ var ways = []struct {
 		return r.read(helios.WithSession(ctx, r.session), r.db, tableSQL)
 	}},
 	{"function", func(r *reader, ctx context.Context) error { return r.read(ctx, r.db, functionSQL) }},
-	{"read committed", (*reader).readCommitted},
+	{onPrimary, (*reader).readCommitted},
 	{"repeatable read", (*reader).repeatableRead},
 	{"heliospgx", func(r *reader, ctx context.Context) error {
 		least := r.least()
@@ -134,13 +137,15 @@ func (r *reader) repeatableRead(ctx context.Context) error {
 	})
 }
 
-// pgxTransaction reads with a statement and then with a batch, in read committed.
+// pgxTransaction reads with a statement and then with a batch, in repeatable read.
 func (r *reader) pgxTransaction(ctx context.Context) error {
-	return pgx.BeginTxFunc(ctx, r.pool, pgx.TxOptions{AccessMode: pgx.ReadOnly, IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	return pgx.BeginTxFunc(ctx, r.pool, pgx.TxOptions{AccessMode: pgx.ReadOnly, IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error {
 		least := r.least()
 		if err := r.check(least, tx.QueryRow(ctx, tableSQL)); err != nil {
 			return err
 		}
-		return r.batch(ctx, tx.SendBatch)
+		var b pgx.Batch
+		b.Queue(functionSQL).QueryRow(func(row pgx.Row) error { return r.check(least, row) })
+		return tx.SendBatch(ctx, &b).Close()
 	})
 }

@@ -25,7 +25,8 @@ func TestMain(m *testing.M) {
 	var dbs [2]*sql.DB
 	for i, dsn := range dsns {
 		var err error
-		if dbs[i], err = helios.Open(dsn); err != nil {
+		dbs[i], err = helios.Open(dsn)
+		if err != nil {
 			panic(err)
 		}
 	}

@@ -83,7 +83,10 @@ func pulled(ctx context.Context, n *pgtest.Node, r *relayProcess, o drainOpen, t
 	parts := map[string][]int{unitClient: {d.pid()}}
 	if r != nil {
 		parts[unitSender] = []int{r.pid()}
-	} else if parts[unitSender], err = senders(ctx, n, clientName); err != nil {
+	} else {
+		parts[unitSender], err = senders(ctx, n, clientName)
+	}
+	if err != nil {
 		return nil, err
 	}
 	m = measure{}

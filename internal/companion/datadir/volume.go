@@ -162,7 +162,8 @@ func CheckSpace(needs []Need) error {
 	volumes, free := make([]string, len(needs)), make([]int64, len(needs))
 	for n, one := range needs {
 		var err error
-		if free[n], volumes[n], err = freeSpace(one.Dir); err != nil {
+		free[n], volumes[n], err = freeSpace(one.Dir)
+		if err != nil {
 			return err
 		}
 		sums[volumes[n]] += one.Bytes

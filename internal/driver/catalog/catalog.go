@@ -35,7 +35,6 @@ type Config struct {
 type Catalog struct {
 	cfg        Config
 	nodes      *nodes.Set
-	maxAge     time.Duration // of a check on which a statement relies
 	statements *router.Cache
 	anywhere   *router.Cache // for connections with an unknown search_path
 	blind      *router.Cache // knows no name
@@ -67,12 +66,9 @@ type Catalog struct {
 func New(set *nodes.Set, cfg Config) *Catalog {
 	const small = statementCacheSize / 8
 	c := &Catalog{
-		cfg: cfg, nodes: set, maxAge: keptFor, statements: router.NewCache(statementCacheSize),
+		cfg: cfg, nodes: set, statements: router.NewCache(statementCacheSize),
 		anywhere: router.NewCache(small), blind: router.NewCache(small), hopeful: router.NewCache(small),
 		onChange: func(router.Tables) {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, roundEnded: make(chan struct{}),
-	}
-	if cfg.Tables {
-		c.maxAge = trustedFor
 	}
 	if cfg.Functions != nil {
 		c.blind.Use(cfg.Functions.With(0, func(router.Reference) (router.Fact, bool) { return router.Fact{}, false }))

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// trustedFor is the time from the beginning of a check in which statements rely on it, if their tables are needed.
+	// trustedFor is the time from the beginning of a check in which statements rely on it.
 	// DDL of other programs takes effect after this time at the latest.
 	trustedFor = 900 * time.Millisecond
-	// keptFor takes its place if they are not needed. It is also the time without use after which a name may be forgotten.
+	// keptFor takes its place for plain reads that stay on the primary. It is also the time without use after which a name may be forgotten.
 	keptFor = time.Minute
 	// headStart is the time before that end in which a statement starts the next check, so that a busy program never waits.
 	headStart = 150 * time.Millisecond
@@ -76,7 +76,7 @@ func (c *Catalog) isRecent(stmt *router.Statement) bool {
 
 // isDue reports whether a statement that relies on the check at the given moment should start the next one.
 func (c *Catalog) isDue(at, now moment) bool {
-	return now-at > c.maxAge-headStart || (at < c.doubted.get() && c.spent.get()-now < doubtCredit)
+	return now-at > trustedFor-headStart || (at < c.doubted.get() && c.spent.get()-now < doubtCredit)
 }
 
 // limit returns the moment after which the check of a name must have begun, if it may have the given age.
@@ -97,9 +97,9 @@ func (c *Catalog) checkOld(ctx context.Context, stmt *router.Statement, ownPath 
 	ctx, cancel := c.withRoutes(ctx)
 	defer cancel()
 	now := c.now()
-	steady := now-oldest(stmt, used) < c.maxAge
+	steady := now-oldest(stmt, used) < trustedFor
 	noteUse(stmt, now)
-	limit := c.limit(now, c.maxAge)
+	limit := c.limit(now, trustedFor)
 	staysOnPrimary := place == OnPrimary || place == OnHeld || (place == AnyNode && stmt.Hint == router.HintPrimary)
 	switch {
 	case len(c.nodes.Routes().Replicas) == 0 && place != OnReplica:
@@ -170,6 +170,7 @@ func (c *Catalog) forRead(ctx context.Context, stmt *router.Statement, ownPath b
 	altered := c.altered.get()
 	onlyOld := isValid(stmt, altered)
 	if onlyOld && isPlain(stmt) && primaryIn(c.nodes.Routes()) == nil {
+		c.want(stmt) // a replica checks the names for the next reads
 		return Answer{Stmt: stmt}
 	}
 	wait := c.cfg.Timeout
@@ -279,5 +280,5 @@ func (c *Catalog) Await(ctx context.Context, sql string) *router.Statement {
 	}
 	now := c.now()
 	noteUse(stmt, now)
-	return c.forRead(ctx, stmt, true, OnPrimary, c.limit(now, c.maxAge)).Stmt
+	return c.forRead(ctx, stmt, true, OnPrimary, c.limit(now, trustedFor)).Stmt
 }

@@ -252,6 +252,9 @@ func (w *walk) relation(s step, o *object) {
 	if s.change == 0 {
 		return
 	}
+	if o.has(flagCrowded) { // each of them may have triggers
+		w.unknownCode(" has too many partitions to check")
+	}
 	w.writes = append(w.writes, family...)
 	w.reveals = w.reveals || view || o.onChange.modifies
 	w.follow(s, &o.onChange, allEvents) // rules, defaults, constraints, and conditions of triggers

@@ -89,9 +89,12 @@ func (f *follower) run() {
 		}
 		select {
 		case <-f.wake:
+			if f.Full() {
+				f.tidy(trustedFor)
+			}
 			f.step()
 		case <-tidy.C:
-			f.tidy()
+			f.tidy(keptFor)
 		case <-r.Replaced:
 		case <-ended.Done():
 		}
@@ -213,8 +216,8 @@ func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), limit, errTimeout)
 	defer cancel()
 	if primary {
-		f.nodes.Go(func() { // a primary that hangs must not delay the look-ups on other nodes
-			for r := f.nodes.Routes(); cmp.Or(r.Primary, r.ReadablePrimary) == n && ctx.Err() == nil; r = f.nodes.Routes() {
+		f.nodes.Go(func() { // a primary that hangs, or whose pooler is full, must not delay the look-ups on other nodes
+			for r := f.nodes.Routes(); primaryIn(r) == n && ctx.Err() == nil; r = f.nodes.Routes() {
 				f.nodes.Pause(ctx, roundLimit, r.Replaced, errTimeout) //nolint:errcheck // the loop looks at ctx
 			}
 			cancel()
@@ -256,7 +259,7 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 		f.state, f.stateSince = state, due.begun
 	}
 	needed = min(needed, f.written.get())
-	canWait := needed > f.doubted.get() && f.now()-needed < f.maxAge-2*replayPause
+	canWait := needed > f.doubted.get() && f.now()-needed < trustedFor-2*replayPause
 	if earliest < f.stateSince && !f.askDeputy(ctx, due, canWait) {
 		return false, nil
 	}
@@ -419,8 +422,8 @@ func (f *follower) rest() {
 }
 
 // tidy closes the connections if no round has begun for keptFor. If over half of maxNames or maxObjects is taken, it
-// also forgets the names that no statement has used for that long.
-func (f *follower) tidy() {
+// also forgets the names that no statement has used for the given time.
+func (f *follower) tidy(unused time.Duration) {
 	now := f.now()
 	if now-f.begun.get() > keptFor {
 		f.rest()
@@ -429,7 +432,7 @@ func (f *follower) tidy() {
 	before, needed := len(f.names), map[key]bool{}
 	crowded := before > maxNames/2 || len(f.objects) > maxObjects/2
 	maps.DeleteFunc(f.names, func(_ name, e *entry) bool {
-		if crowded && now-e.used.get() > keptFor {
+		if crowded && now-e.used.get() > unused && !e.wanted.Load() && !e.written.Load() {
 			e.retire()
 			return true
 		}

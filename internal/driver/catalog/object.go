@@ -64,6 +64,7 @@ type object struct {
 const (
 	flagUnlogged  = "U" // or temporary
 	flagExtension = "X"
+	flagCrowded   = "M" // the table has more than maxPartitions partitions, and its links lack them
 	flagOwnPath   = "P" // the function runs with another search_path or role than its caller
 )
 

@@ -73,7 +73,7 @@ WITH asked AS MATERIALIZED (
  FROM named
 ), relations AS MATERIALIZED (
  -- DDL replaces rows of the catalog, and so changes their xmin. VACUUM and ANALYZE change pg_class in place.
- SELECT n, old, c.*, hashtextextended(concat_ws(' ', c.xmin, row_type,
+ SELECT n, old, c.*, crowded, children, hashtextextended(concat_ws(' ', c.xmin, row_type,
   ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0),
   ARRAY(SELECT xmin FROM pg_attrdef WHERE adrelid = id),
   ARRAY(SELECT xmin FROM pg_constraint WHERE conrelid = id),
@@ -82,13 +82,19 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = id),
   ARRAY(SELECT xmin FROM pg_policy WHERE polrelid = id),
   ARRAY(SELECT inhparent FROM pg_inherits WHERE inhrelid = id),
-  ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)), 0)::text AS stamp
+  crowded, children), 0)::text AS stamp
  FROM asked, LATERAL (
   SELECT oid, xmin, relname, relnamespace, relkind, relpersistence, relrowsecurity,
    (SELECT ':holds ' || t.oid FROM pg_type t WHERE t.oid = reltype AND (
     t.oid IN (SELECT castsource FROM casts UNION ALL SELECT casttarget FROM casts UNION ALL SELECT amproclefttype FROM supports)
     OR typarray IN (SELECT castsource FROM casts UNION ALL SELECT casttarget FROM casts))) AS row_type
-  FROM pg_class WHERE oid = id OFFSET 0) c
+  FROM pg_class WHERE oid = id OFFSET 0) c, LATERAL (
+  SELECT relkind = 'p' AND EXISTS (WITH RECURSIVE below (member) AS (
+    SELECT id UNION ALL SELECT inhrelid FROM below, LATERAL (SELECT inhrelid FROM pg_inherits WHERE inhparent = member LIMIT MAX_PARTITIONS + 1) i)
+   SELECT FROM below OFFSET MAX_PARTITIONS + 1) AS crowded OFFSET 0) p, LATERAL (
+  -- Of very many partitions, only a foreign one matters to a read. A standby itself refuses an unlogged one.
+  SELECT CASE WHEN crowded THEN (SELECT ':child ' || min(ftrelid) FROM pg_foreign_table WHERE id IN (SELECT relid FROM pg_partition_ancestors(ftrelid)))
+   ELSE (SELECT string_agg(':child ' || inhrelid, '') FROM pg_inherits WHERE inhparent = id) END AS children OFFSET 0) k
  WHERE kind = 'r'
 ), types AS MATERIALIZED (
  SELECT n, old, t.* FROM asked, LATERAL (
@@ -108,11 +114,11 @@ WITH asked AS MATERIALIZED (
 SELECT n, links, '', '', '', links, '', '', '' FROM names WHERE links <> old
 UNION ALL
 SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relnamespace), relname::text,
- concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END),
+ concat(relkind, CASE WHEN relpersistence <> 'p' THEN 'U' END, CASE WHEN crowded THEN 'M' END),
  left(concat_ws(' ', row_type,
   (SELECT string_agg(':holds ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND atttypid >= 16384),
   (SELECT string_agg(':parent ' || inhparent, '') FROM pg_inherits WHERE inhrelid = r.oid),
-  (SELECT string_agg(':child ' || inhrelid, '') FROM pg_inherits WHERE inhparent = r.oid),
+  children,
   (SELECT string_agg(ev_action::text, ' ') FROM pg_rewrite WHERE ev_class = r.oid AND ev_type = '1' AND relkind = 'v' AND r.oid >= 16384),
   (SELECT string_agg(polqual::text, ' ') FROM pg_policy WHERE polrelid = r.oid AND polcmd IN ('r', '*') AND relrowsecurity)), MAX_DEFINITION),
  left(concat_ws(' ',

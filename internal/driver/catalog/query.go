@@ -25,6 +25,7 @@ const ApplicationName = "helios catalog"
 // Limits of one answer.
 const (
 	maxVariants   = 100      // objects with one name
+	maxPartitions = 500      // partitions of a table that are looked up
 	maxDefinition = 4 << 20  // bytes of the definitions of one object
 	maxAnswer     = 64 << 20 // bytes in all
 )
@@ -230,5 +231,6 @@ const columns = 9
 var objectsTemplate string
 
 var objectsSQL = strings.NewReplacer(
-	"MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_DEFINITION", strconv.Itoa(maxDefinition), "BUILT_IN_CASTS", builtInCasts, "ANY_TYPE", anyType,
+	"MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_PARTITIONS", strconv.Itoa(maxPartitions),
+	"MAX_DEFINITION", strconv.Itoa(maxDefinition), "BUILT_IN_CASTS", builtInCasts, "ANY_TYPE", anyType,
 ).Replace(regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(objectsTemplate, ""))

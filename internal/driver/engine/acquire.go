@@ -24,7 +24,7 @@ func (r *run) acquirePrepared(ctx context.Context, t *tries) (*pool.Conn, error)
 // function and the number of attempts are those of Pool.Acquire in pgxpool.
 func (r *run) acquireAccepted(ctx context.Context, t *tries) (*pool.Conn, error) {
 	config, n := r.dc.cluster.config, r.place.node
-	for range config.Pool.MaxConns + 1 {
+	for range config.crowd() + 1 {
 		conn, err := r.acquire(ctx, t)
 		if err != nil {
 			return nil, err

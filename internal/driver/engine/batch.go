@@ -116,7 +116,8 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 		if all[i] != nil {
 			continue
 		}
-		if all[i], prepared = prepared[0], prepared[1:]; r.q.unnamed() {
+		all[i], prepared = prepared[0], prepared[1:]
+		if r.q.unnamed() {
 			all[i] = all[i].Unnamed()
 		}
 	}

@@ -28,6 +28,7 @@ type Config struct {
 	nodes.Config
 
 	Level                         Level
+	DefaultLevel                  bool // whether the program has not asked for Level
 	LSN                           ledger.Mode
 	CatchUp, SessionTimeout       time.Duration
 	GlobalCatchUp                 time.Duration // CatchUp for reads with LevelGlobal
@@ -47,10 +48,40 @@ type Config struct {
 	Tracer    func(context.Context, Execution) // may be nil
 	PgxTracer pgx.QueryTracer                  // may be nil
 	Dialect   *Dialect                         // nil for the behaviour of pgx
+
+	sleepsUnused bool // whether the probes stop only while no Conn is open
+}
+
+// NoLimit is the value of pool_max_conns for no limit. It is the highest max_connections.
+const NoLimit = 262143
+
+// followsConns reports whether the pools have no limit of their own, but follow that of database/sql.
+func (c *Config) followsConns() bool { return c.Pool.MaxConns == NoLimit }
+
+// staysConnected reports whether the program has asked for connections that it does not use.
+func (c *Config) staysConnected() bool {
+	return c.Pool.MinConns > 0 || c.Pool.MinIdleConns > 0 || len(c.Companions.TLS) > 0
+}
+
+// crowd returns the number of statements that keep a node busy.
+func (c *Config) crowd() int {
+	if c.followsConns() {
+		return 16
+	}
+	return c.Pool.MaxConns
 }
 
 // fallsBack reports whether reads may use the primary while no replica is fresh enough.
 func (c *Config) fallsBack() bool { return !c.ReplicasOnly && !c.NoFallback }
+
+// levelIn returns the level of statements that name none. A default must not fail the reads of a program for which no
+// node takes writes.
+func (c *Config) levelIn(r *nodes.Routes) Level {
+	if c.DefaultLevel && c.Level.seesAllPrograms() && (r.TakesNoWrites || c.ReplicasOnly) {
+		return Level{Kind: LevelSession}
+	}
+	return c.Level
+}
 
 // A Cluster is the list of parts with which the connections of one *sql.DB execute statements. It is
 // safe for concurrent use.
@@ -76,6 +107,7 @@ type Cluster struct {
 	warnedLostState atomic.Bool   // whether warnOfLostState has logged its warning
 	readsSequences  atomic.Bool   // whether the application has used lastval or currval on a connection that was not held
 	usage           usage
+	census          census
 	counts          struct{ retries, behind, learned, conflicts atomic.Uint64 }
 }
 
@@ -87,6 +119,9 @@ func New(cfg *Config) *Cluster {
 		cfg.AfterConnect = names.record(cfg.AfterConnect)
 	}
 	cfg.WrapTracer = traced
+	if cfg.followsConns() && cfg.SleepAfter == 0 && !cfg.staysConnected() {
+		cfg.SleepAfter, cfg.sleepsUnused = unusedSleep, true
+	}
 	c := &Cluster{
 		config:   cfg,
 		names:    names,
@@ -97,6 +132,7 @@ func New(cfg *Config) *Cluster {
 		mayTrace: cfg.Tracer != nil || cfg.PgxTracer != nil || cfg.Log.Handler() != slog.DiscardHandler,
 	}
 	c.usage.closed = make(chan struct{})
+	c.census.cluster = c
 	var functions *router.Catalog
 	if !cfg.PrimaryOnly && !cfg.ReplicasOnly {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
@@ -110,10 +146,10 @@ func New(cfg *Config) *Cluster {
 	}
 	c.ledger = ledger.New(book, c.nodes, c.catalog)
 	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes)}
-	c.strong = strong.New(c.nodes, cfg.Pool.MaxConns)
+	c.strong = strong.New(c.nodes, cfg.crowd())
 	// The reads of a group would share one call of the hooks.
 	if cfg.ShareReads && cfg.PrepareConn == nil && cfg.AfterRelease == nil && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
-		c.sharing.Sharer = share.New(c.nodes, cfg.Pool.MaxConns, c.catalog.Version)
+		c.sharing.Sharer = share.New(c.nodes, cfg.crowd(), c.catalog.Version)
 	}
 	c.lost = outcome.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
 	c.tally = offload.NewTally(cfg.Log, func() bool { return c.nodes.Routes().Healthy(cfg.MaxLag) > 0 })
@@ -181,7 +217,8 @@ func (c *Cluster) NewConn() (*Conn, error) {
 	}
 	number := c.conns.Add(1)
 	args := make([]any, 0, 4) // a whole cache line, so that other Conns do not share it
-	return &Conn{cluster: c, number: number, seed: number * seedStep, args: args}, nil
+	c.census.opened()
+	return &Conn{cluster: c, opened: true, number: number, seed: number * seedStep, args: args}, nil
 }
 
 // A Choice is the node to which a statement would be sent.

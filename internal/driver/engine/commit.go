@@ -73,6 +73,9 @@ func (h *txHandle) release() {
 	dc.freeTx, h.tx = h.tx, nil
 }
 
+// errEndedBySQL has the text of lib/pq.
+var errEndedBySQL = errors.New("pq: unexpected transaction status idle: a statement has ended the transaction before Commit")
+
 // tryCommit is Commit without the tracer.
 func (t *tx) tryCommit(ctx context.Context) error {
 	dc := t.dc
@@ -90,9 +93,13 @@ func (t *tx) tryCommit(ctx context.Context) error {
 	if err := dc.settleAnyway(ctx); err != nil {
 		return err
 	}
-	if dc.held.TxStatus() == 'E' {
+	switch status := dc.held.TxStatus(); {
+	case status == 'E':
 		t.rollback()
 		return pgx.ErrTxCommitRollback
+	case status == 'I' && dc.cluster.config.Dialect != nil:
+		t.rollback()
+		return errEndedBySQL
 	}
 	return t.commit(ctx)
 }
@@ -109,7 +116,8 @@ func (t *tx) commit(ctx context.Context) error {
 	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager
 	call.Relaxed = t.hidesSet // a deferred trigger runs after the question for the durability
 	var deferredOn wal.Timeline
-	mayDefer := call.Committed && !t.invalidates && !call.Relaxed
+	unwritten := !t.unidentified && provesNoWrite(t.identity)
+	mayDefer := call.Committed && !t.invalidates && !call.Relaxed && !unwritten
 	if routes := dc.cluster.nodes.Routes(); mayDefer && routes.Primary == n && !dc.cluster.ledger.WriteAsksPosition(t.session) {
 		call.Committed, deferredOn = false, routes.View.Timeline
 	}
@@ -149,7 +157,9 @@ func (t *tx) commit(ctx context.Context) error {
 		t.stateOnReplica = t.onReplica && t.leftSetting(ctx, conn)
 		return nil
 	}
-	return dc.cluster.ledger.Acknowledged(&ledger.Write{Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Footprint: t.footprint, Stmts: t.stmts})
+	return dc.cluster.ledger.Acknowledged(&ledger.Write{
+		Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Unwritten: unwritten, Footprint: t.footprint, Stmts: t.stmts,
+	})
 }
 
 // lacksIdentity reports whether the known identity of the transaction could not decide a lost commit.

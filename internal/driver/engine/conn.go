@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"database/sql/driver"
+	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
@@ -13,14 +14,17 @@ import (
 // A Conn is a connection of database/sql or heliospgx. helios.Conn says when it keeps a physical connection.
 // One goroutine at a time uses it. In the code, dc is a *Conn and conn is a *pool.Conn.
 type Conn struct {
-	cluster     *Cluster
-	number      uint64 // sequence number in the cluster; chooses the shard of counters
-	seed        uint64 // state of the balancer's random numbers for this Conn
-	hints       nodes.Hints
-	args        []any // buffer for the arguments of the current statement
-	execRun     run   // the run of ExecContext; each call reuses it
-	ownsCluster bool  // whether Close also closes the cluster
-	counted     bool  // whether the cluster counts the Conn as taken, see usage
+	cluster    *Cluster
+	number     uint64 // sequence number in the cluster; chooses the shard of counters
+	seed       uint64 // state of the balancer's random numbers for this Conn
+	hints      nodes.Hints
+	args       []any     // buffer for the arguments of the current statement
+	execRun    run       // the run of ExecContext; each call reuses it
+	onClose    func()    // may be nil
+	opened     bool      // whether the census counts the Conn
+	invalid    bool      // whether IsValid has reported the end of its state
+	preparedAt time.Time // see AsPrepared
+	counted    bool      // whether the cluster counts the Conn as taken, see usage
 
 	// Memory for later statements and transactions, so that they rarely allocate.
 	freeCursor  *cursor // a released cursor; nil if there is none
@@ -54,9 +58,6 @@ type Conn struct {
 
 // Cluster returns the cluster of dc.
 func (dc *Conn) Cluster() *Cluster { return dc.cluster }
-
-// OwnCluster makes Close also close the cluster.
-func (dc *Conn) OwnCluster() { dc.ownsCluster = true }
 
 // Prepare returns a statement that executes sql. It sends nothing.
 func (dc *Conn) Prepare(sql string) driver.Stmt { return &stmt{dc: dc, sql: sql} }
@@ -119,7 +120,7 @@ const pingText = "-- ping"
 // another method returned it, database/sql would repeat the call.
 func (dc *Conn) ResetSession(ctx context.Context) error {
 	dc.lost, dc.taken, dc.writes.recent = false, ctx, false
-	if dc.cluster.nodes.Closed() || (dc.keeping.active && dc.keptIsLost()) || !dc.enter() {
+	if dc.cluster.nodes.Closed() || (dc.keeping.active && !dc.resumeKept(ctx)) || !dc.enter() {
 		return driver.ErrBadConn
 	}
 	return nil
@@ -127,9 +128,13 @@ func (dc *Conn) ResetSession(ctx context.Context) error {
 
 // IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
 // so IsValid releases what the Conn holds, unless it must be kept.
+//
+// A Conn has all of its state, or is invalid. database/sql then asks the connector for another one, and a connector of
+// the application sets its state again.
 func (dc *Conn) IsValid() bool {
-	if !dc.keep() {
-		return dc.Release()
+	if fate := dc.keep(); fate != stateKept {
+		dc.invalid = fate == stateEnds || dc.lost
+		return dc.Release() && !dc.invalid
 	}
 	dc.taken = nil
 	dc.forgetArguments()
@@ -151,8 +156,12 @@ func (dc *Conn) Release() bool {
 func (dc *Conn) Close() error {
 	dc.releaseAll()
 	dc.leave()
-	if dc.ownsCluster {
-		dc.cluster.Close()
+	if dc.opened {
+		dc.opened = false
+		dc.cluster.census.closed()
+		if dc.onClose != nil {
+			dc.onClose()
+		}
 	}
 	return nil
 }

@@ -5,12 +5,16 @@ import (
 	"database/sql/driver"
 	"errors"
 	"slices"
+	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -22,12 +26,36 @@ type Dialect struct {
 	// Reader returns the decoder of a column. Its values are text, except for a bytea with the format binary. The
 	// function parameter returns a parameter that the server of the connection has reported.
 	Reader func(f pgconn.FieldDescription, parameter func(name string) string) func(src []byte) (driver.Value, error)
-	// LoneLevel is the default level while the cluster has only one node, which may be a standby.
-	LoneLevel Level
+	// Untyped reports whether Arguments sends the same value for each type of the parameter. If needsUTF8 is true, that holds
+	// only for a database with that encoding. If Untyped is nil, connections keep all statements prepared.
+	Untyped func(args []any) (untyped, needsUTF8 bool)
 }
 
-// UseDialect must be called before the first connection.
-func (c *Cluster) UseDialect(d *Dialect) { c.config.Dialect = d }
+// chooseMode makes the server parse q for this execution, unless the application has prepared it. That takes a second
+// round trip only if the types of the parameters are needed, or their number is wrong.
+func (d *Dialect) chooseMode(q *query) {
+	if d.Untyped == nil || !q.preparedAt.IsZero() || q.mode != pgx.QueryExecModeCacheStatement {
+		return
+	}
+	q.mode = pgx.QueryExecModeDescribeExec
+	fits := len(q.args) == q.stmt.Parameters() || (len(q.args) == 0 && !q.stmt.Is(router.HasPlan)) // PREPARE has parameters of its own
+	if untyped, needsUTF8 := d.Untyped(q.args); untyped && fits {
+		q.mode, q.needsUTF8 = pgx.QueryExecModeExec, needsUTF8
+	}
+}
+
+// fitsOneShot returns false if the mode that chooseMode has assumed is wrong for conn.
+func (q *query) fitsOneShot(conn *pool.Conn) bool {
+	return !q.needsUTF8 || conn.Parameter("server_encoding") == "UTF8"
+}
+
+// AsPrepared makes the statements of dc count as prepared at the time t, until it is called with the zero time.
+func (dc *Conn) AsPrepared(t time.Time) { dc.preparedAt = t }
+
+// UseDialect must be called before the first connection. defaultLevel is Config.DefaultLevel.
+func (c *Cluster) UseDialect(d *Dialect, defaultLevel bool) {
+	c.config.Dialect, c.config.DefaultLevel = d, defaultLevel
+}
 
 // dialect returns the dialect for the arguments and results of r; nil for pgx's.
 func (r *run) dialect() *Dialect {
@@ -71,13 +99,22 @@ func (d *Dialect) newColumns(fields []pgconn.FieldDescription, conn *pool.Conn) 
 	return c
 }
 
-// PingAny is like Ping, but a lone node may be a standby.
+// PingAny is like Ping, but any node may answer if none takes writes.
 func (dc *Conn) PingAny(ctx context.Context) error {
-	if len(dc.cluster.nodes.View().Nodes) > 1 {
+	if !dc.cluster.knownRoutes(ctx).TakesNoWrites {
 		return dc.Ping(ctx)
 	}
 	_, err := dc.ExecContext(ctx, pingText, nil)
 	return err
+}
+
+// knownRoutes waits for the first answers of the nodes, until ctx ends.
+func (c *Cluster) knownRoutes(ctx context.Context) *nodes.Routes {
+	r := c.nodes.Routes()
+	for !c.nodes.IsKnown(r) && c.nodes.AwaitKnown(ctx, r) == nil {
+		r = c.nodes.Routes()
+	}
+	return r
 }
 
 // InTransaction reports whether a transaction is open, by BeginTx or by an executed BEGIN.
@@ -136,7 +173,6 @@ func (dc *Conn) checkInTx(ctx context.Context, sql string) error {
 	if dc.held == nil {
 		return nil
 	}
-	dc.held.Forget(sql)
 	return dc.checkOnHeld(ctx, sql)
 }
 
@@ -146,20 +182,13 @@ func (dc *Conn) checkOnHeld(ctx context.Context, sql string) error {
 		return err
 	}
 	defer dc.resumeLoan()
-	if dc.held.TxStatus() == 'E' { // the server refuses all but a few statements, even if they are in the cache
-		dc.held.Forget(sql)
-	}
 	return dc.prepareOn(ctx, dc.held, sql)
 }
 
 // checkOnPrimary is Check on any connection to the primary. A replica may lack the newest tables.
 func (dc *Conn) checkOnPrimary(ctx context.Context, sql string) error {
 	c := dc.cluster
-	for r := c.nodes.Routes(); !c.nodes.IsKnown(r); r = c.nodes.Routes() {
-		if err := c.nodes.AwaitKnown(ctx, r); err != nil {
-			return err
-		}
-	}
+	c.knownRoutes(ctx)
 	answers := func(n topology.Node) bool { return n.State != topology.StateDown }
 	if dc.tx == nil && !slices.ContainsFunc(c.nodes.View().Nodes, answers) { // for example because the login is refused
 		if err := dc.PingAny(ctx); err != nil {
@@ -178,9 +207,10 @@ func (dc *Conn) checkOnPrimary(ctx context.Context, sql string) error {
 	return dc.prepareOn(ctx, conn, sql)
 }
 
-// prepareOn prepares sql on conn, unless it is prepared there for the current schema.
+// prepareOn prepares sql anew on conn.
 func (dc *Conn) prepareOn(ctx context.Context, conn *pool.Conn, sql string) error {
 	conn.UseSchema(dc.cluster.catalog.Version())
+	conn.Forget(sql)
 	_, err := conn.Prepare(ctx, sql, false)
 	return err
 }

@@ -445,3 +445,21 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 		}
 	})
 }
+
+func TestATransactionOfReadsAndSettingsHasNoUnknownOutcome(t *testing.T) {
+	stage.Play(t, 2, "resolve=off", func(s *stage.Stage) {
+		s.Warm()
+		tx, err := s.DB.Begin()
+		if err != nil {
+			s.Fatal(err)
+		}
+		s.Exec(s.Context(), tx, "SAVEPOINT a")
+		s.ReadNode(s.Context(), tx)
+		s.Node(1).Inject("COMMIT", 1, pgfake.Fault{Delay: time.Second})
+		defer stage.Later(100*time.Millisecond, s.Node(1).Kill)()
+		if err := tx.Commit(); errors.Is(err, helios.ErrOutcomeUnknown) {
+			s.Errorf("Commit = %v", err)
+		}
+		s.Pass(time.Second) // the delayed session ends
+	})
+}

@@ -111,10 +111,13 @@ func (r *run) outcome(call *pool.Call) error {
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
 			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint, Stmt: q.stmt,
-			Commit: commitMode(r.conn, call, q.setsLocal()),
+			Commit: commitMode(r.conn, call, q.setsLocal()), Unwritten: tx == nil && call.Identify && provesNoWrite(call.Identity),
 		})
 	}
 }
+
+// provesNoWrite reports whether the server has answered that a transaction has no ID.
+func provesNoWrite(id pool.Identity) bool { return id.XID == 0 && id.At.LSN != 0 }
 
 // mayHaveCommitted reports whether a statement in a transaction of BeginTx has committed: it was a COMMIT, or follows one.
 func (r *run) mayHaveCommitted(call *pool.Call) bool {

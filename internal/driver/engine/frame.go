@@ -138,6 +138,9 @@ func (s *situation) ofWrite() frame {
 	case stmt.ByCatalog && s.atomic && s.lsn != ledger.Off: // the transaction ID shows whether it has written
 		block.Identify, block.Durability, block.Committed = true, true, true
 		return block
+	case stmt.Verb == "SELECT" && s.atomic && asks: // most functions are volatile only by default
+		block.Identify = true
+		return block
 	case s.oneText && stmt.Count > 1 && !stmt.TxControl: // such a text is a transaction block (exec_simple_query in postgres.c)
 		return block
 	}

@@ -296,23 +296,30 @@ func beginAt(s *stage.Stage, level sql.IsolationLevel) *sql.Tx {
 	return tx
 }
 
-func TestEachStatementOfAReadCommittedTransactionIsGlobal(t *testing.T) {
+// On a replica, it would have to wait or to move whenever the replica falls behind.
+func TestAGlobalTransactionWithReadCommittedRunsOnThePrimary(t *testing.T) {
+	for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadCommitted} {
+		playGlobal(t, global, func(s *stage.Stage) {
+			tx := beginAt(s, level)
+			s.Exec(s.Context(), tx, "SET LOCAL app.tenant = 'a'")
+			wantFresh(s.Context(), s, tx, "n1")
+			s.WantError("Commit", tx.Commit(), nil)
+		})
+	}
+}
+
+func TestATransactionThatBeginsAgainRepeatsItsSettingsWithTheirOwnArguments(t *testing.T) {
 	playGlobal(t, global, func(s *stage.Stage) {
-		s.Node(2).FollowAfter(5 * time.Millisecond)
-		tx := beginAt(s, sql.LevelDefault)
-		wantFresh(s.Context(), s, tx, "n2")
-		s.Exec(s.Context(), tx, "SET LOCAL app.tenant = 'a'")
-		wantFresh(s.Context(), s, tx, "n2")
+		tx := beginAt(s, sql.LevelRepeatableRead)
+		defer tx.Rollback()
+		tenant := "tenant-1"
+		s.Exec(s.Context(), tx, "SELECT set_config('app.tenant', $1, true)", &tenant)
+		tenant = "tenant-2"
 		s.Node(2).StopReplay()
-		begun := time.Now()
 		wantFresh(s.Context(), s, tx, "n1")
-		if took := time.Since(begun); took > 13*time.Millisecond {
-			s.Errorf("the move took %v, want catch_up and some round trips", took)
+		if got := stage.One[string](s, s.Context(), tx, "SELECT current_setting('app.tenant')"); got != "tenant-1" {
+			s.Errorf("the setting is %q on the primary", got)
 		}
-		if got := stage.One[string](s, s.Context(), tx, "SELECT current_setting('app.tenant')"); got != "a" {
-			s.Errorf("the setting is %q after the move", got)
-		}
-		s.WantError("Commit", tx.Commit(), nil)
 	})
 }
 
@@ -351,24 +358,6 @@ func TestTheSnapshotOfATransactionHasTheCommitsBeforeItsFirstRead(t *testing.T) 
 			s.Node(2).FollowAfter(lag)
 			wantFresh(s.Context(), s, tx, node)
 		})
-	}
-}
-
-// A move after such a statement would change now(), or lose the cursor or the savepoint.
-func TestATransactionMovesBeforeAStatementThatBindsIt(t *testing.T) {
-	for _, text := range []string{"SELECT now()", "SAVEPOINT a", "DECLARE c CURSOR FOR SELECT 1", "SELECT pg_advisory_xact_lock(1)"} {
-		for reads := range 2 {
-			playGlobal(t, global, func(s *stage.Stage) {
-				s.Handle("DECLARE *", pgfake.Reply{Tag: "DECLARE CURSOR"})
-				tx := beginAt(s, sql.LevelDefault)
-				defer tx.Rollback()
-				for range reads {
-					wantFresh(s.Context(), s, tx, "n2")
-				}
-				s.Exec(s.Context(), tx, text)
-				s.WantExecuted(text, "n1")
-			})
-		}
 	}
 }
 

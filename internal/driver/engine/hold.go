@@ -49,7 +49,7 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 	dc.ownBlock = dc.tx == nil && f.Begin != ""
 	event, err := r.send(ctx, &f)
 	if err == nil || dc.pinned { // a failed statement may have left state too
-		dc.pin(r.q.stmt)
+		dc.pin(r.q.stmt, r.q.args)
 	}
 	if err == nil {
 		return event, nil
@@ -143,11 +143,11 @@ func (dc *Conn) hold(r *run) {
 	if forSequences {
 		dc.pinned, dc.hasState = true, true
 	}
-	dc.pin(r.q.stmt)
+	dc.pin(r.q.stmt, r.q.args)
 }
 
 // pin records the state that stmt may leave on the kept connection.
-func (dc *Conn) pin(stmt *router.Statement) {
+func (dc *Conn) pin(stmt *router.Statement, args []any) {
 	if dc.keeping.active && stmt.Invalidates { // it may drop the last temporary table
 		dc.keeping.changed = true
 	}
@@ -155,7 +155,7 @@ func (dc *Conn) pin(stmt *router.Statement) {
 		return
 	}
 	dc.pinned = true
-	dc.noteState(stmt)
+	dc.noteState(stmt, args)
 	switch {
 	case stmt.Is(router.OnlyLocks):
 		dc.hasLocks = true

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/heliosdb/helios/router"
 )
 
@@ -21,6 +23,9 @@ type keeping struct {
 	unlisted  bool // whether there may be state that the server does not list, such as a setting with a dot in its name
 	ranCode   bool // whether a block, a procedure or a function has run since the server was last asked
 
+	withSettings bool   // see endOtherState
+	locksBefore  string // the advisory locks at the beginning of a sql.Conn; "" if there is no such Conn
+
 	unknown map[string]struct{} // texts that have run before the catalog knew their names; they count as unlisted state
 }
 
@@ -32,7 +37,7 @@ const maxUnknownTexts = 1024
 var setsUnlisted = regexp.MustCompile(`(?i)set_config|\bset\s+(session\s+)?"?\w+"?\.`)
 
 // noteState records what stmt may have left for keep to look for.
-func (dc *Conn) noteState(stmt *router.Statement) {
+func (dc *Conn) noteState(stmt *router.Statement, args []any) {
 	k, f := &dc.keeping, &stmt.Footprint
 	switch {
 	case stmt.Is(router.OnlyLocks): // dc.hasLocks follows these without a further round trip
@@ -43,9 +48,10 @@ func (dc *Conn) noteState(stmt *router.Statement) {
 		mayLock := f.Locks || notLookedUp || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
 		k.changed = k.changed || dc.hasLocks || k.active || mayLock
 	case stmt.Class > router.Write || f.Writes.Generation == 0 || f.Sets: // the catalog does not know all that it does
-		hiddenSet := f.Sets || len(k.unknown) == maxUnknownTexts || setsUnlisted.MatchString(stmt.SQL)
+		onlyForTx := stmt.Is(router.OnlySets) && !stmt.NeedsSessionWith(args, true)
+		hiddenSet := len(k.unknown) == maxUnknownTexts || (setsUnlisted.MatchString(stmt.SQL) && !onlyForTx)
 		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
-		k.ranCode = k.ranCode || stmt.Is(router.Opaque)
+		k.ranCode = k.ranCode || stmt.Is(router.Opaque) || f.Sets
 		if stmt.HasUnknown() && !k.unlisted {
 			if k.unknown == nil {
 				k.unknown = map[string]struct{}{}
@@ -69,60 +75,111 @@ func (dc *Conn) noteUnknown(ctx context.Context) {
 		}
 		delete(dc.keeping.unknown, sql)
 		dc.keeping.changed = true
-		dc.noteState(stmt)
+		dc.noteState(stmt, nil)
 	}
 }
 
-// keep is called when database/sql takes the Conn back. It reports whether the held connection stays with it.
-// Without a dialect, only advisory locks are a reason, and only after a call of the *sql.DB: the end of a
-// sql.Conn releases them.
-func (dc *Conn) keep() bool {
+// A fate is what becomes of the state of a Conn when database/sql takes it back.
+type fate uint8
+
+const (
+	noState   fate = iota
+	stateKept      // the held connection stays with the Conn
+	stateEnds      // there may be state, and it cannot stay
+)
+
+// keep is called when database/sql takes the Conn back. Without a dialect, only advisory locks are a reason to keep the
+// held connection, and only those that a call of the *sql.DB has taken.
+func (dc *Conn) keep() fate {
 	k, conn := &dc.keeping, dc.held
-	if !k.active && !k.changed && !dc.hasLocks {
-		return false
+	all := dc.cluster.config.Dialect != nil
+	withoutLocks := noState
+	if dc.hasState && !all {
+		withoutLocks = stateEnds
+	}
+	forSequences := all && dc.needsSequences()
+	if !k.active && !k.changed && !dc.hasLocks && !forSequences {
+		return withoutLocks
 	}
 	usable := conn != nil && dc.tx == nil && !dc.busy && !dc.loan.active && conn.Idle()
-	if !usable || dc.heldOnStandby() {
-		return false
-	}
-	all := dc.cluster.config.Dialect != nil
-	if !all && !k.active && closesConn() {
-		return false
+	if !usable || dc.heldOnStandby() || (!all && !k.active && calledBy(connClose)) {
+		return stateEnds
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout)
 	defer cancel()
 	dc.ownBlock = dc.ownBlock || !all // settle rolls back a BEGIN of the application
-	if dc.settle(ctx) != nil {
-		return false
+	if dc.settle(ctx) != nil || dc.endLocksOfConn(ctx) != nil {
+		return stateEnds
 	}
 	dc.noteUnknown(ctx)
 	switch {
 	case conn.TxStatus() != 'I':
 		k.onlyLocks = false
 	case conn.Pooled():
-		return false
-	case dc.hasLocks && !dc.hasState:
+		return withoutLocks
+	case dc.hasLocks && !dc.hasState, forSequences && !k.active && !k.changed:
 		k.onlyLocks = true
 	case k.changed || !k.active:
-		locks, other, err := conn.AskState(ctx, all)
-		if err != nil { // the state may exist, unless the connection is lost
-			locks, other = true, all
+		found := dc.askState(ctx, all)
+		if !conn.Idle() || conn.Broken() {
+			return stateEnds
 		}
-		if k.ranCode && !k.unlisted && err == nil {
-			k.ranCode, k.unlisted = false, conn.MayHaveSettingOfCode(ctx)
+		if !found && !forSequences {
+			return withoutLocks
 		}
-		other = other || k.unlisted || len(k.unknown) > 0
-		if !conn.Idle() || conn.Broken() || (!locks && !other) {
-			return false
-		}
-		k.changed, k.onlyLocks, dc.ownPath = false, !other, dc.ownPath && (other || !all)
+	}
+	if !all && dc.hasState && !dc.endOtherState(ctx) {
+		return stateEnds
 	}
 	if !k.active {
 		k.active = true
 		dc.heldNode.Keep(conn)
 	}
 	dc.sessionStatement = ""
-	return true
+	return stateKept
+}
+
+// askState reports whether the held connection may have advisory locks, or with all, any state.
+func (dc *Conn) askState(ctx context.Context, all bool) bool {
+	k := &dc.keeping
+	locks, other, err := dc.held.AskState(ctx, all)
+	if err != nil { // the state may exist, unless the connection is lost
+		locks, other = true, all
+	}
+	if k.ranCode && !k.unlisted && err == nil {
+		k.ranCode, k.unlisted = false, dc.held.MayHaveSettingOfCode(ctx)
+	}
+	other = other || k.unlisted || len(k.unknown) > 0
+	k.changed, k.onlyLocks, dc.ownPath = false, !other, dc.ownPath && (other || !all)
+	return locks || other
+}
+
+// endOtherState resets all state but the advisory locks, and reports whether the Conn is still valid. Settings from
+// before the first lock stay with it, because they may be those of a connector.
+func (dc *Conn) endOtherState(ctx context.Context) bool {
+	k := &dc.keeping
+	if !k.active {
+		k.withSettings = dc.sessionStatement != ""
+	}
+	if k.withSettings {
+		k.onlyLocks = false
+		return !k.active || dc.sessionStatement == ""
+	}
+	if dc.sessionStatement != "" {
+		dc.warnOfLostState()
+	}
+	dc.hasState, dc.hasLocks, dc.ownPath = false, true, false
+	return dc.held.ResetExceptLocks(ctx, dc.cluster.config.AfterConnect) == nil
+}
+
+// endLocksOfConn releases the advisory locks that a sql.Conn has added to the kept ones.
+func (dc *Conn) endLocksOfConn(ctx context.Context) error {
+	before := dc.keeping.locksBefore
+	if before == "" {
+		return nil
+	}
+	dc.keeping.locksBefore = ""
+	return dc.held.UnlockExcept(ctx, before)
 }
 
 // endKeeping is called before the Conn gives up its held connection. It returns true if it has closed the connection.
@@ -132,13 +189,28 @@ func (dc *Conn) endKeeping() (closed bool) {
 	return closed
 }
 
-// keptIsLost reports whether the kept connection has ended, or another node has become the primary.
-func (dc *Conn) keptIsLost() bool {
-	primary := dc.cluster.nodes.Routes().Primary
-	if dc.held.Absorb() && (primary == nil || primary == dc.heldNode) {
+// resumeKept prepares the kept connection for the next caller. It returns false if the connection has ended, or another
+// node has become the primary.
+func (dc *Conn) resumeKept(ctx context.Context) bool {
+	config, primary := dc.cluster.config, dc.cluster.nodes.Routes().Primary
+	usable := dc.held.Absorb() && (primary == nil || primary == dc.heldNode)
+	var err error
+	ctx = context.WithoutCancel(ctx) // the locks must not end with the context of a caller
+	if usable && config.Dialect == nil && calledBy(dbConn) {
+		dc.held.Limit(rollbackTimeout, errRollbackTimeout)
+		dc.keeping.locksBefore, err = dc.held.AdvisoryLocks(ctx)
+		dc.held.Unlimit()
+	}
+	if usable && err == nil && config.PrepareConn != nil {
+		err = dc.held.Use(ctx, func(ctx context.Context, pg *pgx.Conn) (err error) {
+			usable, err = config.PrepareConn(ctx, pg)
+			return err
+		})
+	}
+	if !usable || err != nil {
+		config.Log.WarnContext(ctx, "locks and session state were lost with an idle connection", "node", dc.heldNode.Name())
 		return false
 	}
-	dc.cluster.config.Log.Warn("locks and session state were lost with an idle connection", "node", dc.heldNode.Name())
 	return true
 }
 
@@ -151,21 +223,27 @@ func (dc *Conn) bypasses(q *query) bool {
 // warnOfLostState logs that the effect of dc.sessionStatement has ended with the statement, because
 // the application executed it on the *sql.DB. It logs this once for each cluster.
 func (dc *Conn) warnOfLostState() {
-	if dc.cluster.warnedLostState.Load() || closesConn() || dc.cluster.warnedLostState.Swap(true) {
+	if dc.cluster.warnedLostState.Load() || calledBy(connClose) || dc.cluster.warnedLostState.Swap(true) {
 		return
 	}
 	dc.cluster.config.Log.Warn("session state ended with its statement", "statement", dc.sessionStatement, "remedy", "execute it on a session of db.Conn")
 }
 
-// closesConn reports whether the application is closing a *sql.Conn. After a statement on the
+// Functions for calledBy.
+const (
+	dbConn    = "database/sql.(*DB).Conn"
+	connClose = "database/sql.(*Conn).Close"
+)
+
+// calledBy reports whether a function is among the callers. For a *sql.Conn and for a statement on the
 // *sql.DB, database/sql calls the same methods of the driver in the same order. Only the call
 // stack shows the difference.
-func closesConn() bool {
+func calledBy(function string) bool {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
 	for {
 		frame, more := frames.Next()
-		if frame.Function == "database/sql.(*Conn).Close" {
+		if frame.Function == function {
 			return true
 		}
 		if !more {

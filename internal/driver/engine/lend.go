@@ -116,7 +116,7 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		err = dc.obtainFailed(ctx)
 	case dc.held == nil, dc.tx != nil && !dc.tx.begun: // BEGIN is sent with the first statement, and pgx would not send it
 		err = dc.obtain(ctx)
-	case !l.active && dc.canLeaveReplica(ctx):
+	case !l.active && dc.canLeaveReplica():
 		err = dc.obtain(ctx) // pinText does not begin on a replica, see tx.add
 	case !dc.busy && !dc.held.WithPgx():
 		err = dc.settle(ctx)
@@ -154,20 +154,11 @@ func (dc *Conn) failedUnknownToServer() bool {
 	return dc.tx != nil && dc.tx.failed && !openOnServer
 }
 
-// canLeaveReplica reports whether the transaction is on a replica and may be able to begin again on the primary: it
-// has read nothing, or has the level global, which the driver could not keep for statements of pgx.
-func (dc *Conn) canLeaveReplica(ctx context.Context) bool {
+// canLeaveReplica reports whether the transaction is on a replica and has read nothing, so that it can begin again on
+// the primary.
+func (dc *Conn) canLeaveReplica() bool {
 	t := dc.tx
-	if t == nil || !t.onReplica || dc.busy || dc.held.TxStatus() != 'T' {
-		return false
-	}
-	level := &dc.cluster.config.Level
-	for _, o := range []*Options{OptionsOf(ctx), t.options} {
-		if o != nil && o.Level != nil {
-			level = o.Level
-		}
-	}
-	return t.reads == 0 || (level.Kind == LevelGlobal && !t.oneSnapshot && !t.bound)
+	return t != nil && t.onReplica && t.reads == 0 && !dc.busy && dc.held.TxStatus() == 'T'
 }
 
 // heldOnStandby reports whether the held connection goes to a standby. PostgreSQL 13 and poolers do not report that.

@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,7 +14,6 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/ledger"
-	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
 )
@@ -32,10 +32,13 @@ type query struct {
 	session      *session.State              // the session whose writes the statement must see
 	level        Level
 	catchUp      time.Duration // how long a read waits for a replica that is behind
+	preparedAt   time.Time     // when the application has called Prepare of a dialect; zero if it has not
 	seed         *uint64       // state of the balancer's random numbers
 
-	txOnPrimary offload.Reason // why the level global begins the read-only transaction on the primary; offload.None if it does not
+	snapshotPerStmt bool // whether each statement of its read-only transaction may take a new snapshot
+	defaultLevel    bool // whether the program has not asked for the level
 
+	needsUTF8    bool // see fitsOneShot
 	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
 	ownPath      bool // whether stmt holds for any search_path
 	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
@@ -52,10 +55,8 @@ type query struct {
 func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) error {
 	c := dc.cluster
 	q.args = args
-	q.mode, q.level, q.session, q.seed = c.execMode, c.config.Level, c.ledger.Shared(), &dc.seed
-	if d := c.config.Dialect; d != nil && len(c.nodes.View().Nodes) == 1 {
-		q.level = d.LoneLevel
-	}
+	q.mode, q.session, q.seed = c.execMode, c.ledger.Shared(), &dc.seed
+	q.level, q.defaultLevel = c.config.levelIn(c.nodes.Routes()), c.config.DefaultLevel
 	if w := OptionsOf(ctx); w != nil || (dc.tx != nil && dc.tx.options != nil) || !plainArguments(args) {
 		var err error
 		if sql, err = dc.applyOptions(ctx, q, w, sql); err != nil {
@@ -77,6 +78,10 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 	q.stmt = answer.Stmt
 	if q.stmt.Class != router.Read && c.nodes.Routes().HasOnlyReplicas() {
 		q.stmt = asPlainRead(q.stmt)
+	}
+	if d := c.config.Dialect; d != nil && !q.raw {
+		q.preparedAt = dc.preparedAt
+		d.chooseMode(q)
 	}
 	q.treatAsWrite = q.stmt.Learned() || (answer.MayWrite && q.stmt.Class < router.Write)
 	withDDL := q.stmt.Invalidates && q.stmt.Count > 1 // the catalog does not look up the names in such a text
@@ -151,7 +156,7 @@ func (dc *Conn) applyOptions(ctx context.Context, q *query, w *Options, sql stri
 	}
 	q.session = dc.cluster.sessionOf(&q.options)
 	if q.options.Level != nil {
-		q.level = *q.options.Level
+		q.level, q.defaultLevel = *q.options.Level, false
 	}
 	return q.takePgxOptions(ctx, sql)
 }
@@ -258,6 +263,15 @@ func (q *query) writes() bool {
 	return (q.stmt.Class >= router.Write || q.treatAsWrite) && !q.onReplica
 }
 
+// onlyControls reports whether the statement only changes settings or savepoints. A transaction of such statements and
+// reads commits nothing.
+func (q *query) onlyControls() bool {
+	s := q.stmt
+	toSavepoint := s.Verb == "ROLLBACK" || s.Is(router.Savepoint)
+	ofSettings := s.Verb == "SET" || s.Verb == "SHOW" || s.Is(router.SetsConstants)
+	return s.Count == 1 && q.batch == nil && (toSavepoint || ofSettings)
+}
+
 // onlyReads reports whether neither q nor its transaction writes. Only such statements have a
 // consistency level.
 func (q *query) onlyReads() bool { return !q.writes() && !q.writingTx }
@@ -299,7 +313,8 @@ func (q *query) beginsOnReplica() bool {
 	if !q.readOnlyTx {
 		return false
 	}
-	readsOrSets := q.stmt.Class == router.Read || q.stmt.EndsWithTx
+	computesSetting := q.stmt.Is(router.OnlySets) && !q.stmt.Is(router.SetsConstants) // it could not be repeated on the primary
+	readsOrSets := q.stmt.Class == router.Read || (q.stmt.EndsWithTx && !computesSetting)
 	doubtful := q.treatAsWrite || q.stmt.HasUnknown()
 	return q.hint() == router.HintReplica || (readsOrSets && !doubtful)
 }
@@ -361,11 +376,20 @@ func (q *query) usesDefaultFormats() bool { return q.formatsByOID == nil && !q.o
 // without a plan, such as DDL and SET, are rarely repeated, so the driver does not keep them
 // prepared either. The others return binary results, which do not depend on DateStyle and
 // extra_float_digits.
+//
+// pgx does not prepare an Exec without arguments. A constant such as 'now' would keep the value of its first execution.
 func (q *query) oneShot() bool {
 	if q.mode == pgx.QueryExecModeExec || q.mode == pgx.QueryExecModeSimpleProtocol {
 		return true
 	}
-	return len(q.args) == 0 && q.stmt.Class >= router.Utility && !q.stmt.Is(router.HasPlan)
+	switch {
+	case len(q.args) > 0:
+		return false
+	case !q.stmt.Is(router.HasPlan):
+		return q.stmt.Class >= router.Utility
+	default:
+		return !q.forRows && q.batch == nil && q.preparedAt.IsZero() && strings.Contains(q.stmt.SQL, "'")
+	}
 }
 
 // unnamed reports whether the server may forget the prepared statement after its execution.

@@ -115,6 +115,9 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 	if q.options.Node != "" {
 		return c.decideNode(r, q.options.Node, p)
 	}
+	if q.defaultLevel {
+		q.level = c.config.levelIn(r)
+	}
 	if (q.level.Kind != LevelEventual || !q.onlyReads()) && q.session.Ahead(r.View) {
 		return fault.Unsent("", fmt.Errorf("%w: the session has seen a newer timeline than %s", fault.ErrNoPrimary, r.View.Timeline))
 	}
@@ -134,6 +137,9 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 		err := c.decideReplica(r, q, t, p)
 		if err == nil || errors.Is(err, errMustAsk) || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
 			return err
+		}
+		if errors.Is(err, errStillBehind) {
+			c.ledger.CompleteRecord(p.minLSN)
 		}
 		if t.canWait(q, err) || c.config.ReplicasOnly || c.config.NoFallback {
 			return err
@@ -173,8 +179,10 @@ func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, off
 		return "a replica could not execute it", offload.Statement
 	case q.beginsOnReplica() && q.level.Kind == LevelStrong:
 		return reasonStrong, offload.Requested
-	case q.txOnPrimary != offload.None:
-		return "consistency global, in a transaction that cannot use a replica", q.txOnPrimary
+	case q.snapshotPerStmt && q.level.Kind == LevelGlobal: // its replica could fall behind between two statements
+		return "consistency global, in a transaction with read committed", offload.Transaction
+	case q.defaultLevel && r.TakesNoWrites && r.ReadablePrimary != nil && c.config.Level.seesAllPrograms():
+		return "no node takes writes", offload.UnknownLSN
 	case q.beginsOnReplica():
 		return "", offload.None
 	case q.hint() == router.HintReplica && q.stmt.Class <= router.Write:

@@ -174,6 +174,9 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if r.place.shownBy != 0 && r.place.shownBy == n.Tenure() { // after acquire, because a new connection ends the tenure
 		r.place.minLSN--
 	}
+	if tx := r.dc.tx; tx != nil && r.place.replica && r.q.level.Kind == LevelGlobal && !tx.repeatableRead {
+		r.place.mustProve = true // the proof also tells the default isolation level
+	}
 	if r.place.replica && r.place.minLSN > n.Replayed() {
 		r.place.mustProve = true // a connection was made after decide, which voids the replay position that the node had proved
 	}

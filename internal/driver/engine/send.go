@@ -35,7 +35,7 @@ func (r *run) chooseFrame() frame {
 	if tx != nil {
 		s.inTx, s.readOnlyTx, s.identifies = true, tx.mayUseReplica, tx.asksIdentity(q)
 		if !tx.begun {
-			s.begin = tx.begin
+			s.begin = tx.beginOn(r.conn)
 		}
 	}
 	r.deferredOn = 0
@@ -52,7 +52,8 @@ func (r *run) chooseFrame() frame {
 	s.warns = r.conn.Warns() && !r.conn.Touched()
 	s.wantSnapshot = c.nodes.PrimarySnapshot().Requested()
 	f := s.frame()
-	if f.mayDefer && !c.ledger.WriteAsksPosition(q.session) {
+	// The ledger also notes the questions that cannot be deferred.
+	if (f.mayDefer || f.Committed) && !c.ledger.WriteAsksPosition(q.session) && f.mayDefer {
 		r.deferredOn, s.deferred = routes.View.Timeline, true
 		f = s.frame()
 	}
@@ -107,8 +108,9 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 // sendCall does the work of send for a statement that may run on the connection.
 func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	conn, q := r.conn, &r.q
-	if r.trace != nil {
-		r.trace.connected(ctx, conn, q)
+	if r.trace.hasPgxTracer() {
+		r.dc.cluster.sharing.noteSample(r.place.node, conn)
+		r.trace.start(ctx, conn.Peek(), q)
 	}
 	switch {
 	case q.batch != nil:
@@ -194,6 +196,12 @@ func (r *run) markState() {
 // requests: Parse and the question for the position. prepare then removes the question from f.
 func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	q := &r.q
+	if !q.fitsOneShot(r.conn) {
+		q.mode = pgx.QueryExecModeDescribeExec
+	}
+	if !q.preparedAt.IsZero() {
+		r.conn.ForgetBefore(q.stmt.SQL, q.preparedAt)
+	}
 	switch {
 	case q.oneShot():
 		r.prepared = pool.OneShot(q.stmt.SQL)

@@ -66,3 +66,8 @@ func explainLostSequence(err error) {
 func (r *run) keepsForSequences() bool {
 	return r.dc.cluster.readsSequences.Load() && r.q.writes() && !r.q.stmt.Is(router.TouchesState) && !r.conn.Pooled()
 }
+
+// needsSequences reports whether the held connection has values that the next caller may read with lastval or currval.
+func (dc *Conn) needsSequences() bool {
+	return dc.cluster.readsSequences.Load() && dc.held != nil && dc.writes.areOn(dc.held, dc.number)
+}

@@ -289,7 +289,7 @@ func TestStatementsWaitForAConnectionInOrder(t *testing.T) {
 			})
 		}
 		clients.Wait()
-		if open := s.Node(1).Counters().Open; open > 3+1 { // plus the probe's connection
+		if open := s.Node(1).Counters().Open; open > 3+2 { // plus that of the probe, and the spare one
 			s.Errorf("%d connections are open, want 3", open)
 		}
 		var order []string

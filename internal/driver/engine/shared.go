@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/share"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
@@ -21,6 +22,7 @@ import (
 type sharing struct {
 	*share.Sharer           // nil if reads do not share round trips
 	unused        sync.Pool // of *sharedRead
+	samples       sync.Map  // from *nodes.Node to one of its *pgx.Conn, for the tracer of pgx
 }
 
 // worthTrying reports whether r should try to join a group, before its first attempt.
@@ -41,7 +43,7 @@ func mayShare(r *run) bool {
 	oneQuery := q.stmt.Class == router.Read && q.stmt.Count == 1 && q.stmt.Is(router.HasPlan)
 	mayHaveEffects := q.stmt.ByCatalog || q.stmt.HasUnknown() || q.treatAsWrite || q.stmt.Is(router.TouchesState)
 	usualCall := q.forRows && r.dc.tx == nil && q.options.Node == ""
-	usualProtocol := q.mode == pgx.QueryExecModeCacheStatement && q.formats == nil && q.formatsByOID == nil
+	usualProtocol := (q.mode == pgx.QueryExecModeCacheStatement || (q.oneShot() && r.dialect() != nil)) && q.formats == nil && q.formatsByOID == nil
 	if !oneQuery || mayHaveEffects || !usualCall || !usualProtocol || !share.Inert(q.args) {
 		return false
 	}
@@ -55,10 +57,19 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 		a = &sharedRead{data: []byte{}, cells: [][]byte{}}
 		a.read.Caller = a
 	}
-	a.run, a.ctx, a.raw = r, ctx, r.q.raw
+	a.run, a.raw, a.dialect = r, r.q.raw, r.dialect()
 	read, n, c := &a.read, r.place.node, r.dc.cluster
 	read.SQL, read.MinLSN, read.MustProve, read.Look = r.q.stmt.SQL, r.place.minLSN, r.place.mustProve, r.q.tracked
 	read.ShownBy, read.OnPrimary = r.place.shownBy, !r.place.replica
+	read.OneShot, read.Prepared = r.q.oneShot(), r.q.preparedAt
+	if r.trace.hasPgxTracer() { // in this goroutine, because the whole group would wait for the leader's
+		sample, known := s.samples.Load(n)
+		if !known {
+			s.recycle(a)
+			return share.Declined
+		}
+		r.trace.start(ctx, sample.(*pgx.Conn), &r.q) //nolint:forcetypeassert // samples has nothing else
+	}
 	result := s.counted(ctx, r, read)
 	if result == share.Left {
 		return result
@@ -80,6 +91,13 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 	return result
 }
 
+// noteSample keeps conn if it is the first one of n.
+func (s *sharing) noteSample(n *nodes.Node, conn *pool.Conn) {
+	if _, known := s.samples.Load(n); !known {
+		s.samples.Store(n, conn.Peek())
+	}
+}
+
 // counted calls Do, and counts the read for the balancer.
 func (s *sharing) counted(ctx context.Context, r *run, read *share.Read) share.Outcome {
 	var took time.Duration
@@ -96,7 +114,7 @@ func (s *sharing) counted(ctx context.Context, r *run, read *share.Read) share.O
 func (s *sharing) recycle(a *sharedRead) {
 	clear(a.values)
 	clear(a.cells)
-	a.run, a.ctx, a.columns, a.fields = nil, nil, nil, nil
+	a.run, a.columns, a.fields = nil, nil, nil
 	a.values, a.cells, a.data, a.rows, a.at = a.values[:0], a.cells[:0], a.data[:0], 0, 0
 	s.unused.Put(a)
 }
@@ -105,9 +123,9 @@ func (s *sharing) recycle(a *sharedRead) {
 // connection any more. It implements share.Caller.
 type sharedRead struct {
 	read     share.Read
-	run      *run            // only for Bind
-	ctx      context.Context //nolint:containedctx // only for Bind, which passes it to the tracer
-	raw      bool            // whether the rows are for heliospgx
+	run      *run     // only for Bind
+	dialect  *Dialect // nil for pgx's
+	raw      bool     // whether the rows are for heliospgx
 	answered bool
 	rows, at int // number of rows, and index of the next one
 
@@ -122,31 +140,41 @@ type sharedRead struct {
 	data   []byte
 }
 
-// errOwnTypes means that only the type map of the connection can decode a column.
-var errOwnTypes = errors.New("the application may have registered the type of a column")
+// Reasons for which a read leaves its group.
+var (
+	errOwnTypes   = errors.New("the application may have registered the type of a column")
+	errNeedsTypes = errors.New("the server must describe the parameters first")
+)
 
 // Bind implements share.Caller.
 func (a *sharedRead) Bind(conn *pool.Conn, p *pool.Prepared, b *pool.Bound) error {
 	r := a.run
 	var formats []int16
-	if a.raw {
+	switch {
+	case a.read.OneShot:
+		if !r.q.fitsOneShot(conn) {
+			return errNeedsTypes
+		}
+	case a.raw:
 		if !a.borrowTypes(conn.TypeMap(), p.Fields) {
 			return errOwnTypes
 		}
 		plan := rawPlanOf(p, &r.q, conn.TypeMap())
 		formats, a.fields = plan.formats, plan.fields
-	} else {
+	default:
 		a.columns = r.columnsOf(p, conn)
 		formats = a.columns.formats
-	}
-	if r.trace != nil {
-		r.trace.connected(a.ctx, conn, &r.q)
 	}
 	if err := b.EncodeWith(r.encoder(), conn, p, r.q.args, formats); err != nil {
 		return err
 	}
 	r.trace.sent(&r.place)
 	return nil
+}
+
+// Describe implements share.Caller.
+func (a *sharedRead) Describe(conn *pool.Conn, fields []pgconn.FieldDescription) {
+	a.columns = a.dialect.newColumns(fields, conn)
 }
 
 // borrowTypes makes a.types decode fields like the types of the connection, and reports whether that is

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -68,12 +67,15 @@ func (c *Cluster) beginTrace(sql string, args int) *trace {
 	return &trace{log: c.config.Log, report: c.config.Tracer, pgx: c.config.PgxTracer, Execution: Execution{SQL: sql, Args: args, Database: c.database, Schema: c.schema, Begun: time.Now()}}
 }
 
-// connected notes that the statement has got a connection.
-func (t *trace) connected(ctx context.Context, conn *pool.Conn, q *query) {
+// hasPgxTracer reports whether there is a tracer for pgx. t may be nil.
+func (t *trace) hasPgxTracer() bool { return t != nil && t.pgx != nil }
+
+// start tells the tracer for pgx that the statement has got a connection.
+func (t *trace) start(ctx context.Context, conn *pgx.Conn, q *query) {
 	if t.pgx == nil {
 		return
 	}
-	t.conn = conn.Peek()
+	t.conn = conn
 	switch {
 	case t.ctx != nil: // the statement is repeated
 	case q.batch == nil:

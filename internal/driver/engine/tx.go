@@ -14,7 +14,6 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
-	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
@@ -26,13 +25,14 @@ import (
 // sent together with the query for the position of the commit. A transaction with n statements
 // therefore takes n+1 round trips.
 type tx struct {
-	dc      *Conn
-	ctx     context.Context //nolint:containedctx // the context of BeginTx, for Commit and the tracer
-	session *session.State  // the session whose later reads must see the writes of the transaction
-	options *Options        // routing options of the context of BeginTx; nil if there are none
-	begin   string          // the BEGIN with its options
-	begun   bool            // whether the BEGIN was sent
-	failed  bool            // whether the transaction has failed, so that only ROLLBACK is possible
+	dc        *Conn
+	ctx       context.Context //nolint:containedctx // the context of BeginTx, for Commit and the tracer
+	session   *session.State  // the session whose later reads must see the writes of the transaction
+	options   *Options        // routing options of the context of BeginTx; nil if there are none
+	begin     string          // the BEGIN with its options
+	readWrite bool            // whether it overrides default_transaction_read_only
+	begun     bool            // whether the BEGIN was sent
+	failed    bool            // whether the transaction has failed, so that only ROLLBACK is possible
 
 	// Where it runs.
 	declaredReadOnly bool      // whether the application has begun it as read-only
@@ -41,8 +41,8 @@ type tx struct {
 	onReplica        bool      // whether the driver has chosen a replica for it
 	settings         []setting // statements such as SET LOCAL, as long as the transaction may begin again
 	reads            int       // number of statements that are not settings
-	bound            bool      // whether a statement has bound it to its node, see query.bindsToNode
-	oneSnapshot      bool      // whether it is known to use one snapshot for all statements
+	repeatableRead   bool      // whether its BEGIN names that level, and no statement has changed it
+	setsLevel        bool      // whether a statement may have changed its isolation level
 	replayed         wal.LSN   // position that its replica is known to have replayed
 
 	// What its statements may have done.
@@ -96,6 +96,7 @@ func (dc *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, 
 	if opts.ReadOnly {
 		t.declareReadOnly(level == sql.LevelSerializable)
 	}
+	t.readWrite = !opts.ReadOnly && dc.cluster.config.Dialect != nil && !dc.cluster.config.ReplicasOnly
 	return dc.open(ctx, t)
 }
 
@@ -114,10 +115,19 @@ func (dc *Conn) newTx() *tx {
 // because standbys refuse that level. t.begin must have no other option than the isolation level.
 func (t *tx) declareReadOnly(serializable bool) {
 	t.namesLevel = !serializable && t.begin != "BEGIN"
-	t.oneSnapshot = strings.Contains(strings.ToUpper(t.begin), "REPEATABLE READ")
+	t.repeatableRead = strings.Contains(strings.ToUpper(t.begin), "REPEATABLE READ")
 	t.begin += " READ ONLY"
 	t.declaredReadOnly = true
 	t.mayUseReplica = !serializable
+}
+
+// beginOn returns the BEGIN for conn. lib/pq always adds READ WRITE, which matters only with another default.
+// PostgreSQL 13 does not report the default.
+func (t *tx) beginOn(conn *pool.Conn) string {
+	if t.readWrite && conn.Parameter("default_transaction_read_only") != "off" {
+		return t.begin + " READ WRITE"
+	}
+	return t.begin
 }
 
 // open makes t the transaction of dc. It sends nothing.
@@ -178,14 +188,16 @@ func isolationClause(level sql.IsolationLevel) (string, error) {
 func (t *tx) add(ctx context.Context, q *query) error {
 	dc := t.dc
 	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
+	if t.mayUseReplica {
+		if t.reads == 0 && q.stmt.Verb == "SET" && setsIsolation.MatchString(q.stmt.SQL) {
+			t.repeatableRead, t.setsLevel = false, true
+		}
+		q.snapshotPerStmt = !t.mayHaveOneSnapshot()
+	}
 	if t.onReplica && dc.held != nil && !dc.busy {
 		if err := t.chooseNodeAgain(ctx, q); err != nil {
 			return err
 		}
-	}
-	mayHaveToMove := q.level.Kind == LevelGlobal && t.mayUseReplica && !t.oneSnapshot
-	if mayHaveToMove && !t.begun && q.bindsToNode() {
-		q.txOnPrimary = offload.Transaction
 	}
 	q.onReplica = t.mayUseReplica && (dc.held == nil || t.runsOnReplica(dc.heldNode))
 	if t.onReplica && dc.held != nil && q.wrongOnReplica(dc.cluster) {
@@ -196,71 +208,6 @@ func (t *tx) add(ctx context.Context, q *query) error {
 	}
 	if t.mayUseReplica {
 		t.record(q)
-	}
-	return nil
-}
-
-// chooseNodeAgain moves the transaction from its replica to the primary if q needs that, and that is possible.
-func (t *tx) chooseNodeAgain(ctx context.Context, q *query) (err error) {
-	if !t.dc.held.Idle() { // the status of the transaction comes with the last answer to an interrupted statement
-		if err := t.dc.settle(ctx); err != nil {
-			return err
-		}
-	}
-	leave := false
-	switch {
-	case t.dc.held.TxStatus() != 'T' || q.options.Node != "" || t.dc.cluster.config.ReplicasOnly:
-	case t.reads == 0 && !q.beginsOnReplica():
-		leave = true
-	case q.level.Kind == LevelGlobal:
-		leave, err = t.mustLeaveForGlobal(ctx, q)
-		if leave {
-			q.txOnPrimary = offload.Behind
-		}
-	}
-	if !leave {
-		return err
-	}
-	return t.restartOnPrimary(ctx)
-}
-
-// A setting is a statement such as SET LOCAL or SAVEPOINT. It reads no data.
-type setting struct {
-	sql  string
-	args []any
-}
-
-// record counts q if it reads data. If q is a setting, record keeps it for restartOnPrimary.
-func (t *tx) record(q *query) {
-	t.bound = t.bound || q.bindsToNode()
-	switch {
-	case !q.stmt.Is(router.OnlySets|router.Savepoint) || q.batch != nil:
-		t.reads++
-	case t.reads == 0 || !t.bound:
-		t.settings = append(t.settings, setting{q.stmt.SQL, slices.Clone(q.args)})
-	}
-}
-
-// restartOnPrimary moves the transaction to the primary and repeats its settings there. The
-// transaction must not have read anything yet, or be read committed and not bound to its node.
-func (t *tx) restartOnPrimary(ctx context.Context) error {
-	dc, settings := t.dc, t.settings
-	t.rollback()
-	var w Options
-	if t.options != nil {
-		w = *t.options
-	}
-	w.Hint = router.HintPrimary
-	*t = tx{dc: dc, ctx: t.ctx, begin: t.begin, declaredReadOnly: t.declaredReadOnly, mayUseReplica: t.mayUseReplica, options: &w}
-	for _, set := range settings {
-		r := run{dc: dc}
-		if err := dc.newQuery(ctx, &r.q, set.sql, nil); err != nil {
-			return err
-		}
-		r.q.args = set.args
-		if _, err := r.executeToEnd(ctx); err != nil {
-			return err
-		}
 	}
 	return nil
 }
@@ -297,7 +244,7 @@ func (t *tx) asksIdentity(q *query) bool {
 // beforeSend records what the statement may do, before it is sent.
 func (t *tx) beforeSend(q *query) {
 	t.begun = true
-	t.wrote = t.wrote || q.writes()
+	t.wrote = t.wrote || (q.writes() && !q.onlyControls())
 	t.setsLocal, t.hidesSet = t.setsLocal || q.setsLocal(), t.hidesSet || q.hidesSet
 	if t.onReplica && q.setsLocal() && !q.stmt.EndsWithTx {
 		t.noteSettings(q)
@@ -363,7 +310,7 @@ func (t *tx) newTrace(sql string) *trace {
 	if trace == nil {
 		return nil
 	}
-	trace.connected(t.ctx, t.dc.held, &query{})
+	trace.start(t.ctx, t.dc.held.Peek(), &query{})
 	trace.completed(sql)
 	trace.sent(&place{node: t.dc.heldNode, reason: "the transaction runs there"})
 	return trace

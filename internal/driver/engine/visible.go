@@ -113,12 +113,12 @@ func (r *run) excludeUncommitted(ctx context.Context, t *tries) bool {
 // uncommittedOnReplica returns those of xids that have not committed on a replica that has replayed lsn.
 func (c *Cluster) uncommittedOnReplica(ctx context.Context, lsn wal.LSN, xids []uint64) ([]uint64, error) {
 	for _, n := range c.nodes.Routes().Current {
-		conn, err := n.Borrow(ctx)
+		conn, err := n.Own(ctx)
 		if err != nil {
 			continue
 		}
 		uncommitted, err := snapshot.QueryUncommitted(ctx, conn, lsn, xids)
-		n.GiveBack(conn, nil)
+		n.GiveBackOwn(conn)
 		if err == nil {
 			return uncommitted, nil
 		}
@@ -131,10 +131,10 @@ func (r *run) notWaitingOnPrimary(ctx context.Context) ([]uint64, error) {
 	conn := r.dc.held // it may be the only connection of the pool
 	if conn == nil {
 		var err error
-		if conn, err = r.place.node.Borrow(ctx); err != nil {
+		if conn, err = r.place.node.Own(ctx); err != nil {
 			return nil, err
 		}
-		defer r.place.node.GiveBack(conn, nil)
+		defer r.place.node.GiveBackOwn(conn)
 	}
 	return snapshot.QueryNotWaiting(ctx, conn, r.hiddenXIDs)
 }

@@ -98,6 +98,9 @@ func Permanent(err error) error {
 		if MayConnectLater(err) {
 			return nil
 		}
+		if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok {
+			return &refusedLogin{answer, connect}
+		}
 		return answer
 	}
 	if errors.Is(err, front.ErrNeedsSession) {
@@ -113,6 +116,15 @@ func Permanent(err error) error {
 	}
 	return nil
 }
+
+// A refusedLogin has the text of the server's answer. Programs for pgx also look for its ConnectError.
+type refusedLogin struct {
+	answer  *pgconn.PgError
+	connect *pgconn.ConnectError
+}
+
+func (e *refusedLogin) Error() string   { return e.answer.Error() }
+func (e *refusedLogin) Unwrap() []error { return []error{e.answer, e.connect} }
 
 // EndsAnySession reports whether the server ended a session for a reason outside the statement: the
 // server was shut down, replay cancelled the statement, or the session was idle for too long. The

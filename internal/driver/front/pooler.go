@@ -140,6 +140,11 @@ func IsTemporary(err error) bool {
 	if !ok || answer.Code != OwnCode || RefusesParameter(err) { // the name of the parameter may contain any word
 		return false
 	}
+	for _, lasting := range []string{"does not exist", "authentication failed", "is not permitted to log in"} { // after "cached error:"
+		if strings.Contains(answer.Message, lasting) {
+			return false
+		}
+	}
 	for _, part := range []string{
 		"server", "timeout", "no more connections", "connections exceeded", "shutting down", "is disabled", "cannot connect", "the database system is",
 	} {

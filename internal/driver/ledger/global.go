@@ -49,11 +49,11 @@ func (l *Ledger) askForCommits(ctx context.Context) (commits, error) {
 	if n == nil {
 		return commits{}, fault.ErrNoPrimary
 	}
-	conn, err := n.Borrow(ctx)
+	conn, err := n.Own(ctx)
 	if err != nil {
 		return commits{}, err
 	}
-	defer n.GiveBack(conn, nil) // after the last use of call, which belongs to the connection
+	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
 	own := g.unflushed.Swap(false)
 	call := n.NewCall(conn)
 	call.Committed, call.CommitsNothing = true, true

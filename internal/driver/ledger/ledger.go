@@ -46,6 +46,8 @@ type Ledger struct {
 	global   global
 	lost     atomic.Uint64 // number of returned ErrWriteLost
 
+	completed atomic.Uint64 // the last position for which CompleteRecord has made a commit
+
 	_       [64]byte      // writes change the next fields, so they get their own cache lines
 	shared  session.State // for statements without a session of their own
 	pending pending

@@ -23,6 +23,7 @@ type Write struct {
 	Commit     pool.CommitMode
 	Asked      Question     // for the position in Call
 	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
+	Unwritten  bool         // whether the transaction has got no ID, so that a failover can lose nothing of it
 	Footprint  router.Footprint
 	Stmt       *router.Statement   // from which Footprint follows; nil for a transaction
 	Stmts      []*router.Statement // the same for a transaction
@@ -74,6 +75,12 @@ func (l *Ledger) record(w *Write, tables router.Tables) error {
 	case w.Call.Warned:
 		l.MayHaveWritten(n, w.Session)
 		return fault.Unknown(n.Name(), errNotReplicated)
+	case w.Call.CommitLSN != 0 && w.Unwritten && w.Call.CommitTimeline == l.nodes.View().Timeline && isProbed(l.nodes.View(), n, w.Call):
+		// The position covers what others have committed, and what a function has written through another connection.
+		seen := session.Token{SystemID: l.nodes.View().SystemID, Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN}
+		w.Session.SawWrite(seen, tables)
+		l.shared.SawWrite(seen, tables)
+		l.tellWrite(n, seen, false, tables)
 	case w.Call.CommitLSN != 0:
 		l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
 		return l.position(n, w.Session, w.Call, 0, w.Asked, tables)

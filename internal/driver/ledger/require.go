@@ -185,11 +185,11 @@ func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
 	if n == nil {
 		return ErrUnknownPosition
 	}
-	conn, err := n.Borrow(ctx)
+	conn, err := n.Own(ctx)
 	if err != nil {
 		return err
 	}
-	defer n.GiveBack(conn, nil) // after the last use of call, which belongs to the connection
+	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
 	asked := l.Ask()
 	count := s.Cover()
 	watchdog := n.Watch(conn)

@@ -20,11 +20,14 @@ import (
 
 // An address is the part of a node that makes and keeps connections.
 type address struct {
-	name    string
-	ordinal int // the index of the node in Hints
-	config  *pgx.ConnConfig
-	pool    *pool.Pool
-	cancels *safecancel.Checker
+	name     string
+	ordinal  int // the index of the node in Hints
+	config   *pgx.ConnConfig
+	renew    func(*pgconn.Config) // see Address
+	ordinary bool                 // likewise
+	pool     *pool.Pool
+	spare    *pool.Pool // see Own
+	cancels  *safecancel.Checker
 
 	login   atomic.Pointer[login]          // the prober's last attempt to connect; never nil
 	needed  atomic.Bool                    // whether a statement waits for a node; the prober then does not pause
@@ -41,6 +44,7 @@ const dialTimeout = 5 * time.Second
 // openAddress makes the pool, without connections.
 func (n *Node) openAddress(a Address, ordinal int) {
 	n.name, n.ordinal, n.config = a.Name, ordinal, a.Config
+	n.renew, n.ordinary = a.Renew, a.Ordinary
 	n.login.Store(&login{next: make(chan struct{})})
 	// The checker makes connections of its own, because waiting commits may have all those of the pool.
 	n.cancels = &safecancel.Checker{Connect: func(ctx context.Context) (*pgconn.PgConn, error) {
@@ -53,7 +57,7 @@ func (n *Node) openAddress(a Address, ordinal int) {
 	cfg := n.set.cfg.Pool
 	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dialInTime, cmp.Or(max(n.config.ConnectTimeout, 0), queueLimit)
 	cfg.Clean = func(ctx context.Context, conn *pool.Conn) error { return n.restore(ctx, conn, n.dialLimit()) }
-	n.pool = pool.New(cfg)
+	n.pool, n.spare = pool.New(cfg), newSpare(cfg)
 }
 
 func (n *Node) dialLimit() time.Duration { return cmp.Or(max(n.config.ConnectTimeout, 0), dialTimeout) }
@@ -73,6 +77,9 @@ func (n *Node) nextConfig(ctx context.Context) (*pgx.ConnConfig, *front.Path, er
 // baseConfig returns the configuration for one attempt to connect to the address, as Config.BeforeConnect changes it.
 func (n *Node) baseConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	config := n.config.Copy()
+	if n.renew != nil {
+		n.renew(&config.Config)
+	}
 	if before := n.set.cfg.BeforeConnect; before != nil {
 		if err := before(ctx, config); err != nil {
 			return nil, &beforeConnectError{err}
@@ -237,24 +244,24 @@ func (h *Hints) of(n *Node) *pool.Hint {
 // balancer. After an error, the statement no longer counts.
 func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
 	n.load.Begin()
-	conn, err := n.acquire(ctx, hints.of(n))
+	conn, err := n.acquire(ctx, n.pool, hints.of(n))
 	if err != nil {
 		n.load.End(0)
 	}
 	return conn, err
 }
 
-// Borrow takes a connection for a query of the driver itself, which the balancer does not count.
-func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.acquire(ctx, nil) }
+// Borrow is like Acquire, for work that the balancer does not count.
+func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.acquire(ctx, n.pool, nil) }
 
 // acquire takes a connection that has the node's present path.
-func (n *Node) acquire(ctx context.Context, hint *pool.Hint) (*pool.Conn, error) {
+func (n *Node) acquire(ctx context.Context, from *pool.Pool, hint *pool.Hint) (*pool.Conn, error) {
 	for {
-		conn, err := n.pool.Acquire(ctx, hint)
+		conn, err := from.Acquire(ctx, hint)
 		if err != nil || conn.Path() == n.path.Load() {
 			return conn, err
 		}
-		n.pool.Discard(conn)
+		from.Discard(conn)
 	}
 }
 

@@ -47,6 +47,9 @@ type Address struct {
 	Zone   string
 	Weight int
 	Config *pgx.ConnConfig
+
+	Renew    func(*pgconn.Config) // gives a copy of Config the present content of its files; may be nil
+	Ordinary bool                 // whether no function of the application takes part in connecting
 }
 
 // Companions says which companions a Set listens to, and how.

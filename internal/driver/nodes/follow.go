@@ -86,7 +86,7 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 		n.pool.Warm()
 	case topology.StateRefused:
 		if was == topology.StateUp && old.StartedAt.Equal(now.StartedAt) && twinIn(s.View().Nodes, now) != nil {
-			n.pool.Retire("") // only the name of the server has changed, so its statements may end normally
+			n.retire("") // only the name of the server has changed, so its statements may end normally
 			return
 		}
 		n.abortAll(fault.Unsent(n.name, errors.New(now.Reason)))

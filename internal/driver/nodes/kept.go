@@ -58,6 +58,7 @@ func (n *Node) GiveBackKept(conn *pool.Conn) (closed bool) {
 // abortAll closes all connections to the node at once, also those in use. Their statements get cause.
 func (n *Node) abortAll(cause error) {
 	n.pool.Fence(cause)
+	n.spare.Fence(cause)
 	n.kept.mu.Lock()
 	defer n.kept.mu.Unlock()
 	for conn := range n.kept.all {

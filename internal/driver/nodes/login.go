@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"regexp"
 	"strings"
 	"time"
 
@@ -226,3 +228,24 @@ func (e *unreachableError) Unwrap() []error { return append([]error{fault.ErrNoP
 
 // FromHook makes pool.DialError show the whole text.
 func (*beforeConnectError) FromHook() {}
+
+// searchPath matches that setting in the parameter options.
+var searchPath = regexp.MustCompile(`search_path=\S*`)
+
+// peers implements watch.Prober.Peers. Its result has all on which the answer to a probe depends.
+func (s *Set) peers(name string) string {
+	n := s.node(name)
+	if n == nil || !n.ordinary || len(n.entrance.nodes()) > 1 {
+		return ""
+	}
+	if p := n.path.Load(); p == nil || !p.Direct || p.Pooler.Found {
+		return ""
+	}
+	params := maps.Clone(n.config.RuntimeParams)
+	maps.DeleteFunc(params, func(key, _ string) bool {
+		return key == "search_path" || key == "application_name" || strings.Contains(key, ".")
+	})
+	params["options"] = searchPath.ReplaceAllString(params["options"], "")
+	_, server := n.Address()
+	return fmt.Sprintf("%q %q %q %q %v %v %q", name, server, n.config.User, n.config.Database, s.probeInterval(), s.Proof(), params)
+}

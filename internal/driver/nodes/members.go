@@ -46,7 +46,8 @@ func (c *companions) followMembers(view *topology.View, b *topology.Bulletin, no
 		r := &b.Nodes[i]
 		m := c.members[r.Name]
 		switch {
-		case j >= 0, r.Role == "witness", r.State != "up", r.StartedAt.IsZero(), m.node != "", r.ApplyDelay != "":
+		case j >= 0, m.node != "": // it is a node already
+		case r.Role == "witness", r.State != "up", r.StartedAt.IsZero(), r.ApplyDelay != "": // it serves no reads
 		case missing && at.Sub(m.since) < 2*c.set.cfg.ProbeTimeout:
 			c.set.prober.Kick("") // the new node may be a known one that was not reachable so far
 		case len(added) >= maxReported:

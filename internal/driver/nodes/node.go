@@ -49,7 +49,8 @@ func newNode(s *Set, a Address, ordinal int) *Node {
 // close closes all connections to the node.
 func (n *Node) close() {
 	n.fitness.trial.Stop()
-	n.pool.Close() //nolint:errcheck // it always returns nil
+	n.pool.Close()  //nolint:errcheck // it always returns nil
+	n.spare.Close() //nolint:errcheck // likewise
 	n.abortAll(pool.ErrClosed)
 }
 

@@ -180,7 +180,7 @@ func (n *Node) take(p *front.Path) {
 	if n.path.Swap(p) != nil {
 		s.unseen.Store(true)
 		n.fitness.connected(time.Now())
-		n.pool.Retire("")
+		n.retire("")
 	}
 	if p.Pooler.Found {
 		s.cfg.Log.Info("pooler found", "node", n.name, "pooler", p.Pooler.String())

@@ -162,11 +162,11 @@ func (p *ReplayWaiters) pollReplay(n *Node, wake <-chan struct{}) {
 func (p *ReplayWaiters) askReplay(n *Node) bool {
 	ctx, cancel := p.set.ProbeContext()
 	defer cancel()
-	conn, err := n.Borrow(ctx)
+	conn, err := n.Own(ctx)
 	if err != nil {
 		return false
 	}
-	defer n.GiveBack(conn, nil)
+	defer n.GiveBackOwn(conn)
 	conn.AvoidSerializable = !p.set.View().Settings.SnapshotPerStmt
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot

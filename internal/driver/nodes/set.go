@@ -68,7 +68,7 @@ func New(cfg Config) *Set {
 	s.board = topology.NewBoard(declared...)
 	s.prober = &watch.Prober{
 		Board: s.board, Interval: cfg.ProbeInterval, Timeout: cfg.ProbeTimeout, Prepare: s.prepareProbe, Answered: s.answered, Heard: s.heard, Log: cfg.Log,
-		Queues: s.queues, Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
+		Queues: s.queues, Peers: s.peers, Mark: !cfg.ReplicasOnly && !cfg.PrimaryOnly,
 	}
 	if cfg.ReplicasOnly {
 		s.prober.Crisis = cfg.ProbeInterval // the DSN may name only replicas, so a missing primary is no reason to probe faster
@@ -252,6 +252,18 @@ func (s *Set) Excludes(name string) bool { return s.roster != nil && (*s.roster.
 // connections.
 func (s *Set) Retire(user string) {
 	for _, n := range s.All() {
-		n.pool.Retire(user)
+		n.retire(user)
 	}
 }
+
+// Trim closes idle connections until each node has at most n. It reports whether it has got there.
+func (s *Set) Trim(n int) bool {
+	done := true
+	for _, node := range s.All() {
+		done = node.pool.Trim(n) && done
+	}
+	return done
+}
+
+// KeepAwake keeps the probes running until release is called.
+func (s *Set) KeepAwake() (release func()) { return s.sleeper.hold() }

@@ -80,7 +80,7 @@ func (z *sleeper) fallAsleep() {
 	s.board.Forget()
 	s.snapshot.Forget()
 	for _, n := range s.All() {
-		n.pool.Retire("")
+		n.retire("")
 		n.fitness.connected(time.Now())
 		n.entrance.first = sync.Once{} // only probes use it
 	}

@@ -110,27 +110,45 @@ func (g *group) prepare(ctx context.Context) (err error) {
 	conn := g.conn
 	conn.AvoidSerializable = false
 	conn.UseSchema(g.line.sharer.schema())
-	var p *pool.Prepared
+	missing := false
+	for _, r := range g.reads {
+		if !r.Prepared.IsZero() {
+			conn.ForgetBefore(r.SQL, r.Prepared)
+		}
+	}
 	for i, r := range g.reads {
-		if i == 0 || r.SQL != g.reads[i-1].SQL {
-			if !conn.Known(r.SQL) {
-				return g.prepareMissing(ctx)
-			}
+		var p *pool.Prepared
+		switch {
+		case i > 0 && r.SQL == g.reads[i-1].SQL && r.OneShot == g.reads[i-1].OneShot:
+			p = g.prepared[i-1]
+		case r.OneShot:
+			p = pool.OneShot(r.SQL)
+		case conn.Known(r.SQL):
 			if p, err = conn.Prepare(ctx, r.SQL, false); err != nil {
 				return err
 			}
+		default:
+			missing = true
 		}
 		g.prepared = append(g.prepared, p)
+	}
+	if missing {
+		return g.prepareMissing(ctx)
 	}
 	return nil
 }
 
-// prepareMissing is prepare() with a round trip. A replica that is behind must not describe a statement,
+// prepareMissing completes g.prepared with a round trip. A replica that is behind must not describe a statement,
 // because it may have an older schema.
 func (g *group) prepareMissing(ctx context.Context) error {
-	texts, need := make([]string, len(g.reads)), wal.LSN(0)
+	var texts []string
+	var need wal.LSN
 	for i, r := range g.reads {
-		if texts[i] = r.SQL; g.mustProve(r) && !g.conn.Known(r.SQL) {
+		if g.prepared[i] != nil {
+			continue
+		}
+		texts = append(texts, r.SQL)
+		if g.mustProve(r) {
 			need = max(need, r.MinLSN)
 		}
 	}
@@ -139,8 +157,12 @@ func (g *group) prepareMissing(ctx context.Context) error {
 		wanted = func(call *pool.Call) bool { return call.Recovering && call.Position >= need }
 	}
 	g.conn.Limit(g.limit, errSlow)
-	all, err := g.conn.PrepareAll(ctx, texts, wanted)
-	g.prepared = append(g.prepared[:0], all...)
+	made, err := g.conn.PrepareGroup(ctx, texts, wanted)
+	for i, p := range g.prepared {
+		if p == nil && err == nil {
+			g.prepared[i], made = made[0], made[1:]
+		}
+	}
 	return err
 }
 
@@ -185,13 +207,16 @@ const lastLook = 500 * time.Microsecond
 func (g *group) receive(ctx context.Context, call *pool.Call) error {
 	for at, size, late := 0, 0, false; ; {
 		event, err := g.conn.Next(ctx)
+		if first := err == nil && event != pool.EventEnd && size == 0; first && g.sent[at].OneShot {
+			g.sent[at].Caller.Describe(g.conn, call.Fields)
+		}
 		switch {
 		case err != nil && !late && errors.Is(err, errSlow):
 			late = true
 			g.conn.Limit(lastLook, errSlow)
 		case err != nil:
 			return err
-		case event != pool.EventEnd && g.batch[at].Prepared.Fields == nil:
+		case event != pool.EventEnd && g.batch[at].Prepared.Fields == nil && !g.sent[at].OneShot:
 			return errColumns
 		case event == pool.EventRow:
 			if size += rowSize(g.conn.Row()); size > smallSize {

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
@@ -49,6 +51,8 @@ func (s *Sharer) Shared() uint64 {
 type Caller interface {
 	// Bind encodes the arguments for p into b. It is not called after Do has returned.
 	Bind(conn *pool.Conn, p *pool.Prepared, b *pool.Bound) error
+	// Describe takes the columns of a read with OneShot, before its rows. It may be called after Do has returned Left.
+	Describe(conn *pool.Conn, fields []pgconn.FieldDescription)
 	// Row takes a row, which is valid only during the call. It may be called after Do has returned Left.
 	Row(row [][]byte) error
 }
@@ -62,6 +66,9 @@ type Read struct {
 	ShownBy   uint64  // while the node has this tenure, it need not have replayed the last byte of MinLSN; 0 for none
 	MustProve bool    // whether the replica is not known to have MinLSN
 	Look      bool    // whether the caller needs Sight
+
+	OneShot  bool      // whether the text is parsed for this execution only
+	Prepared time.Time // a statement that a connection has prepared before this time must not be used
 
 	// The answer, apart from the rows.
 	Sight  pool.Sight

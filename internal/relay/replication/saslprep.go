@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -33,8 +34,7 @@ func prepared(password string) string {
 // replaces all spaces by the ASCII space.
 func mapped(r rune) rune {
 	switch {
-	case r == 0xAD, r == 0x34F, r == 0x1806, 0x180B <= r && r <= 0x180D, r == 0x200C, r == 0x200D,
-		r == 0x2060, 0xFE00 <= r && r <= 0xFE0F, r == 0xFEFF:
+	case isIn(r, mappedToNothing):
 		return -1
 	case unicode.Is(unicode.Zs, r), r == 0x200B:
 		return ' '
@@ -44,14 +44,20 @@ func mapped(r rune) rune {
 
 // prohibited reports whether RFC 4013, section 2.3, prohibits r in a password.
 func prohibited(r rune) bool {
-	switch {
-	case unicode.Is(unicode.Cc, r), unicode.Is(unicode.Co, r), unicode.Is(unicode.Noncharacter_Code_Point, r),
-		r == 0x340, r == 0x341, r == 0x6DD, r == 0x70F, r == 0x180E, 0x200C <= r && r <= 0x200F, 0x2028 <= r && r <= 0x202E,
-		0x2060 <= r && r <= 0x2063, 0x206A <= r && r <= 0x206F, 0x2FF0 <= r && r <= 0x2FFB, r == 0xFEFF,
-		0xFFF9 <= r && r <= 0xFFFD, 0x1D173 <= r && r <= 0x1D17A, 0xE0000 <= r && r <= 0xE007F:
-		return true
+	return unicode.In(r, unicode.Cc, unicode.Co, unicode.Noncharacter_Code_Point) || isIn(r, alsoProhibited)
+}
+
+// Ranges of characters, each with its first and its last one.
+var (
+	mappedToNothing = [][2]rune{{0xAD, 0xAD}, {0x34F, 0x34F}, {0x1806, 0x1806}, {0x180B, 0x180D}, {0x200C, 0x200D}, {0x2060, 0x2060}, {0xFE00, 0xFE0F}, {0xFEFF, 0xFEFF}}
+	alsoProhibited  = [][2]rune{
+		{0x340, 0x341}, {0x6DD, 0x6DD}, {0x70F, 0x70F}, {0x180E, 0x180E}, {0x200C, 0x200F}, {0x2028, 0x202E}, {0x2060, 0x2063},
+		{0x206A, 0x206F}, {0x2FF0, 0x2FFB}, {0xFEFF, 0xFEFF}, {0xFFF9, 0xFFFD}, {0x1D173, 0x1D17A}, {0xE0000, 0xE007F},
 	}
-	return false
+)
+
+func isIn(r rune, ranges [][2]rune) bool {
+	return slices.ContainsFunc(ranges, func(one [2]rune) bool { return one[0] <= r && r <= one[1] })
 }
 
 // oneDirection implements the rule of RFC 3454, section 6: text with right-to-left letters

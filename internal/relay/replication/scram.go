@@ -169,7 +169,9 @@ func (s *scram) first(mechanism, message string) (string, error) {
 // changed the list of mechanisms.
 func (s *scram) checkFlag(flag string) error {
 	switch {
-	case flag == "p="+endPoint && s.plus, flag == "n" && !s.plus, flag == "y" && s.binding == nil:
+	case flag == "p="+endPoint && s.plus:
+		return nil
+	case flag == "n" && !s.plus, flag == "y" && s.binding == nil: // without channel binding
 		return nil
 	case flag == "y" && !s.plus:
 		return &Error{

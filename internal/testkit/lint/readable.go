@@ -11,7 +11,7 @@ import (
 
 // Limits of the rules in this file.
 const (
-	maxMethods         = 180 // of one type, without those in tests
+	maxMethods         = 162 // of one type, without those in tests
 	maxOperands        = 5   // of one condition
 	maxInternalEntries = 14  // directories directly in internal/
 )
@@ -60,8 +60,10 @@ func receiverName(receiver ast.Expr) string {
 }
 
 // ConditionsCanBeReadAloud finds expressions that join more than maxOperands operands with && and
-// ||, an && inside an || without parentheses, and a field that is assigned in the head of an if.
+// ||, an && inside an || without parentheses, and a field or element that is assigned in the head of an if or a switch. In a
+// switch without a tag, the commas of a case count like ||.
 func ConditionsCanBeReadAloud(t *Tree) []Finding {
+	conditions := map[ast.Stmt]bool{} // the cases of switches without a tag
 	return inspect(t, func(_ *File, n ast.Node) string {
 		switch n := n.(type) {
 		case *ast.BinaryExpr:
@@ -72,12 +74,32 @@ func ConditionsCanBeReadAloud(t *Tree) []Finding {
 				return "&& inside ||: put parentheses around the &&"
 			}
 		case *ast.IfStmt:
-			if assign, ok := n.Init.(*ast.AssignStmt); ok && slices.ContainsFunc(assign.Lhs, isField) {
-				return "a field is assigned in the head of an if, where readers expect only a test: assign it on a line of its own"
+			return assignsInHead(n.Init)
+		case *ast.SwitchStmt:
+			for _, clause := range n.Body.List {
+				conditions[clause] = n.Tag == nil
+			}
+			return assignsInHead(n.Init)
+		case *ast.CaseClause:
+			count := 0
+			for _, e := range n.List {
+				count += operands(e)
+			}
+			if conditions[n] && count > maxOperands {
+				return fmt.Sprintf("a case has more than %d operands: give its parts names, or make several cases", maxOperands)
 			}
 		}
 		return ""
 	})
+}
+
+// assignsInHead returns the text of a finding if the first statement of an if or a switch assigns more than variables.
+func assignsInHead(init ast.Stmt) string {
+	assign, ok := init.(*ast.AssignStmt)
+	if ok && slices.ContainsFunc(assign.Lhs, isField) {
+		return "a field or element is assigned in the head of an if or a switch, where readers expect only a test: assign it on a line of its own"
+	}
+	return ""
 }
 
 // operands counts the operands that && and || join in e, also inside parentheses and after a !.
@@ -101,8 +123,8 @@ func isAnd(e ast.Expr) bool {
 }
 
 func isField(e ast.Expr) bool {
-	_, ok := e.(*ast.SelectorExpr)
-	return ok
+	_, isVariable := e.(*ast.Ident)
+	return !isVariable
 }
 
 // InternalShowsTheParts reports if internal/ has more than maxInternalEntries entries.

@@ -122,7 +122,8 @@ func (k *Keeper) AskAll(ctx context.Context, h Hello, enough func(Answer) bool) 
 	var asking sync.WaitGroup
 	for i, addr := range addrs {
 		asking.Go(func() {
-			if answers[i] = k.Ask(ctx, addr, h); enough != nil && enough(answers[i]) {
+			answers[i] = k.Ask(ctx, addr, h)
+			if enough != nil && enough(answers[i]) {
 				cancel()
 			}
 		})

@@ -57,7 +57,9 @@ func placeOfRules(lines, roles []string) int {
 		r, ok := splitFields(line)
 		switch {
 		case ok && len(r) == 0:
-		case ok && r[0][0] == "local", ok && r.isHost() && len(r[2]) == 1 && slices.Contains(roles, r[2][0]):
+		case ok && r[0][0] == "local":
+			at = i + 1
+		case ok && r.isHost() && len(r[2]) == 1 && slices.Contains(roles, r[2][0]):
 			at = i + 1
 		default:
 			return at

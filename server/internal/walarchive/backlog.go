@@ -100,8 +100,9 @@ func (b *backlog) next(name string, f pgwal.File, first bool, s *server) action 
 		h.stage = finished
 	case h.stage == fresh && s.now.Sub(b.since) >= settleTime:
 		return offer
-	case h.stage == offered && s.failed.name == name && s.failed.at.After(h.at),
-		h.stage == offered && first && min(s.now.Sub(h.at), s.now.Sub(s.archived.at)) >= silentFailure:
+	case h.stage == offered && s.failed.name == name && s.failed.at.After(h.at):
+		return park
+	case h.stage == offered && first && min(s.now.Sub(h.at), s.now.Sub(s.archived.at)) >= silentFailure:
 		return park
 	case h.stage == parked && h.refusals >= refusalLimit:
 		if s.now.Sub(h.at) >= retryPause {

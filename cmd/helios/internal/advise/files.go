@@ -97,8 +97,9 @@ func areSQLFiles(args []string) (bool, error) {
 		switch exists := err == nil; {
 		case exists && !info.IsDir() && logName.MatchString(arg):
 			return false, cli.UsageError(fmt.Sprintf("route: %s is no SQL text", arg), "helios route --log "+arg+" reads a log of PostgreSQL")
-		case exists && (sqlName.MatchString(arg) || strings.ContainsAny(arg, "./") || isUnknown(arg)), // COMMIT remains a statement
-			pathLike.MatchString(arg) && arg[0] != '\\', sqlName.MatchString(arg) && !strings.ContainsAny(arg, " \t\r\n"):
+		case exists && (sqlName.MatchString(arg) || strings.ContainsAny(arg, "./") || isUnknown(arg)): // COMMIT remains a statement
+			files++
+		case pathLike.MatchString(arg) && arg[0] != '\\', sqlName.MatchString(arg) && !strings.ContainsAny(arg, " \t\r\n"):
 			files++
 		}
 	}

@@ -132,7 +132,8 @@ func (j *joiner) line(l logLine) error {
 	j.count++
 	e = &openEntry{number: j.count, line: j.lineAt, head: l.text, pid: pid, csv: csvBegin.MatchString(l.text), repeats: repeats}
 	e.write(l.text)
-	if j.entries[l.source] = e; len(j.entries) > maxSources {
+	j.entries[l.source] = e
+	if len(j.entries) > maxSources {
 		return j.closeOldest(maxSources / 2)
 	}
 	return nil

@@ -303,7 +303,8 @@ func (l *load) judge(ctx context.Context, conn *pgx.Conn, before time.Time) (v v
 	defer cancel()
 	kept := make(map[*writer]map[int64]bool, len(l.writers))
 	for _, w := range l.writers {
-		if kept[w], err = numbersOf(ctx, conn, keptSQL, w.id); err != nil {
+		kept[w], err = numbersOf(ctx, conn, keptSQL, w.id)
+		if err != nil {
 			return v, err
 		}
 		for i, at := range w.confirmed() {

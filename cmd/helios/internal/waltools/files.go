@@ -95,7 +95,8 @@ func listFiles(args []string) ([]segmentFile, wal.SegmentSize, error) {
 		}
 		files := make([]segmentFile, len(args))
 		for i, path := range args {
-			if files[i], err = segmentAt(path, size); err != nil {
+			files[i], err = segmentAt(path, size)
+			if err != nil {
 				return nil, 0, err
 			}
 		}

@@ -1,0 +1,85 @@
+package engine
+
+import (
+	"sync"
+	"time"
+
+	"github.com/heliosdb/helios/internal/wait"
+)
+
+// A census counts the open Conns of a cluster. Pools without a limit of their own keep only as many connections, so that
+// the limits of database/sql apply to them. It is safe for concurrent use.
+type census struct {
+	cluster *Cluster
+
+	mu        sync.Mutex
+	open      int    // guarded by mu
+	peak      int    // guarded by mu; highest value of open since the last trim
+	trimming  bool   // guarded by mu; whether trim is running
+	abandoned bool   // guarded by mu; see Abandon
+	letSleep  func() // guarded by mu; nil unless the probes are kept awake
+}
+
+const (
+	// trimEvery delays the end of surplus connections. Under load, database/sql closes and opens Conns all the time.
+	trimEvery = 500 * time.Millisecond
+	// unusedSleep is the time without an open Conn after which such pools also close the connections of the probes.
+	unusedSleep = 2 * time.Second
+)
+
+func (c *census) opened() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.open++
+	c.peak = max(c.peak, c.open)
+	if c.open == 1 && c.cluster.config.sleepsUnused {
+		c.letSleep = c.cluster.nodes.KeepAwake()
+	}
+}
+
+func (c *census) closed() {
+	c.mu.Lock()
+	c.open--
+	if c.open == 0 && c.letSleep != nil {
+		c.letSleep()
+		c.letSleep = nil
+	}
+	starts := c.cluster.config.followsConns() && !c.trimming
+	c.trimming = c.trimming || starts
+	ends := c.abandoned && c.open == 0
+	c.mu.Unlock()
+	switch {
+	case ends:
+		c.cluster.CloseWhenUnused()
+	case starts:
+		c.cluster.nodes.Go(c.trim)
+	}
+}
+
+// trim closes idle connections until no pool has more than there are Conns.
+func (c *census) trim() {
+	set := c.cluster.nodes
+	for done := false; !done && wait.For(set.Context(), trimEvery) == nil; {
+		c.mu.Lock()
+		needed := c.peak
+		c.peak = c.open
+		c.mu.Unlock()
+		done = set.Trim(needed)
+		c.mu.Lock()
+		done = done && needed <= c.open
+		c.trimming = !done
+		c.mu.Unlock()
+	}
+}
+
+// Abandon closes the cluster as soon as no Conn is open. It is for a cluster to which the application has lost its last
+// reference.
+func (c *Cluster) Abandon() {
+	c.census.mu.Lock()
+	c.census.abandoned = true
+	unused := c.census.open == 0
+	c.census.mu.Unlock()
+	if unused {
+		time.AfterFunc(0, c.CloseWhenUnused) // a cleanup of the runtime must not block
+	}
+}
