@@ -13,17 +13,18 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
-// createPartitions creates the table big with n partitions.
-func createPartitions(t testing.TB, c *pgtest.Cluster, n int) {
+// createPartitions creates the table big with 100 partitions in each group. One level would take the server quadratic time.
+func createPartitions(t testing.TB, c *pgtest.Cluster, groups int) {
 	t.Helper()
 	ctx, conn := t.Context(), c.Primary().Conn(t)
-	harness.PgxExec(t, ctx, conn, "CREATE TABLE big (id int) PARTITION BY LIST (id); CREATE TABLE small AS SELECT 1 AS id; GRANT ALL ON big, small TO public")
-	var text strings.Builder
-	for i := range n {
-		if fmt.Fprintf(&text, "CREATE TABLE big_%d PARTITION OF big FOR VALUES IN (%[1]d);", i); i%200 == 199 || i == n-1 {
-			harness.PgxExec(t, ctx, conn, text.String())
-			text.Reset()
+	harness.PgxExec(t, ctx, conn, "CREATE TABLE big (id int) PARTITION BY RANGE (id); CREATE TABLE small AS SELECT 1 AS id")
+	for group := range groups {
+		var text strings.Builder
+		fmt.Fprintf(&text, "CREATE TABLE group_%d PARTITION OF big FOR VALUES FROM (%d) TO (%d) PARTITION BY LIST (id);", group, 100*group, 100*group+100)
+		for i := range 100 {
+			fmt.Fprintf(&text, "CREATE TABLE big_%d PARTITION OF group_%d FOR VALUES IN (%[1]d);", 100*group+i, group)
 		}
+		harness.PgxExec(t, ctx, conn, text.String())
 	}
 	pgtest.OK(t, c.WaitCaughtUp(ctx))
 }
@@ -31,7 +32,7 @@ func createPartitions(t testing.TB, c *pgtest.Cluster, n int) {
 func TestATableWithManyPartitionsIsReadOnReplicasUnlessOneIsForeign(t *testing.T) {
 	tier.CI(t)
 	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true}), pgtest.Context(t)
-	createPartitions(t, c, 510)
+	createPartitions(t, c, 5)
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FUNCTION count_up() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE small SET id = id + 1; RETURN NULL; END';
 		CREATE TRIGGER counts AFTER INSERT ON big_7 FOR EACH ROW EXECUTE FUNCTION count_up()`))
 	db := open(t, c)
@@ -48,7 +49,7 @@ func TestATableWithManyPartitionsIsReadOnReplicasUnlessOneIsForeign(t *testing.T
 	pgtest.OK(t, c.Nodes[1].Exec(ctx, "SELECT pg_wal_replay_resume()"))
 
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w;
-		CREATE FOREIGN TABLE far PARTITION OF big FOR VALUES IN (-1) SERVER s`))
+		CREATE FOREIGN TABLE far PARTITION OF big FOR VALUES FROM (-9) TO (0) SERVER s`))
 	harness.Await(t, "the foreign partition to be known", func() bool {
 		route, err := harness.ClusterOf(t, db).Explain(ctx, where)
 		return err == nil && strings.Contains(route.Why, "far")
@@ -59,7 +60,7 @@ func TestATableWithManyPartitionsIsReadOnReplicasUnlessOneIsForeign(t *testing.T
 // 20,000 partitions, as a multiple of that in a handle that does not. Another program commits all the time.
 func BenchmarkReadsBesideManyPartitions(b *testing.B) {
 	c := pgtest.New(b, pgtest.Options{Replicas: 1, Settings: map[string]string{"autovacuum": "off"}})
-	createPartitions(b, c, 20_000)
+	createPartitions(b, c, 200)
 	beside, alone, other := open(b, c), open(b, c), open(b, c)
 	const big = "SELECT pg_is_in_recovery() WHERE NOT EXISTS (SELECT FROM big WHERE id = 1)"
 	harness.Await(b, "a read of the partitions on the replica", func() bool { return harness.Value[bool](b, b.Context(), beside, big) })

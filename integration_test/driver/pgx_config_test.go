@@ -21,6 +21,7 @@ func TestAPoolTakesTheConfigurationOfPgxpool(t *testing.T) {
 	tier.CI(t)
 	t.Parallel()
 	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, TLS: true}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t ()"))
 	config, err := pgxpool.ParseConfig(strings.Replace(c.DSN("consistency=global", "pool_max_conns=3"), "helios://", "postgres://", 1))
 	pgtest.OK(t, err)
 	var connects atomic.Int32
@@ -39,7 +40,7 @@ func TestAPoolTakesTheConfigurationOfPgxpool(t *testing.T) {
 	}
 
 	db := heliospgx.OpenDBFromPool(pool)
-	harness.Exec(t, ctx, db, "CREATE TABLE t ()")
+	harness.Exec(t, ctx, db, "TABLE t")
 	pgtest.OK(t, db.Close())
 	harness.PgxExec(t, ctx, pool, "TABLE t")
 

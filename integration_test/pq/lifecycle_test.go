@@ -209,7 +209,7 @@ func TestOneURLServesHeliosAndAMigrationTool(t *testing.T) {
 	c, ctx := newCluster(t, pgtest.Options{})
 	for _, keys := range []string{
 		"helios.target_session_attrs=any&helios.pool_max_conns=3",
-		"options=" + url.PathEscape("-c helios.target_session_attrs=any -c helios.pool_max_conns=3"),
+		"options=-c%20helios.target_session_attrs%3Dany%20-c%20helios.pool_max_conns%3D3",
 	} {
 		dsn := c.DSNOf([]*pgtest.Node{c.Nodes[1], c.Nodes[0]}, "target_session_attrs=read-write") + "&" + keys
 		dsn = strings.Replace(dsn, "helios://", "postgres://", 1)
