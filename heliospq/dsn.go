@@ -23,6 +23,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/dsn"
+	"github.com/heliosdb/helios/internal/pgfiles"
 )
 
 // settings are what a connection string says.
@@ -263,6 +264,7 @@ func tlsChange(cfg *pq.Config) (func(context.Context, *pgx.ConnConfig) error, er
 		c.MinVersion, c.MaxVersion = tlsVersions[cfg.SSLMinProtocolVersion], tlsVersions[cfg.SSLMaxProtocolVersion]
 		if own != nil {
 			c.Certificates = own
+			pgfiles.AddIssuers(c, []byte(cfg.SSLRootCert))
 		}
 		if roots != nil {
 			c.RootCAs, c.VerifyPeerCertificate = roots, nil

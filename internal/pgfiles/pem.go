@@ -93,9 +93,9 @@ func isDERKey(content []byte) bool {
 	return notPKCS8 == nil || notRSA == nil || notEC == nil
 }
 
-// addIssuers completes the client's certificate with the intermediate authorities among roots, as libpq and lib/pq do.
+// AddIssuers completes the client's certificate with the intermediate authorities among roots, as libpq and lib/pq do.
 // config may be nil.
-func addIssuers(config *tls.Config, roots []byte) {
+func AddIssuers(config *tls.Config, roots []byte) {
 	if config == nil || len(config.Certificates) != 1 {
 		return
 	}

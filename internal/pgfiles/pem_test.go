@@ -75,7 +75,7 @@ func TestAClientSendsTheIntermediatesOfItsRootFile(t *testing.T) {
 	}
 	roots := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[1]})...)
 	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: chain[2:]}}}
-	addIssuers(config, roots)
+	AddIssuers(config, roots)
 	if got := config.Certificates[0].Certificate; len(got) != 2 || !bytes.Equal(got[1], chain[1]) {
 		t.Errorf("the client has %d certificates, want its own and the intermediate one", len(got))
 	}

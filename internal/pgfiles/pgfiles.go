@@ -53,9 +53,9 @@ func (f *files) complete(c *pgconn.Config) {
 		c.Password = cmp.Or(findPassword(string(f.texts["passfile"]), c), c.Password)
 	}
 	f.useHostAddresses(c)
-	addIssuers(c.TLSConfig, f.texts["sslrootcert"])
+	AddIssuers(c.TLSConfig, f.texts["sslrootcert"])
 	for _, way := range c.Fallbacks {
-		addIssuers(way.TLSConfig, f.texts["sslrootcert"])
+		AddIssuers(way.TLSConfig, f.texts["sslrootcert"])
 	}
 }
 
