@@ -92,6 +92,9 @@ type Config struct {
 	// does not verify certificates, the driver trusts these nodes because it trusts the
 	// companions.
 	CompanionMembers MembersMode
+	// Tracker names trackers of tables, in the form of Companion and with its settings for TLS and the token. If it is
+	// empty, those of the companions are used.
+	Tracker []string
 
 	template  *pgx.ConnConfig // see ConfigOf; nil for a Config from a DSN
 	noCatchUp bool            // whether the DSN has catch_up=0, which also holds at the level Global
@@ -189,6 +192,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.TextVar(&c.TargetSessionAttrs, sessionAttrsKey, c.TargetSessionAttrs, "which nodes may be used, as in libpq: `any | read-write | read-only | primary | standby | prefer-standby`")
 	fs.Var((*nameList)(&c.Patroni), "patroni", "REST API of Patroni, which lists the members; :port means this port on each host, auto means :8008: `host:port,https://host:port`")
 	fs.Var((*nameList)(&c.Companion), "companion", "companion servers to listen to; :port means this port on each host, auto means :7101: `host:port,host:port`")
+	fs.Var((*nameList)(&c.Tracker), "tracker", "trackers of tables for global reads, instead of those of the companions; the keys for companions apply: `host:port,host:port`")
 	fs.StringVar(&c.CompanionSSLMode, "companion_sslmode", c.CompanionSSLMode, "sslmode for companions; if not given, verify-full with companion_sslrootcert, else the sslmode of the nodes")
 	fs.StringVar(&c.CompanionSSLRootCert, "companion_sslrootcert", c.CompanionSSLRootCert, "sslrootcert for companions")
 	fs.StringVar(&c.CompanionSSLCert, "companion_sslcert", c.CompanionSSLCert, "sslcert for companions")
@@ -243,6 +247,7 @@ func (c *Config) Clone() *Config {
 	n.Zones = slices.Clone(c.Zones)
 	n.Weights = slices.Clone(c.Weights)
 	n.ReadFunctions, n.WriteFunctions = slices.Clone(c.ReadFunctions), slices.Clone(c.WriteFunctions)
+	n.Tracker = slices.Clone(c.Tracker)
 	n.Companion, n.Patroni = slices.Clone(c.Companion), slices.Clone(c.Patroni)
 	return &n
 }

@@ -1,6 +1,7 @@
 package helios
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -204,9 +205,20 @@ const (
 )
 
 // companions returns the addresses for the companion key, without duplicates.
-func (c *Config) companions() []string {
+func (c *Config) companions() []string { return c.addresses(c.Companion) }
+
+// trackers returns the addresses of the trackers of tables, without duplicates.
+func (c *Config) trackers() []string {
+	if len(c.Tracker) == 0 {
+		return c.companions()
+	}
+	return c.addresses(c.Tracker)
+}
+
+// addresses returns the addresses for a value of the key companion or tracker.
+func (c *Config) addresses(list []string) []string {
 	var all []string
-	for _, companion := range c.Companion {
+	for _, companion := range list {
 		if companion == autoCompanion {
 			companion = ":" + companionPort
 		}
@@ -229,19 +241,27 @@ func (c *Config) companions() []string {
 
 // checkCompanions checks the keys for companions.
 func (c *Config) checkCompanions() error {
-	for i, companion := range c.Companion {
-		host, port, err := net.SplitHostPort(companion)
-		n, _ := parsePort(port)
-		if companion != autoCompanion && (err != nil || n == 0 || strings.Contains(host, ",")) {
-			return keyError("companion", "%q is neither host:port, nor :port for that port of each host, nor auto", companion)
-		}
-		if slices.Contains(c.Companion[:i], companion) {
-			return keyError("companion", "%s is named twice", companion)
-		}
+	if err := cmp.Or(checkAddresses("companion", c.Companion), checkAddresses("tracker", c.Tracker)); err != nil {
+		return err
 	}
 	if c.CompanionSSLMode != "" {
 		if err := checkSSLMode("companion_sslmode", c.CompanionSSLMode); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkAddresses checks the value of the key companion or tracker.
+func checkAddresses(key string, list []string) error {
+	for i, companion := range list {
+		host, port, err := net.SplitHostPort(companion)
+		n, _ := parsePort(port)
+		if companion != autoCompanion && (err != nil || n == 0 || strings.Contains(host, ",")) {
+			return keyError(key, "%q is neither host:port, nor :port for that port of each host, nor auto", companion)
+		}
+		if slices.Contains(list[:i], companion) {
+			return keyError(key, "%s is named twice", companion)
 		}
 	}
 	return nil
@@ -259,6 +279,7 @@ func (c *Config) companionTLS(addr string) ([]*tls.Config, error) {
 		return nil, err
 	}
 	own := c.Clone()
+	own.template = nil
 	delete(own.Params, "sslnegotiation")
 	if c.CompanionSSLRootCert != "" && c.CompanionSSLMode == "" {
 		own.Params["sslmode"] = "verify-full"

@@ -211,10 +211,12 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 			},
 			Parse: func(text string, reported bool) (nodes.Address, error) { return s.parseAddress(cfg, text, reported) },
 			Companions: nodes.Companions{
-				TLS: map[string][]*tls.Config{}, TokenFile: cfg.CompanionTokenFile, Dial: s.dial, Members: cfg.CompanionMembers == MembersOn,
+				TLS: map[string][]*tls.Config{}, Trackers: map[string][]*tls.Config{},
+				TokenFile: cfg.CompanionTokenFile, Dial: s.dial, Members: cfg.CompanionMembers == MembersOn,
 			},
 		},
-		Level: cfg.Consistency.level, DefaultLevel: cfg.hasDefaultLevel(), LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp, GlobalCatchUp: cfg.globalCatchUp(), SessionTimeout: cfg.SessionTimeout,
+		Level: cfg.Consistency.level, DefaultLevel: cfg.hasDefaultLevel(), LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp,
+		GlobalCatchUp: cfg.globalCatchUp(), CatchUpByDefault: cfg.globalCatchUp() != cfg.CatchUp, SessionTimeout: cfg.SessionTimeout,
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
 		Target: cfg.TargetSessionAttrs.String(), TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
@@ -244,6 +246,13 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 			return nil, fmt.Errorf("helios: %w", err)
 		}
 		e.Companions.TLS[addr] = ways
+	}
+	for _, addr := range cfg.trackers() {
+		ways, err := cfg.companionTLS(addr)
+		if err != nil {
+			return nil, fmt.Errorf("helios: %w", err)
+		}
+		e.Companions.Trackers[addr] = ways
 	}
 	return e, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"os"
 	"strings"
 
 	"github.com/heliosdb/helios/internal/driver/engine"
@@ -48,7 +49,7 @@ func (Driver) Open(dsn string) (driver.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !strings.Contains(dsn+variable(defaultsVariable), "pool_max_conns") {
+		if !strings.Contains(dsn+unquoted(os.Getenv(defaultsVariable)), "pool_max_conns") {
 			cfg.PoolMaxConns = engine.NoLimit
 		}
 		return NewConnector(cfg)

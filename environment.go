@@ -17,13 +17,13 @@ const (
 	logVariable      = "HELIOS_DRIVER_LOG"
 )
 
-// variable returns an environment variable without the white space and the quotes that env files leave around it.
-func variable(name string) string { return strings.Trim(os.Getenv(name), " \t\r\n\"'") }
+// unquoted returns the value of a variable without the white space and the quotes that env files leave around it.
+func unquoted(value string) string { return strings.Trim(value, " \t\r\n\"'") }
 
 // defaultsOfEnvironment returns the defaults for the keys of [Keys]. They are separated by white space or &.
 func defaultsOfEnvironment() (dsn.Pairs, error) {
 	pairs, own := dsn.Pairs{}, DefaultConfig().keys()
-	for i, field := range strings.FieldsFunc(variable(defaultsVariable), func(r rune) bool { return r == '&' || unicode.IsSpace(r) }) {
+	for i, field := range strings.FieldsFunc(unquoted(os.Getenv(defaultsVariable)), func(r rune) bool { return r == '&' || unicode.IsSpace(r) }) {
 		key, value, found := strings.Cut(field, "=")
 		f := own.Lookup(key)
 		if !found || f == nil { // the text is not quoted, because it may be a connection string with a password
@@ -39,7 +39,7 @@ func defaultsOfEnvironment() (dsn.Pairs, error) {
 
 // loggerOfEnvironment returns the logger for a program that has given none.
 func loggerOfEnvironment() (*slog.Logger, error) {
-	text := strings.ToLower(variable(logVariable))
+	text := strings.ToLower(unquoted(os.Getenv(logVariable)))
 	switch text {
 	case "", "off", "0", "false":
 		return slog.New(slog.DiscardHandler), nil

@@ -98,7 +98,8 @@ func BuiltIn(name Name, generation uint64) (Fact, bool) {
 	if h != mayWrite {
 		f.Use.Writes = none
 	}
-	if f.Use.Writes.Generation != 0 && !strings.Contains(name.Text, "_to_xml") && name.Text != "lo_get" {
+	readsRows := strings.Contains(name.Text, "_to_xml") || strings.HasSuffix(name.Text, "_description") || name.Text == "lo_get"
+	if f.Use.Writes.Generation != 0 && !readsRows {
 		f.Use.Reads = none
 	}
 	return f, known

@@ -19,6 +19,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/companion/pgctl/postmaster"
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/lag/stats"
 	"github.com/heliosdb/helios/server/api"
@@ -95,6 +96,7 @@ type Server struct {
 	board      *board
 	lag        *stats.Monitor
 	api        *api.Handler
+	tracker    *tracker.Service // nil for a witness
 	logger     *slog.Logger
 	page       *page.Page // nil if it is switched off
 
@@ -157,9 +159,14 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	s.access = access{log.State}
 	s.configurer = newConfigurer(s)
 	s.mux.PermitRaft = s.access.checkNode
+	var tables func(context.Context, http.ResponseWriter) error
+	if r := node.Relay(); r != nil {
+		s.tracker = tracker.NewService(r.ReadWAL, cfg.Log)
+		tables = s.tracker.Stream
+	}
 	s.api = api.New(api.Config{
 		Cluster: judged{s}, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,
-		LagThreshold: cfg.LagThreshold, Metrics: cfg.Metrics, Log: cfg.Log,
+		LagThreshold: cfg.LagThreshold, Metrics: cfg.Metrics, Log: cfg.Log, Tables: tables,
 	})
 	s.page = newPage(s)
 	edit := &bulletinWriter{s: s}
@@ -218,6 +225,9 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return postmaster.ReapAsInit(ctx) })
 	if s.cfg.Metrics != nil {
 		group.Go(func() error { return s.measureMachine(ctx) })
+	}
+	if s.tracker != nil {
+		group.Go(func() error { return s.tracker.Run(ctx) })
 	}
 	if s.page != nil {
 		group.Go(func() error { return s.page.Run(ctx) })

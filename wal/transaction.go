@@ -14,6 +14,9 @@ type TransactionEnd struct {
 	Time      time.Time // by the server's clock
 	Database  uint32    // OID; 0 if the record does not contain it
 
+	// Invalidates is set for a commit that makes other sessions read catalogs again, as that of DDL does.
+	Invalidates bool
+
 	subtransactions []byte
 }
 
@@ -78,6 +81,7 @@ func (t *TransactionEnd) parse(f *fields, version int) {
 		f.list(size)
 	}
 	if has&endHasInvalidations != 0 && t.Committed {
+		t.Invalidates = true
 		f.list(16)
 	}
 	if has&endHasPrepared != 0 {

@@ -32,7 +32,9 @@ func Open(conninfo string, parse func(string) (*pgx.ConnConfig, error)) (*pgx.Co
 		return config, c, err
 	}
 	pinned := []dsn.Pair{
-		{Key: "user", Value: config.User}, {Key: "dbname", Value: config.Database}, {Key: "password"},
+		{Key: "user", Value: config.User},
+		{Key: "dbname", Value: config.Database},
+		{Key: "password"},
 		{Key: "sslmode", Value: cmp.Or(f.setting("sslmode"), "prefer")},
 	}
 	for _, key := range append([]string{"passfile"}, pemKeys...) {

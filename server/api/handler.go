@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/heliosdb/helios/internal/tracker"
 )
 
 // Config configures a Handler. Only Cluster is required.
@@ -31,6 +33,10 @@ type Config struct {
 	// LagThreshold is the largest lag with which a replica passes a load balancer's check, if the
 	// request names no limit. 0 means no limit. A replica with an unknown lag passes the check too.
 	LagThreshold time.Duration
+
+	// Tables writes the stream of the tracker of tables until its context ends. After an error it has written nothing. It is
+	// nil if there is no tracker.
+	Tables func(context.Context, http.ResponseWriter) error
 
 	Metrics      *Metrics      // the companion's own metrics; a new value if nil
 	Log          *slog.Logger  // no logging if nil
@@ -135,6 +141,7 @@ func routes() []route {
 	all := []route{
 		get("/v1/cluster", (*Handler).cluster),
 		get("/v1/watch", (*Handler).watch),
+		get(tracker.Path, (*Handler).tables),
 		get("/v1/lag", (*Handler).lag),
 		get("/v1/history", (*Handler).history),
 		get("/v1/wal", (*Handler).wal),

@@ -146,8 +146,8 @@ func TestAnswersMatchTheOpenAPIDocument(t *testing.T) {
 		for path, operations := range d.Paths {
 			check(t, d, path, ask(h, "BREW", path, ""))
 			for method, o := range operations {
-				if path == "/v1/watch" {
-					continue // see TestListenerGetsLinesAsDescribed
+				if path == "/v1/watch" || path == "/v1/tables" {
+					continue // streams, see TestListenerGetsLinesAsDescribed
 				}
 				body := ""
 				if o.RequestBody != nil {

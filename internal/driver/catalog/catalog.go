@@ -55,6 +55,9 @@ type Catalog struct {
 	wake    chan struct{} // has an element if a round is due
 	begin   sync.Once
 
+	wakeForFiles chan struct{} // has an element if files are wanted
+	filesAgain   atomicMoment  // the earliest next look-up of files
+
 	mu         sync.Mutex
 	names      map[name]*entry // guarded by mu
 	deferred   []string        // guarded by mu; texts of writes that were recorded without tables
@@ -68,7 +71,8 @@ func New(set *nodes.Set, cfg Config) *Catalog {
 	c := &Catalog{
 		cfg: cfg, nodes: set, statements: router.NewCache(statementCacheSize),
 		anywhere: router.NewCache(small), blind: router.NewCache(small), hopeful: router.NewCache(small),
-		onChange: func(router.Tables) {}, wake: make(chan struct{}, 1), names: map[name]*entry{}, roundEnded: make(chan struct{}),
+		onChange: func(router.Tables) {}, wake: make(chan struct{}, 1), wakeForFiles: make(chan struct{}, 1),
+		names: map[name]*entry{}, roundEnded: make(chan struct{}),
 	}
 	if cfg.Functions != nil {
 		c.blind.Use(cfg.Functions.With(0, func(router.Reference) (router.Fact, bool) { return router.Fact{}, false }))

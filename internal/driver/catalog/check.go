@@ -250,9 +250,12 @@ func (c *Catalog) want(stmt *router.Statement) {
 	}
 }
 
+// start starts the goroutine, unless it is running.
+func (c *Catalog) start() { c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c}).run) }) }
+
 // request wakes the goroutine.
 func (c *Catalog) request() {
-	c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c}).run) })
+	c.start()
 	select {
 	case c.wake <- struct{}{}:
 	default:

@@ -59,17 +59,23 @@ func (d *deputy) dial(n *nodes.Node) link {
 func (d *deputy) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
 	ctx, cancel := context.WithTimeoutCause(ctx, deputyLimit, errTimeout)
 	defer cancel()
+	found, position, ok := d.read(ctx, at.Timeline, keys, known)
+	return ok && position >= at.LSN && !slices.ContainsFunc(found, func(o *object) bool { return o != nil })
+}
+
+// read is like link.query. The result has all commits up to position, on the given timeline. ok is false if that is not proved.
+func (d *deputy) read(ctx context.Context, on wal.Timeline, keys []key, known map[key]*object) (found []*object, position wal.LSN, ok bool) {
 	l := &d.link
 	found, err := l.query(ctx, keys, known)
 	if err != nil {
 		d.fail()
-		return false
+		return nil, 0, false
 	}
 	d.failures = 0
 	call, r := l.conn.Result(), d.nodes.Routes()
-	onTimeline := r.View.Timeline == at.Timeline && slices.Contains(r.Current, l.node)
+	onTimeline := r.View.Timeline == on && slices.Contains(r.Current, l.node)
 	proves := call.HasPosition && call.Recovering && (call.CheckApart || !l.conn.OneSnapshot()) && l.node.Vouches(l.conn, call)
-	return onTimeline && proves && call.Position >= at.LSN && !slices.ContainsFunc(found, func(o *object) bool { return o != nil })
+	return found, call.Position, onTimeline && proves
 }
 
 func (d *deputy) fail() {

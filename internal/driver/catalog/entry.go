@@ -44,6 +44,9 @@ type entry struct {
 	wanted    atomic.Bool  // whether a statement has asked for a check
 	written   atomic.Bool  // whether a write has relied on the fact since the last check began
 
+	files       atomic.Pointer[nameFiles] // nil until they were looked up
+	filesWanted atomic.Bool
+
 	// Only the follower uses these.
 	keys              []key  // the objects from which the fact follows
 	firstUse, lastUse moment // of a series of uses with pauses below longestHabit

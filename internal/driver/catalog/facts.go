@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -47,6 +48,8 @@ type walk struct {
 	class               router.Class
 	reason              string
 	reads, writes       []uint32
+	slots               []tracker.Slot // of the files that are read
+	untracked           bool           // whether there may be further ones
 	readsAll, writesAll bool
 	reveals, derived    bool
 	sets                bool // whether a setting may change
@@ -240,6 +243,9 @@ func (w *walk) relation(s step, o *object) {
 	family := w.family(s.oid, o)
 	w.reads = append(w.reads, family...)
 	view := o.has("v")
+	w.slots = append(w.slots, o.onUse.slots...)
+	hasRows := !view && !o.has("p")
+	w.untracked = w.untracked || o.has(flagCrowded) || (hasRows && len(o.onUse.slots) == 0)
 	w.derived = w.derived || len(o.onUse.relations)+len(o.onUse.functions) > 0
 	if o.has("p") && s.change&router.Updates != 0 { // a row that moves is deleted and inserted (ExecCrossPartitionUpdate in nodeModifyTable.c)
 		s.change = allEvents

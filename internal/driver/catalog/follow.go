@@ -93,6 +93,8 @@ func (f *follower) run() {
 				f.tidy(trustedFor)
 			}
 			f.step()
+		case <-f.wakeForFiles:
+			f.findFiles()
 		case <-tidy.C:
 			f.tidy(keptFor)
 		case <-r.Replaced:

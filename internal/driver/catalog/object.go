@@ -1,11 +1,13 @@
 package catalog
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -80,6 +82,7 @@ type links struct {
 	held, implied []uint32
 
 	triggers []trigger
+	slots    []tracker.Slot // of the files of the relation itself
 
 	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
 	locks    bool // there is a FOR UPDATE or the like
@@ -161,6 +164,11 @@ func (l *links) add(field, value, rest string) {
 		}
 	case "maycall":
 		list = &l.implied
+	case "file":
+		var database, file uint32
+		if _, err := fmt.Sscanf(value, "%d/%d", &database, &file); err == nil && file != 0 {
+			l.slots = append(l.slots, tracker.SlotOf(database, file))
+		}
 	case "fires":
 		l.addTrigger(value, function, 0)
 	case "deletes":

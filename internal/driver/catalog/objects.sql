@@ -84,7 +84,7 @@ WITH asked AS MATERIALIZED (
   ARRAY(SELECT inhparent FROM pg_inherits WHERE inhrelid = id),
   crowded, children), 0)::text AS stamp
  FROM asked, LATERAL (
-  SELECT oid, xmin, relname, relnamespace, relkind, relpersistence, relrowsecurity,
+  SELECT oid, xmin, relname, relnamespace, relfilenode, relam, relkind, relpersistence, relrowsecurity,
    (SELECT ':holds ' || t.oid FROM pg_type t WHERE t.oid = reltype AND (
     t.oid IN (SELECT castsource FROM casts UNION ALL SELECT casttarget FROM casts UNION ALL SELECT amproclefttype FROM supports)
     OR typarray IN (SELECT castsource FROM casts UNION ALL SELECT casttarget FROM casts))) AS row_type
@@ -119,6 +119,8 @@ SELECT n, stamp, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = relname
   (SELECT string_agg(':holds ' || atttypid, '') FROM pg_attribute WHERE attrelid = r.oid AND attnum > 0 AND atttypid >= 16384),
   (SELECT string_agg(':parent ' || inhparent, '') FROM pg_inherits WHERE inhrelid = r.oid),
   children,
+  -- The access method heap has the OID 2 (pg_am.dat).
+  CASE WHEN relam = 2 THEN concat(':file ', (SELECT d.oid FROM pg_database d WHERE datname = current_database()), '/', relfilenode) END,
   (SELECT string_agg(ev_action::text, ' ') FROM pg_rewrite WHERE ev_class = r.oid AND ev_type = '1' AND relkind = 'v' AND r.oid >= 16384),
   (SELECT string_agg(polqual::text, ' ') FROM pg_policy WHERE polrelid = r.oid AND polcmd IN ('r', '*') AND relrowsecurity)), MAX_DEFINITION),
  left(concat_ws(' ',

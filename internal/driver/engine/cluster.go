@@ -32,6 +32,7 @@ type Config struct {
 	LSN                           ledger.Mode
 	CatchUp, SessionTimeout       time.Duration
 	GlobalCatchUp                 time.Duration // CatchUp for reads with LevelGlobal
+	CatchUpByDefault              bool          // whether the program has not asked for GlobalCatchUp
 	MinReplicas                   int
 	ReadFunctions, WriteFunctions []string
 
@@ -145,7 +146,7 @@ func New(cfg *Config) *Cluster {
 		book.Database = c.database
 	}
 	c.ledger = ledger.New(book, c.nodes, c.catalog)
-	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes)}
+	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes), trackers: c.nodes.NewTrackerFollower()}
 	c.strong = strong.New(c.nodes, cfg.crowd())
 	// The reads of a group would share one call of the hooks.
 	if cfg.ShareReads && cfg.PrepareConn == nil && cfg.AfterRelease == nil && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
@@ -242,7 +243,7 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Choice, error) {
 	}
 	q.session = q.session.Clone() // ErrWriteLost is returned once: leave it to a statement of the session
 	var p place
-	var t tries
+	t := tries{inquiry: inquiry{first: true}}
 	if c.offloads(&q) {
 		t.strong = c.strong.CurrentState(ctx)
 	}

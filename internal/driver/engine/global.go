@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/tracker"
+	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -21,9 +24,22 @@ var (
 	errUnanswered = fault.Unsent("", fmt.Errorf("%w has told its position, which consistency=global needs", fault.ErrNoPrimary))
 )
 
-// decideGlobal is for a global read whose position is not known yet. It returns errMustAsk if a replica may answer,
-// and stores in p what the session must see. Otherwise it returns the reason for the primary, which then needs
-// no question.
+// An inquiry finds the position that one global read must see. The zero value has not asked yet.
+type inquiry struct {
+	ticket   ledger.Ticket // zero unless the question is under way
+	begun    int64         // nodes.Set.Elapsed before the question
+	timeline wal.Timeline  // on which the replica was chosen
+	own      wal.LSN       // what the session must see
+	tables   *tracker.Copy // nil if the read needs all commits
+	decoded  wal.LSN       // by that tracker, before the question
+	doubtful bool          // whether the read is sent to a replica that is not known to have enough
+	first    bool          // whether the caller needs the answer before the choice of a node
+	waited   time.Duration // for the answer and the tracker
+}
+
+// decideGlobal is for a global read whose position is not known yet. It chooses a replica if that will probably have
+// enough. The question is then asked beside the read. It returns errMustAsk if the read can afford to ask first. Otherwise it
+// returns the reason for the primary, which needs no question.
 func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (err error) {
 	if c.config.ReplicasOnly {
 		return fault.Unsent("", fmt.Errorf("consistency=global must ask the primary, which target_session_attrs=%s excludes", c.config.Target))
@@ -42,8 +58,21 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	case r.Primary == nil || t.unanswered:
 		return errUnanswered
 	}
+	in := &t.inquiry
+	guess := c.prepareInquiry(r, q, in, p.minLSN)
+	likely := in.tables != nil && r.HasReached(guess)
+	asksFirst := in.first || q.readOnlyTx || !c.config.fallsBack() || c.payoff.isExpensive(q.stmt)
+	if !asksFirst && t.behind == 0 && (likely || c.payoff.worthTrying(in.begun)) {
+		need := nodes.Need{OnTimeline: true, MinLSN: guess, Prove: true, Reached: likely, FallsBack: true, Tried: t.tried}
+		if n := c.nodes.Pick(r, &need, q.seed); n != nil {
+			in.doubtful = !likely
+			*p = place{node: n, replica: true, mustProve: true, minLSN: max(guess, 1), beside: true, reason: p.reason}
+			c.ask(in)
+			return nil
+		}
+	}
 	outlook := c.waiters.Outlook(r, q.catchUp)
-	if outlook == nodes.FarBehind && c.config.fallsBack() {
+	if !likely && c.config.fallsBack() && (outlook == nodes.FarBehind || (!asksFirst && !c.waitPays(r, q))) {
 		t.impatient = true // and p.minLSN must not become the position to wait for
 		return errAllBehind
 	}
@@ -52,15 +81,111 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	return errMustAsk
 }
 
+// waitPays reports whether a global read should wait for a replica, instead of using the primary at once.
+func (c *chooser) waitPays(r *nodes.Routes, q *query) bool {
+	if q.options.CatchUp != nil || !c.config.CatchUpByDefault || q.readOnlyTx || !c.config.fallsBack() {
+		return true
+	}
+	return c.payoff.isExpensive(q.stmt) || (r.Primary != nil && r.Primary.Running() >= c.config.crowd())
+}
+
+// prepareInquiry fills in, unless its question is under way. It returns a guess of the position that the read needs.
+func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal.LSN) (guess wal.LSN) {
+	if in.ticket.IsZero() {
+		in.begun, in.timeline, in.tables = c.nodes.Elapsed(), r.View.Timeline, nil
+		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
+			in.tables = c.trackers.Copy(r.View.SystemID, r.View.Timeline)
+		}
+		if in.tables != nil {
+			in.decoded = in.tables.Decoded()
+		}
+	}
+	in.own = own
+	if in.tables != nil {
+		if last, known := c.catalog.LastCommit(q.stmt, in.tables, in.begun); known {
+			return last
+		}
+		in.tables = nil
+	}
+	return max(own, c.ledger.LastAnswer(r.View.Timeline))
+}
+
+// ask begins the question of in, unless it is under way.
+func (c *chooser) ask(in *inquiry) {
+	if in.ticket.IsZero() {
+		in.ticket = c.ledger.AskForCommits()
+	}
+}
+
 // smallestCompany is the number of reads with one question from which they also share their round trip to the
 // replica. The answer wakes them together, so none of them waits for the others.
 const smallestCompany = 4
 
-// askPrimary fixes the position that a global read must see. own is the one that its session needs in r.
-func (c *chooser) askPrimary(ctx context.Context, r *nodes.Routes, t *tries, own wal.LSN) {
-	end, callers := c.ledger.AllCommits(ctx)
+// trackerPatience is how long a read waits for the tracker after the answer of the primary.
+const trackerPatience = 5 * time.Millisecond
+
+// finishInquiry fixes the position that a global read must see, in t.sees. A replica has replayed had.
+//
+// A session needs no more than other reads, unless it has seen something after the answer: the rows of the read are those
+// at that position.
+func (c *chooser) finishInquiry(ctx context.Context, q *query, t *tries, had wal.LSN) {
+	in, begun := &t.inquiry, c.nodes.Elapsed()
+	c.ask(in)
+	end, callers := c.ledger.Commits(ctx, in.ticket)
+	in.ticket = ledger.Ticket{}
 	t.unanswered, t.inCompany = callers == 0, callers >= smallestCompany
-	if callers > 0 && end.Timeline == r.View.Timeline {
-		t.sees = wal.Position{Timeline: end.Timeline, LSN: max(end.LSN, own)}
+	if callers == 0 || end.Timeline != in.timeline {
+		return
 	}
+	t.sees = wal.Position{Timeline: end.Timeline, LSN: max(end.LSN, in.own)}
+	switch {
+	case in.tables == nil, had >= t.sees.LSN, in.own > end.LSN:
+	case in.decoded > end.LSN:
+		in.tables.Distrust()
+	case in.tables.Await(ctx, end.LSN, trackerPatience):
+		if last, known := c.catalog.LastCommit(q.stmt, in.tables, in.begun); known {
+			t.sees.LSN = min(last, end.LSN)
+		}
+	}
+	in.waited += time.Duration(c.nodes.Elapsed() - begun)
+}
+
+// confirmBeside is for a read that was sent beside its question, to a replica that had replayed had. It makes p.minLSN the
+// position that the read needs, and returns false if that is not known.
+func (c *chooser) confirmBeside(ctx context.Context, q *query, t *tries, p *place, had wal.LSN) bool {
+	doubtful := t.inquiry.doubtful
+	if had >= p.minLSN || c.waitPays(c.nodes.Routes(), q) {
+		c.finishInquiry(ctx, q, t, had)
+	} else {
+		t.sees = wal.Position{} // even the guess was too much, so the primary need not wait for the answer
+	}
+	r := c.nodes.Routes()
+	lsn, known := t.awaited(r)
+	if known {
+		p.minLSN, p.beside = lsn, false
+	}
+	enough := known && had >= lsn
+	if doubtful {
+		c.payoff.tried(enough)
+	}
+	if !enough {
+		t.onlyReached, t.impatient = true, !c.waitPays(r, q)
+	}
+	return known
+}
+
+// sendGlobal is send for a global read.
+func (r *run) sendGlobal(ctx context.Context, t *tries, f *frame) (pool.Event, error) {
+	c := r.dc.cluster
+	r.globalAt = c.nodes.Elapsed()
+	if !r.place.beside {
+		return r.send(ctx, f)
+	}
+	own := *t // so that t itself does not escape to the heap in all other statements
+	own.inquiry.waited = 0
+	r.confirm = func(had wal.LSN) bool { return c.chooser.confirmBeside(ctx, &r.q, &own, &r.place, had) }
+	event, err := r.send(ctx, f)
+	*t, r.confirm = own, nil
+	r.globalAt += int64(own.inquiry.waited)
+	return event, err
 }

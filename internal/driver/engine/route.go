@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/strong"
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -19,11 +20,13 @@ import (
 
 // A chooser chooses the node for each attempt of a statement, and waits if there is none.
 type chooser struct {
-	config  *Config
-	nodes   *nodes.Set
-	catalog *catalog.Catalog
-	ledger  *ledger.Ledger
-	waiters *nodes.ReplayWaiters
+	config   *Config
+	nodes    *nodes.Set
+	catalog  *catalog.Catalog
+	ledger   *ledger.Ledger
+	waiters  *nodes.ReplayWaiters
+	trackers *tracker.Follower // nil if the DSN names none
+	payoff   payoff
 
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
 }
@@ -34,6 +37,7 @@ type place struct {
 	replica      bool    // whether the node was chosen as a replica
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any
+	beside       bool    // whether minLSN is only a guess, because the question of this global read is under way
 	shownBy      uint64  // while the node has this tenure, it need not have replayed the last byte of minLSN; 0 for none
 	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
@@ -64,7 +68,8 @@ type tries struct {
 	inCompany        bool          // whether several other global reads have got that position at the same moment
 	unanswered       bool          // whether the primary has not told the position for a global read
 
-	strong *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
+	inquiry inquiry       // of a global read
+	strong  *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
 }
 
 // maxBehind is the number of replicas that are asked to prove a position. After that, the read

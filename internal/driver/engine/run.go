@@ -23,19 +23,21 @@ import (
 type run struct {
 	dc            *Conn
 	q             query
-	place         place           // the node, from decide
-	conn          *pool.Conn      // the physical connection
-	prepared      *pool.Prepared  // the prepared statement; nil for a text with several statements
-	released      bool            // whether the connection was given back
-	sentAt        int64           // Unix time in ns before sending; 0 if the balancer does not measure
-	tenure        uint64          // of the node, before the statement was sent
-	asked         ledger.Question // about the WAL position, sent with this call
-	deferredOn    wal.Timeline    // set if this write does not ask for its WAL position: the timeline of the primary
-	touchedBefore bool            // whether earlier statements had changed the session state on conn
-	inBlock       bool            // whether a transaction block was open before this statement
-	trace         *trace          // for WithTracer and the log; nil if neither needs it
-	watchdog      *nodes.Watchdog // watches conn if the node is down; nil if the node is up
-	shared        *sharedRead     // nil unless the read has tried to join a group
+	place         place                  // the node, from decide
+	conn          *pool.Conn             // the physical connection
+	prepared      *pool.Prepared         // the prepared statement; nil for a text with several statements
+	released      bool                   // whether the connection was given back
+	sentAt        int64                  // Unix time in ns before sending; 0 if the balancer does not measure
+	confirm       func(had wal.LSN) bool // see chooser.confirmBeside; nil unless place.beside is set
+	globalAt      int64                  // nodes.Set.Elapsed before a global read was sent, without its waits; 0 for other statements
+	tenure        uint64                 // of the node, before the statement was sent
+	asked         ledger.Question        // about the WAL position, sent with this call
+	deferredOn    wal.Timeline           // set if this write does not ask for its WAL position: the timeline of the primary
+	touchedBefore bool                   // whether earlier statements had changed the session state on conn
+	inBlock       bool                   // whether a transaction block was open before this statement
+	trace         *trace                 // for WithTracer and the log; nil if neither needs it
+	watchdog      *nodes.Watchdog        // watches conn if the node is down; nil if the node is up
+	shared        *sharedRead            // nil unless the read has tried to join a group
 
 	tag        string           // the command tag, for heliospgx and the tracers; set by finish
 	committed  bool             // whether the statement has committed although its answer was lost
@@ -101,11 +103,11 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 		}
 		r.q.placed(r.place.replica)
 		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r, t) {
-			result := s.try(ctx, r)
+			result := s.try(ctx, r, t)
 			if result == share.Answered {
 				return pool.EventEnd, nil
 			}
-			t.alone = true
+			t.alone = result != share.Behind
 			if result != share.Declined {
 				continue // the cluster may have changed meanwhile
 			}
@@ -196,7 +198,10 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		tx.place(r)
 	}
 	f := r.chooseFrame()
-	return r.send(ctx, &f)
+	if r.q.level.Kind != LevelGlobal || (!r.q.repeatable() && !r.place.beside) {
+		return r.send(ctx, &f)
+	}
+	return r.sendGlobal(ctx, t, &f)
 }
 
 // acquire takes a connection to the node in r.place.
@@ -262,6 +267,10 @@ func (r *run) release() {
 	}
 	r.place.node.End(took)
 	dc := r.dc
+	if c := dc.cluster; r.globalAt != 0 {
+		c.chooser.payoff.took(r.q.stmt, time.Duration(c.nodes.Elapsed()-r.globalAt), c.ledger.Trip())
+		r.globalAt = 0
+	}
 	if dc.held == r.conn {
 		dc.busy = false
 		dc.unpin(r.conn.Result())

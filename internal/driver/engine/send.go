@@ -320,7 +320,8 @@ func (r *run) provedFresh(call *pool.Call) bool {
 	if !n.Vouches(r.conn, call) || (r.conn.OneSnapshot() && !call.CheckApart) {
 		return false // or the read's snapshot was taken before the position was read
 	}
-	return n.Proved(call.Position, r.place.minLSN)
+	known := !r.place.beside || r.confirm(call.Position)
+	return n.Proved(call.Position, r.place.minLSN) && known
 }
 
 // checkApart reports whether the query for the replica's position needs its own Sync. There are

@@ -51,7 +51,7 @@ func mayShare(r *run) bool {
 }
 
 // try executes r in a group. Unless the outcome is Answered, the ordinary attempts must follow.
-func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
+func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	a, ok := s.unused.Get().(*sharedRead)
 	if !ok {
 		a = &sharedRead{data: []byte{}, cells: [][]byte{}}
@@ -73,6 +73,12 @@ func (s *sharing) try(ctx context.Context, r *run) share.Outcome {
 	result := s.counted(ctx, r, read)
 	if result == share.Left {
 		return result
+	}
+	if result == share.Answered && r.place.beside && !(c.chooser.confirmBeside(ctx, &r.q, t, &r.place, read.Proved) && read.Proved >= r.place.minLSN) {
+		t.behind++
+		c.counts.behind.Add(1)
+		s.recycle(a)
+		return share.Behind
 	}
 	r.shared, a.answered = a, result == share.Answered
 	if !a.answered {

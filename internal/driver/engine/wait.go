@@ -30,7 +30,8 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 			return nil
 		}
 		if errors.Is(err, errMustAsk) {
-			c.askPrimary(ctx, r, t, p.minLSN)
+			c.finishInquiry(ctx, q, t, 0)
+			t.impatient = t.impatient || !c.waitPays(r, q)
 			continue
 		}
 		if t.canWait(q, err) {

@@ -60,6 +60,7 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 	l.pending.due = time.NewTimer(settleAfter)
 	l.pending.due.Stop()
 	l.global.question.Ask = l.askForCommits
+	l.global.question.Overlaps = true
 	if cfg.Tables {
 		l.shared.TrackTables()
 	}

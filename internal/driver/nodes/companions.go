@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/textfile"
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/topology/watch"
 )
@@ -31,18 +32,37 @@ func newCompanions(s *Set) *companions {
 	c := &companions{set: s, cfg: s.cfg.Companions, reported: map[string]reportedState{}, warnedAbout: map[string]bool{}, members: members{}}
 	c.listener = &watch.Listener{
 		Companions: slices.Sorted(maps.Keys(c.cfg.TLS)),
-		Connect:    c.connect,
-		Token:      c.token,
-		Heard:      c.announced,
-		Away:       func() { s.board.Unheard() },
-		Log:        s.cfg.Log,
+		Connect: func(ctx context.Context, addr string) (net.Conn, error) {
+			return c.cfg.connect(ctx, addr, c.cfg.TLS[addr])
+		},
+		Token: func(string) (string, error) { return c.cfg.token() },
+		Heard: c.announced,
+		Away:  func() { s.board.Unheard() },
+		Log:   s.cfg.Log,
 	}
 	return c
 }
 
+// NewTrackerFollower returns a follower for the trackers of the DSN; nil if it names none.
+func (s *Set) NewTrackerFollower() *tracker.Follower {
+	c := s.cfg.Companions
+	if len(c.Trackers) == 0 {
+		return nil
+	}
+	return &tracker.Follower{
+		Trackers: slices.Sorted(maps.Keys(c.Trackers)),
+		Connect: func(ctx context.Context, addr string) (net.Conn, error) {
+			return c.connect(ctx, addr, c.Trackers[addr])
+		},
+		Token: c.token,
+		Go:    func(f func(context.Context)) { s.Go(func() { f(s.ended) }) },
+		Log:   s.cfg.Log,
+	}
+}
+
 // token returns the token from its file. It reads the file each time.
-func (c *companions) token(string) (string, error) {
-	file := c.cfg.TokenFile
+func (c Companions) token() (string, error) {
+	file := c.TokenFile
 	if file == "" {
 		return "", nil
 	}
@@ -57,10 +77,9 @@ func (c *companions) token(string) (string, error) {
 	return token, nil
 }
 
-// connect makes a connection for the listener. It tries the TLS settings in order, and
+// connect makes a connection to a companion or a tracker. It tries the TLS settings in order, and
 // divides the time until the deadline of ctx among them.
-func (c *companions) connect(ctx context.Context, addr string) (net.Conn, error) {
-	ways := c.cfg.TLS[addr]
+func (c Companions) connect(ctx context.Context, addr string, ways []*tls.Config) (net.Conn, error) {
 	var failures []error
 	for i, way := range ways {
 		limited, cancel := ctx, context.CancelFunc(func() {})
@@ -79,10 +98,10 @@ func (c *companions) connect(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // dial makes a connection with one TLS setting.
-func (c *companions) dial(ctx context.Context, addr string, way *tls.Config) (net.Conn, error) {
+func (c Companions) dial(ctx context.Context, addr string, way *tls.Config) (net.Conn, error) {
 	dial := (&net.Dialer{}).DialContext
-	if c.cfg.Dial != nil {
-		dial = c.cfg.Dial
+	if c.Dial != nil {
+		dial = c.Dial
 	}
 	conn, err := dial(ctx, "tcp", addr)
 	if err != nil || way == nil {

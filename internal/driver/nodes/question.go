@@ -1,23 +1,30 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"sync"
+	"time"
 )
 
 // A SharedQuestion asks a node once for all callers that are waiting, as a group commit flushes once for
 // all transactions. A caller never gets the answer to a question that was begun before its call.
 type SharedQuestion[A any] struct {
 	Ask func(context.Context) (A, error) // its context ends after probe_timeout
+	// Overlaps lets a question begin while earlier ones are under way, if the node is far away. Ask must then be safe for
+	// concurrent use.
+	Overlaps bool
 
 	mu      sync.Mutex
-	next    *sharedAnswer[A] // guarded by mu; for callers whose question is not begun yet; nil if there are none
-	running bool             // guarded by mu; whether serve is running
+	next    *Pending[A]   // guarded by mu; for callers whose question is not begun yet; nil if there are none
+	running int           // guarded by mu; calls of serve
+	asking  int           // guarded by mu; those of them that are in Ask
+	trip    time.Duration // guarded by mu; the shortest recent call of Ask
 }
 
-// A sharedAnswer is the result of one question.
-type sharedAnswer[A any] struct {
+// A Pending is the result of one question, which may not have arrived.
+type Pending[A any] struct {
 	ready   chan struct{} // closed when value and err are set
 	callers int           // guarded by SharedQuestion.mu until the question is begun
 	value   A
@@ -26,16 +33,12 @@ type sharedAnswer[A any] struct {
 
 // Answer waits for the answer to the next question.
 func (s *SharedQuestion[A]) Answer(ctx context.Context, set *Set) (A, error) {
-	value, _, err := s.AnswerTogether(ctx, set)
+	value, _, err := s.Join(set).Await(ctx)
 	return value, err
 }
 
-// AnswerTogether is like Answer. It also returns how many callers have shared the question.
-func (s *SharedQuestion[A]) AnswerTogether(ctx context.Context, set *Set) (none A, callers int, err error) {
-	a, start := s.join()
-	if start && !set.Go(func() { s.serve(set) }) {
-		s.serve(set) // the cluster is closed, so all questions fail at once
-	}
+// Await waits for the answer. It also returns how many callers have shared the question.
+func (a *Pending[A]) Await(ctx context.Context) (none A, callers int, err error) {
 	select {
 	case <-a.ready:
 		return a.value, a.callers, a.err
@@ -44,32 +47,69 @@ func (s *SharedQuestion[A]) AnswerTogether(ctx context.Context, set *Set) (none 
 	}
 }
 
-// join returns the next answer, and whether the caller must start serve.
-func (s *SharedQuestion[A]) join() (a *sharedAnswer[A], start bool) {
+// With Overlaps, one more question may be under way for each tripPerLane that a round trip takes, up to mostLanes.
+const (
+	tripPerLane = 150 * time.Microsecond
+	mostLanes   = 8
+)
+
+// Join returns the answer to the next question, which begins as soon as possible.
+func (s *SharedQuestion[A]) Join(set *Set) *Pending[A] {
+	s.mu.Lock()
+	if s.next == nil {
+		s.next = &Pending[A]{ready: make(chan struct{})}
+	}
+	a, lanes := s.next, 1
+	a.callers++
+	if s.Overlaps {
+		lanes = min(1+int(s.trip/tripPerLane), mostLanes)
+	}
+	start := s.running == s.asking && s.running < lanes
+	if start {
+		s.running++
+	}
+	s.mu.Unlock()
+	if start && !set.Go(func() { s.serve(set) }) {
+		s.serve(set) // the cluster is closed, so all questions fail at once
+	}
+	return a
+}
+
+// Trip returns the shortest time that a recent question has taken; 0 before the first.
+func (s *SharedQuestion[A]) Trip() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.next == nil {
-		s.next = &sharedAnswer[A]{ready: make(chan struct{})}
-	}
-	s.next.callers++
-	start, s.running = !s.running, true
-	return s.next, start
+	return s.trip
 }
 
 // serve asks one question after the other, as long as callers wait.
 func (s *SharedQuestion[A]) serve(set *Set) {
-	for {
-		runtime.Gosched() // lets callers that are ready to run join this question
-		s.mu.Lock()
-		a := s.next
-		s.next, s.running = nil, a != nil
-		s.mu.Unlock()
-		if a == nil {
-			return
-		}
+	for a := s.take(); a != nil; a = s.take() {
+		begun := time.Now()
 		ctx, cancel := set.ProbeContext()
 		a.value, a.err = s.Ask(ctx)
 		cancel()
+		took := time.Since(begun)
+		s.mu.Lock()
+		if s.asking--; a.err == nil {
+			s.trip = min(took, cmp.Or(s.trip+s.trip/256, took))
+		}
+		s.mu.Unlock()
 		close(a.ready)
 	}
+}
+
+// take returns the next question. If there is none, it returns nil, and serve must end.
+func (s *SharedQuestion[A]) take() *Pending[A] {
+	runtime.Gosched() // lets callers that are ready to run join this question
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a := s.next
+	s.next = nil
+	if a == nil {
+		s.running--
+	} else {
+		s.asking++
+	}
+	return a
 }

@@ -2,11 +2,13 @@ package nodes
 
 import (
 	"net"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
 )
 
 // Routes holds the data that every statement reads: one view, and the nodes in it. It is immutable.
@@ -174,4 +176,9 @@ func (r *Routes) Describe() string {
 		}
 	}
 	return strings.Join(texts, "; ")
+}
+
+// HasReached reports whether a replica on the cluster's timeline has told the position lsn, see [Node.Reached].
+func (r *Routes) HasReached(lsn wal.LSN) bool {
+	return slices.ContainsFunc(r.Current, func(n *Node) bool { return n.Reached() >= lsn })
 }

@@ -128,14 +128,14 @@ func TestTrafficIncludesAllShards(t *testing.T) {
 func TestTokenIsOneWord(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	c := &companions{cfg: Companions{TokenFile: file}}
-	if _, err := c.token(""); err == nil {
+	if _, err := c.cfg.token(); err == nil {
 		t.Error("token() returned no error for a missing file")
 	}
 	for text, want := range map[string]string{"a.b-c\n": "a.b-c", "": "", "a b": "", "a\r\nX-Admin: yes": "", "ä": ""} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got, err := c.token("")
+		got, err := c.cfg.token()
 		if got != want || (err == nil) != (want != "") {
 			t.Errorf("token() with %q in the file = %q, %v; want %q", text, got, err, want)
 		}

@@ -264,6 +264,7 @@ func (g *group) checkProof(call *pool.Call) error {
 	}
 	var highest wal.LSN
 	for _, r := range g.sent {
+		r.Proved = call.Position
 		r.spoilt, highest = r.spoilt || r.MinLSN > call.Position, max(highest, r.MinLSN)
 	}
 	if highest <= call.Position { // the other case is recorded by the reads that are executed alone

@@ -71,6 +71,7 @@ type Read struct {
 	Prepared time.Time // a statement that a connection has prepared before this time must not be used
 
 	// The answer, apart from the rows.
+	Proved wal.LSN // with MustProve: the position that the replica had replayed
 	Sight  pool.Sight
 	Tenure uint64        // of the node, before the read was sent
 	Tag    []byte        // the command tag
@@ -99,6 +100,8 @@ const (
 	Failed
 	// Left is like Failed, after the context has ended. The group still uses the Read and its Caller.
 	Left
+	// Behind is for the caller of Do. It means that the answer was too old, and that the read may join another group.
+	Behind
 
 	regroup // the leader has left before it had a connection
 )

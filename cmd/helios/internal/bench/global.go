@@ -23,15 +23,18 @@ and the CPU time of the primary. See also --lag and --link.
 
   global         pgxpool, and helios with consistency=global; 64 and 512 clients
                  unless --concurrency is given
-  global-paused  the same with 16 clients that pause for 0 to 10ms before each read`
+  global-paused  the same with 16 clients that pause for 0 to 10ms before each read
+  global-tables  the same pauses, with ten tables that are read evenly. One takes 96 % of
+                 the writes. helios runs without and with a tracker of tables`
 
 // longestPause limits the random pause before a read of the workload "global-paused".
 const longestPause = 10 * time.Millisecond
 
-// besideWriter returns a workload that compares pgxpool with helios at a level, while another connection writes.
-func besideWriter(level helios.Consistency, pause time.Duration) func(context.Context, *benchTarget, int) (*driverSet, error) {
+// besideWriter returns a workload that compares pgxpool with helios at a level, while another connection writes. With
+// several tables, helios also runs with a tracker.
+func besideWriter(level helios.Consistency, pause time.Duration, tables int) func(context.Context, *benchTarget, int) (*driverSet, error) {
 	return func(ctx context.Context, a *benchTarget, clients int) (*driverSet, error) {
-		w, err := startWriter(ctx, a)
+		w, err := startWriter(ctx, a, tables)
 		if err != nil {
 			return nil, err
 		}
@@ -39,12 +42,17 @@ func besideWriter(level helios.Consistency, pause time.Duration) func(context.Co
 		o.Config = o.Config.Clone()
 		o.Config.Consistency = level
 		var tallies []*tally
-		f, err := againstPool(ctx, o, func(d *rivals.Driver) rivals.Operation {
+		counted := func(d *rivals.Driver) rivals.Operation {
 			t := &tally{driver: d, writer: w}
 			tallies = append(tallies, t)
 			return t.read
-		})
-		f.tallies, f.stop = tallies, w.close
+		}
+		f, err := againstPool(ctx, o, counted)
+		f.stop = w.close
+		if err == nil && tables > 1 {
+			err = f.addTracked(ctx, a, o, counted)
+		}
+		f.tallies = tallies
 		for i, t := range tallies {
 			f.contestants[i].Around = t.around
 			if pause > 0 {
@@ -70,10 +78,11 @@ type tally struct {
 
 // read asks for the row of the last acknowledged write, because a replica most likely lacks that one.
 func (t *tally) read(ctx context.Context, _ int) error {
-	want := t.writer.acknowledged.Load()
+	table := &t.writer.tables[rand.N(len(t.writer.tables))]
+	want := table.acknowledged.Load()
 	var version int64
 	var port int
-	if err := t.driver.Row(ctx, readVersionSQL, want%benchRows).Scan(&version, &port); err != nil {
+	if err := t.driver.Row(ctx, table.read, want%benchRows).Scan(&version, &port); err != nil {
 		return err
 	}
 	if version < want {

@@ -23,7 +23,7 @@ func TestReadsBesideTheWriterNoticeAMissingWrite(t *testing.T) {
 	pgtest.OK(t, err)
 	a.local = c
 	defer func() { pgtest.OK(t, a.close(ctx)) }()
-	f, err := besideWriter(helios.Eventual, 0)(ctx, a, 1)
+	f, err := besideWriter(helios.Eventual, 0, 1)(ctx, a, 1)
 	defer func() { pgtest.OK(t, f.close()) }()
 	pgtest.OK(t, err)
 	pgtest.OK(t, a.delayReplay(ctx, time.Hour))

@@ -31,6 +31,7 @@ type benchTarget struct {
 	db       *sql.DB // for queries that are not measured; nil if the cluster is in memory
 	cluster  *helios.Cluster
 	local    *pgtest.Cluster // servers that the benchmark has started; nil if there are none
+	link     time.Duration   // what each round trip to them takes longer
 	replicas []string
 	made     bool  // true if the benchmark has created the schema, or may have
 	remains  error // why the schema may still exist
@@ -90,7 +91,7 @@ func localTarget(ctx context.Context, conns int, oneServer bool, link time.Durat
 	if err != nil {
 		return a, errors.Join(err, cluster.Close())
 	}
-	a.local = cluster
+	a.local, a.link = cluster, link
 	if link > 0 {
 		a.server += fmt.Sprintf(", %v more for each round trip", link)
 		for _, n := range cluster.Nodes {

@@ -42,8 +42,9 @@ func workloads() []workload {
 		{name: "sleep", named: true, open: withSlowReads(sleeping)},
 		{name: "sleep-alike", named: true, open: withSlowReads(sleepingAlike)},
 		{name: "lock", named: true, open: locking},
-		{name: "global", named: true, local: true, usual: []int{64, 512}, open: besideWriter(helios.Global, 0)},
-		{name: "global-paused", named: true, local: true, usual: []int{16}, open: besideWriter(helios.Global, longestPause)},
+		{name: "global", named: true, local: true, usual: []int{64, 512}, open: besideWriter(helios.Global, 0, 1)},
+		{name: "global-paused", named: true, local: true, usual: []int{16}, open: besideWriter(helios.Global, longestPause, 1)},
+		{name: "global-tables", named: true, local: true, usual: []int{16}, open: besideWriter(helios.Global, longestPause, 10)},
 	}
 }
 

@@ -16,40 +16,54 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// Write number n sets the version of the row n % benchRows to n.
+// Write number n sets the version of the row n % benchRows to n. %d is the number of the table.
 const (
-	createVersionsSQL = `CREATE TABLE IF NOT EXISTS helios_bench.versions (id bigint PRIMARY KEY, version bigint NOT NULL) WITH (fillfactor = 50)`
-	resetVersionsSQL  = `INSERT INTO helios_bench.versions SELECT generate_series(0, $1::int - 1), 0 ON CONFLICT (id) DO UPDATE SET version = 0`
-	writeVersionSQL   = `UPDATE helios_bench.versions SET version = $1 WHERE id = $2`
-	readVersionSQL    = `SELECT version, inet_server_port() FROM helios_bench.versions WHERE id = $1`
+	createVersionsSQL = `CREATE TABLE IF NOT EXISTS helios_bench.versions_%d (id bigint PRIMARY KEY, version bigint NOT NULL) WITH (fillfactor = 50)`
+	resetVersionsSQL  = `INSERT INTO helios_bench.versions_%d SELECT generate_series(0, $1::int - 1), 0 ON CONFLICT (id) DO UPDATE SET version = 0`
+	writeVersionSQL   = `UPDATE helios_bench.versions_%d SET version = $1 WHERE id = $2`
+	readVersionSQL    = `SELECT version, inet_server_port() FROM helios_bench.versions_%d WHERE id = $1`
 
 	writeInterval = time.Second / 500
+	// One write in coldEvery goes to the next of the other tables, if there are several.
+	coldEvery = 28
 )
+
+// A versions is one table of a writer.
+type versions struct {
+	write, read  string
+	acknowledged atomic.Int64 // the number of its last write
+}
 
 // writer stands for another program. It writes on the primary of a local cluster, without helios and
 // without a proxy.
 type writer struct {
 	port         int          // of the primary
 	acknowledged atomic.Int64 // the number of the last write
+	tables       []versions
 
 	observer *pgx.Conn // for primaryCPU; nil if the primary runs in a container
 	stop     context.CancelFunc
 	running  errgroup.Group
 }
 
-// startWriter resets the table, waits until the replicas have it, and begins to write.
-func startWriter(ctx context.Context, a *benchTarget) (_ *writer, err error) {
-	primary := a.local.Primary()
-	if err := primary.Exec(ctx, createVersionsSQL); err != nil {
-		return nil, err
+// startWriter resets the tables, waits until the replicas have them, and begins to write.
+func startWriter(ctx context.Context, a *benchTarget, tables int) (_ *writer, err error) {
+	primary, w := a.local.Primary(), &writer{tables: make([]versions, tables)}
+	for i := range w.tables {
+		w.tables[i].write, w.tables[i].read = fmt.Sprintf(writeVersionSQL, i), fmt.Sprintf(readVersionSQL, i)
+		if err := primary.Exec(ctx, fmt.Sprintf(createVersionsSQL, i)); err != nil {
+			return nil, err
+		}
+		if err := primary.Exec(ctx, fmt.Sprintf(resetVersionsSQL, i), benchRows); err != nil {
+			return nil, err
+		}
 	}
-	if err := primary.Exec(ctx, resetVersionsSQL, benchRows); err != nil {
+	if err := primary.Exec(ctx, "CHECKPOINT"); err != nil { // a tracker needs its list of running transactions
 		return nil, err
 	}
 	if err := a.local.WaitCaughtUp(ctx); err != nil {
 		return nil, err
 	}
-	w := &writer{}
 	w.port, err = pgtest.Value[int](ctx, primary, "SELECT inet_server_port()")
 	if err != nil {
 		return nil, err
@@ -76,10 +90,15 @@ func startWriter(ctx context.Context, a *benchTarget) (_ *writer, err error) {
 func (w *writer) write(ctx context.Context, conn *pgx.Conn) error {
 	due := time.Now()
 	for n := int64(1); ctx.Err() == nil && wait.For(ctx, time.Until(due)) == nil; n++ {
+		table := &w.tables[0]
+		if cold := int64(len(w.tables) - 1); cold > 0 && n%coldEvery == 0 {
+			table = &w.tables[1+n/coldEvery%cold]
+		}
 		// A cancelled write could commit after the next writer has reset the table.
-		if _, err := conn.Exec(context.WithoutCancel(ctx), writeVersionSQL, n, n%benchRows); err != nil {
+		if _, err := conn.Exec(context.WithoutCancel(ctx), table.write, n, n%benchRows); err != nil {
 			return fmt.Errorf("writer: %w", err)
 		}
+		table.acknowledged.Store(n)
 		w.acknowledged.Store(n)
 		due = due.Add(writeInterval)
 	}

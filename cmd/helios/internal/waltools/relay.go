@@ -3,8 +3,6 @@ package waltools
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"flag"
 	"fmt"
@@ -15,14 +13,12 @@ import (
 	"os/signal"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
-	"github.com/heliosdb/helios/internal/companion/certs"
 	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/zstd"
@@ -83,9 +79,9 @@ certificates again. "helios wal stats" shows its status.`,
 			fs.DurationVar(&w.cfg.ShutdownGrace, "shutdown_grace", w.cfg.ShutdownGrace, "`DURATION` for which a source that shuts down may wait for confirmations")
 			fs.DurationVar(&w.cfg.LagProbe, "lag_probe", w.cfg.LagProbe, "`DURATION` between status requests to a standby that has not applied everything")
 			fs.StringVar(&w.users, "users", "", "`FILE` with the users that may subscribe; keep it secret")
-			fs.StringVar(&w.cert, "tls_cert", "", "`FILE` with the certificate for TLS")
-			fs.StringVar(&w.key, "tls_key", "", "`FILE` with the key of --tls_cert")
-			fs.StringVar(&w.clientCA, "tls_client_ca", "", "`FILE` with the CA certificate for client certificates")
+			fs.StringVar(&w.certs.cert, "tls_cert", "", "`FILE` with the certificate for TLS")
+			fs.StringVar(&w.certs.key, "tls_key", "", "`FILE` with the key of --tls_cert")
+			fs.StringVar(&w.certs.clientCA, "tls_client_ca", "", "`FILE` with the CA certificate for client certificates")
 			fs.BoolVar(&w.cfg.RequireTLS, "require_tls", false, "refuse connections without TLS")
 			fs.BoolVar(&w.quiet, "quiet", false, "log warnings and errors only")
 			return w.run
@@ -97,10 +93,8 @@ certificates again. "helios wal stats" shows its status.`,
 type walRelay struct {
 	cfg                   relay.Config
 	source, listen, users string
-	cert, key, clientCA   string
+	certs                 certFiles
 	quiet                 bool
-
-	pair atomic.Pointer[tls.Certificate] // certificate that was read last
 }
 
 // run runs the relay until ctx ends or the process receives a signal.
@@ -153,18 +147,14 @@ func (w *walRelay) reloadOn(ctx context.Context, signals <-chan os.Signal, r *re
 		if err := w.reload(r); err != nil {
 			w.cfg.Log.ErrorContext(ctx, "cannot reload users and certificates", "error", err)
 		} else {
-			w.cfg.Log.InfoContext(ctx, "reloaded users and certificates", "users", w.users, "certificate", w.cert)
+			w.cfg.Log.InfoContext(ctx, "reloaded users and certificates", "users", w.users, "certificate", w.certs.cert)
 		}
 	}
 }
 
 func (w *walRelay) reload(r *relay.Relay) error {
-	if w.cert != "" {
-		pair, err := certs.LoadPair(w.cert, w.key)
-		if err != nil {
-			return err
-		}
-		w.pair.Store(&pair)
+	if err := w.certs.load(); err != nil {
+		return err
 	}
 	if w.users == "" {
 		return nil
@@ -197,11 +187,7 @@ func (w *walRelay) checkExposure(l net.Listener) error {
 
 // configure sets the configuration from the flags.
 func (w *walRelay) configure(log io.Writer) error {
-	level := slog.LevelInfo
-	if w.quiet {
-		level = slog.LevelWarn
-	}
-	w.cfg.Log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))
+	w.cfg.Log = newLog(log, w.quiet)
 	if w.source == "" {
 		return errors.New("no --source: name the server to stream from")
 	}
@@ -216,7 +202,17 @@ func (w *walRelay) configure(log io.Writer) error {
 			return err
 		}
 	}
-	return w.configureTLS()
+	w.cfg.TLS, err = w.certs.config()
+	return err
+}
+
+// newLog returns the logger of a command that runs until it is interrupted.
+func newLog(to io.Writer, quiet bool) *slog.Logger {
+	level := slog.LevelInfo
+	if quiet {
+		level = slog.LevelWarn
+	}
+	return slog.New(slog.NewTextHandler(to, &slog.HandlerOptions{Level: level}))
 }
 
 // walSource returns the connection settings of all servers in a DSN.
@@ -237,38 +233,6 @@ func walSource(dsn string) ([]*pgconn.Config, error) {
 		source = append(source, &conf.Config)
 	}
 	return source, nil
-}
-
-// configureTLS reads the certificates.
-func (w *walRelay) configureTLS() error {
-	switch {
-	case w.cert == "" && w.key == "" && w.clientCA == "":
-		return nil
-	case w.cert == "" || w.key == "":
-		return errors.New("TLS needs both --tls_cert and --tls_key")
-	}
-	pair, err := certs.LoadPair(w.cert, w.key)
-	if err != nil {
-		return err
-	}
-	w.pair.Store(&pair)
-	w.cfg.TLS = &tls.Config{
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return w.pair.Load(), nil },
-		MinVersion:     tls.VersionTLS12,
-	}
-	if w.clientCA == "" {
-		return nil
-	}
-	pem, err := textfile.ReadFile(w.clientCA)
-	if err != nil {
-		return err
-	}
-	w.cfg.TLS.ClientCAs = x509.NewCertPool()
-	if !w.cfg.TLS.ClientCAs.AppendCertsFromPEM(pem) {
-		return fmt.Errorf("%s contains no certificate", w.clientCA)
-	}
-	w.cfg.TLS.ClientAuth = tls.VerifyClientCertIfGiven
-	return nil
 }
 
 // readUsers reads a file whose lines have a user and a password or verifier. Both may be in

@@ -9,6 +9,6 @@ func Command() cli.Command {
 		Args:    "COMMAND",
 		Summary: "relay and inspect write-ahead log (WAL)",
 		About:   "helios help wal COMMAND describes a command.",
-		Parts:   []cli.Command{walRelayCommand(), walStatsCommand(), walDumpCommand()},
+		Parts:   []cli.Command{walRelayCommand(), walTrackCommand(), walStatsCommand(), walDumpCommand()},
 	}
 }

@@ -1,0 +1,52 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"strings"
+	"sync"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/bench/rivals"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/tracker/standalone"
+	"github.com/heliosdb/helios/wal/relay"
+)
+
+// addTracked adds helios with a tracker of tables. Like a companion, the tracker is beside the primary, and the link lies
+// between it and the driver.
+func (f *driverSet) addTracked(ctx context.Context, a *benchTarget, o *rivals.Options, choose func(*rivals.Driver) rivals.Operation) error {
+	primary := a.local.Primary()
+	source, err := relay.ParseSource(strings.Replace(primary.DSN(), primary.Addr(), primary.DirectAddr(), 1))
+	if err != nil {
+		return err
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		standalone.Run(ctx, standalone.Config{Source: source, Log: slog.New(slog.DiscardHandler)}, listener) //nolint:errcheck // the share on the replica shows a failure
+	})
+	address, before := listener.Addr().String(), f.stop
+	f.stop = func() error {
+		cancel()
+		running.Wait()
+		return before()
+	}
+	if a.link > 0 {
+		proxy, err := pgtest.StartProxy(address)
+		if err != nil {
+			return err
+		}
+		proxy.Delay(a.link / 2)
+		stop := f.stop
+		address, f.stop = proxy.Addr(), func() error { return errors.Join(proxy.Close(), stop()) }
+	}
+	d, err := o.Helios(func(cfg *helios.Config) { cfg.Tracker, cfg.CompanionSSLMode = []string{address}, "disable" })
+	return f.add(d, err, "helios+tracker", choose)
+}

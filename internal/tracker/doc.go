@@ -1,0 +1,14 @@
+// Package tracker finds the last commit of each table in the primary's physical WAL, and passes it to drivers. With that, a
+// replica may answer a global read although it lacks commits to other tables. See "Tracker of tables" in docs/internals/design.md.
+//
+//	tables.go    the pure core: records in, positions out
+//	service.go   decodes a source of WAL, and streams the positions over HTTP
+//	follower.go  the driver's end of that stream
+//	copy.go      what the driver knows from it
+//
+// # Invariant
+//
+// Take any commit that ends at or before the decoded position, and has changed rows of a file. The floor, or the position of
+// the file's slot, is at or after the end of that commit. A commit that has changed anything else that a query can see, such as
+// a definition, ends at or before the floor. Time plays no part in this.
+package tracker

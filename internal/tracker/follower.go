@@ -1,0 +1,186 @@
+package tracker
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Follower listens to one tracker at a time, while reads need one. Set its exported fields before the first call of
+// Copy. It is safe for concurrent use.
+type Follower struct {
+	Trackers []string // host:port
+	Connect  func(ctx context.Context, tracker string) (net.Conn, error)
+	Token    func() (string, error)      // the bearer token; "" for none
+	Go       func(func(context.Context)) // starts a goroutine, whose context ends with the owner
+	Log      *slog.Logger
+
+	current atomic.Pointer[Copy] // nil without a stream
+	running atomic.Bool
+	asked   atomic.Bool // whether Copy was called since the last check
+	useful  atomic.Bool // whether it has returned a copy since then
+}
+
+const (
+	// silence is the longest time without a line. It is also how long a tracker is kept that helps no read.
+	silence = 4 * heartbeat
+	// idleFor is the time without a read after which the stream ends.
+	idleFor = 30 * time.Second
+	// maxLine has room for all slots.
+	maxLine = 64 * Slots
+	maxHead = 64 << 10
+)
+
+// retryPauses are the pauses after rounds in which no tracker has helped.
+var retryPauses = wait.Backoff{First: 50 * time.Millisecond, Longest: 4 * time.Second}
+
+// Copy returns what a tracker has told about a timeline of a cluster. It returns nil if there is no such tracker, or if it is
+// late. f may be nil.
+func (f *Follower) Copy(system uint64, timeline wal.Timeline) *Copy {
+	if f == nil {
+		return nil
+	}
+	if !f.asked.Load() {
+		f.asked.Store(true)
+	}
+	if !f.running.Load() && !f.running.Swap(true) {
+		f.Go(f.run)
+	}
+	c := f.current.Load()
+	if c == nil || c.SystemID != system || c.Timeline != timeline || c.isLate() {
+		return nil
+	}
+	if !f.useful.Load() {
+		f.useful.Store(true)
+	}
+	return c
+}
+
+var (
+	errIdle    = errors.New("no read needs it")
+	errUseless = errors.New("it is late, or has another cluster or timeline")
+)
+
+// run tries the trackers in turn, until ctx ends or no read has come for a while.
+func (f *Follower) run(ctx context.Context) {
+	defer f.running.Store(false)
+	first, failures := rand.N(len(f.Trackers)), 0
+	for i := first; ctx.Err() == nil; i++ {
+		tracker := f.Trackers[i%len(f.Trackers)]
+		helped, err := f.listen(ctx, tracker)
+		if errors.Is(err, errIdle) || ctx.Err() != nil {
+			return
+		}
+		if failures++; helped {
+			failures = 0
+		}
+		if failures == 3*len(f.Trackers) {
+			f.Log.InfoContext(ctx, "no tracker of tables: global reads need all commits", "tracker", tracker, "error", err)
+		}
+		if failures > 0 && failures%len(f.Trackers) == 0 {
+			f.asked.Store(false)
+			if wait.For(ctx, retryPauses.After(failures/len(f.Trackers)-1)) != nil || !f.asked.Load() {
+				return // the next read starts again
+			}
+		}
+	}
+}
+
+// listen reads the stream of one tracker until it ends. helped means that reads have used it.
+func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err error) {
+	limited, cancel := context.WithTimeout(ctx, silence)
+	defer cancel()
+	conn, err := f.Connect(limited, tracker)
+	if err != nil {
+		return false, err
+	}
+	defer conn.Close()                                      //nolint:errcheck // nothing is left to be read
+	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // this ends a read
+	defer f.current.Store(nil)
+	conn.SetDeadline(time.Now().Add(silence)) //nolint:errcheck // the read fails instead
+	lines, err := f.request(ctx, conn, tracker)
+	if err != nil {
+		return false, err
+	}
+	var c *Copy
+	for checkedAt, askedAt := time.Now(), time.Now(); lines.Scan(); {
+		u, err := parseUpdate(lines.Bytes())
+		if err != nil {
+			return helped, err
+		}
+		if c == nil {
+			c = &Copy{SystemID: u.SystemID, Timeline: u.Timeline}
+			f.Log.DebugContext(ctx, "listening to a tracker of tables", "tracker", tracker, "timeline", u.Timeline)
+		}
+		c.apply(u)
+		f.current.Store(c)
+		now := time.Now()
+		conn.SetDeadline(now.Add(silence)) //nolint:errcheck // the read fails instead
+		if now.Sub(checkedAt) < silence {
+			continue
+		}
+		switch asked, useful := f.asked.Swap(false), f.useful.Swap(false); {
+		case useful:
+			helped, askedAt = true, now
+		case asked:
+			return false, errUseless
+		case now.Sub(askedAt) > idleFor:
+			return helped, errIdle
+		}
+		checkedAt = now
+	}
+	return helped, cmp.Or(lines.Err(), io.EOF)
+}
+
+// parseUpdate reads a line. Its error quotes nothing, because a false tracker may repeat the token.
+func parseUpdate(line []byte) (*Update, error) {
+	u := new(Update)
+	if json.Unmarshal(line, u) != nil || slices.ContainsFunc(u.Commits, func(c Commit) bool { return c.Slot >= Slots }) {
+		return nil, errors.New("unexpected answer: a line is not an update")
+	}
+	return u, nil
+}
+
+// request asks for the stream, and returns its lines. http.Transport would leave goroutines behind for a moment.
+func (f *Follower) request(ctx context.Context, conn net.Conn, tracker string) (*bufio.Scanner, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+tracker+Path, http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	token, err := f.Token()
+	if err != nil {
+		return nil, err
+	}
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
+	if err := request.Write(conn); err != nil {
+		return nil, err
+	}
+	head := &io.LimitedReader{R: conn, N: maxHead}
+	answer, err := http.ReadResponse(bufio.NewReader(head), request) //nolint:bodyclose // closing it would read the whole stream
+	switch {
+	case err != nil:
+		return nil, errors.New("no answer in HTTP")
+	case answer.StatusCode != http.StatusOK:
+		return nil, fmt.Errorf("answered %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+	}
+	head.N = 1<<63 - 1
+	lines := bufio.NewScanner(answer.Body)
+	lines.Buffer(nil, maxLine)
+	return lines, nil
+}

@@ -1,0 +1,220 @@
+package tracker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
+)
+
+// Path is the route of the stream.
+const Path = "/v1/tables"
+
+// An Update is one line of the stream. The first one has all positions, and later ones those that have changed.
+type Update struct {
+	SystemID uint64       `json:"system_id,string,omitempty"` // only in the first line
+	Timeline wal.Timeline `json:"timeline,omitempty"`         // likewise
+	Decoded  wal.LSN      `json:"decoded"`
+	Floor    wal.LSN      `json:"floor"`
+	Commits  []Commit     `json:"commits,omitempty"`
+}
+
+// A Commit is the end of the last commit that has changed a file of a slot.
+type Commit struct {
+	Slot Slot    `json:"slot"`
+	LSN  wal.LSN `json:"lsn"`
+}
+
+// A Source passes WAL of one timeline to take, without a gap, until an error. It calls begin first. It is the method
+// ReadWAL of a relay.
+type Source func(ctx context.Context, begin func(system uint64, start wal.Position), take func([]byte) error) error
+
+// A Service decodes the WAL of a source while drivers listen. It is safe for concurrent use.
+type Service struct {
+	source Source
+	log    *slog.Logger
+	wanted chan struct{} // capacity 1; has an element if a driver has asked
+
+	mu        sync.Mutex
+	reading   *reading      // guarded by mu, with its fields; nil while nothing is decoded
+	changed   chan struct{} // guarded by mu; closed and replaced at each change
+	listeners int           // guarded by mu
+	leftAt    time.Time     // guarded by mu; when the last listener has left
+}
+
+// A reading is the decoding of one timeline.
+type reading struct {
+	system   uint64
+	timeline wal.Timeline
+	decoder  *wal.Decoder
+	tables   *tables
+}
+
+const (
+	heartbeat    = 500 * time.Millisecond // the longest time between two lines
+	writeTimeout = 10 * time.Second
+	maxListeners = 4096
+	// pausePerListener limits the lines of all streams together to 20,000 in a second.
+	pausePerListener = 50 * time.Microsecond
+	// unusedFor is the time without a listener after which the decoding ends.
+	unusedFor = time.Minute
+	// restartPause is the time between two readings.
+	restartPause = 100 * time.Millisecond
+)
+
+// NewService returns a service that is not running yet.
+func NewService(source Source, log *slog.Logger) *Service {
+	return &Service{source: source, log: log, wanted: make(chan struct{}, 1), changed: make(chan struct{})}
+}
+
+var errUnused = errors.New("no driver listens")
+
+// Run decodes until ctx ends. It begins anew after each error of the source, such as a new timeline.
+func (s *Service) Run(ctx context.Context) error {
+	for {
+		select {
+		case <-s.wanted:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		err := s.source(ctx, s.begin, s.take)
+		s.change(func() { s.reading = nil })
+		if ctx.Err() == nil {
+			s.log.InfoContext(ctx, "tracker of tables has stopped until a driver asks", "reason", err)
+		}
+		wait.For(ctx, restartPause)
+	}
+}
+
+// change calls f with the lock, and wakes the streams.
+func (s *Service) change(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+func (s *Service) begin(system uint64, start wal.Position) {
+	// The decoder skips a record that began before its first page, and that may be a commit.
+	s.change(func() { s.reading = &reading{system, start.Timeline, wal.NewDecoder(start.LSN), newTables(start.LSN)} })
+}
+
+func (s *Service) take(data []byte) (err error) {
+	s.change(func() {
+		r := s.reading
+		r.decoder.Feed(data)
+		for record := r.decoder.Next(); record != nil; record = r.decoder.Next() {
+			if !r.tables.attributes() {
+				r.tables.floor = record.End // it also covers the record that the decoder has skipped
+			}
+			r.tables.add(record)
+		}
+		if err = r.decoder.Err(); err == nil && s.listeners == 0 && time.Since(s.leftAt) > unusedFor {
+			err = errUnused
+		}
+		if err != nil {
+			s.reading = nil
+		}
+	})
+	return err
+}
+
+// ErrUnavailable is the error of Stream if the service cannot tell the tables of commits yet, or has too many listeners.
+var ErrUnavailable = errors.New("the tracker of tables is not ready: it needs WAL with a list of the running transactions, which the primary writes every 15 s")
+
+// Stream answers a request for [Path]. It has no queue: a slow driver gets several changes in one line. It ends with the
+// reading, or when ctx ends. If it returns an error, it has written nothing.
+func (s *Service) Stream(ctx context.Context, w http.ResponseWriter) error {
+	if !s.enter() {
+		return ErrUnavailable
+	}
+	defer s.leave()
+	r := s.awaitReading(ctx)
+	if r == nil {
+		return ErrUnavailable
+	}
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Accel-Buffering", "no")
+	control, lines, beat := http.NewResponseController(w), json.NewEncoder(w), time.NewTicker(heartbeat)
+	defer beat.Stop()
+	for u := (Update{SystemID: r.system, Timeline: r.timeline}); ; u.SystemID, u.Timeline = 0, 0 {
+		changed, listeners := s.update(r, &u)
+		control.SetWriteDeadline(time.Now().Add(writeTimeout)) //nolint:errcheck // the writers of net/http support it
+		if changed == nil || lines.Encode(&u) != nil || control.Flush() != nil {
+			return nil //nolint:nilerr // the driver has gone
+		}
+		if listeners > 4 {
+			wait.For(ctx, time.Duration(listeners)*pausePerListener)
+		}
+		select {
+		case <-changed:
+		case <-beat.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (s *Service) enter() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.listeners == maxListeners {
+		return false
+	}
+	s.listeners++
+	if s.reading == nil && len(s.wanted) == 0 {
+		s.wanted <- struct{}{}
+	}
+	return true
+}
+
+func (s *Service) leave() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.listeners, s.leftAt = s.listeners-1, time.Now()
+}
+
+// awaitReading returns the reading once it attributes commits. It returns nil if that takes longer than a heartbeat.
+func (s *Service) awaitReading(ctx context.Context) *reading {
+	ctx, cancel := context.WithTimeout(ctx, heartbeat)
+	defer cancel()
+	for {
+		s.mu.Lock()
+		r, changed := s.reading, s.changed
+		ready := r != nil && r.tables.attributes()
+		s.mu.Unlock()
+		if ready {
+			return r
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// update turns the line u into the next one. changed is nil if r has ended.
+func (s *Service) update(r *reading, u *Update) (changed <-chan struct{}, listeners int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.reading != r {
+		return nil, 0
+	}
+	known := max(u.Decoded, r.tables.floor)
+	u.Decoded, u.Floor, u.Commits = r.decoder.Position(), r.tables.floor, u.Commits[:0]
+	for slot, lsn := range &r.tables.last {
+		if lsn > known {
+			u.Commits = append(u.Commits, Commit{Slot(slot), lsn})
+		}
+	}
+	return s.changed, s.listeners
+}

@@ -1,0 +1,19 @@
+package api
+
+import (
+	"net/http"
+)
+
+// tables answers GET /v1/tables with the stream of the tracker, until the client disconnects.
+func (h *Handler) tables(w http.ResponseWriter, r *http.Request) error {
+	switch {
+	case h.cfg.Tables == nil:
+		return &Error{Code: CodeNotFound, Message: "this companion has no WAL", Hint: "use another companion"}
+	case r.Method == http.MethodHead:
+		return nil
+	}
+	if err := h.cfg.Tables(r.Context(), w); err != nil {
+		return &Error{Code: CodeBusy, Message: err.Error(), Hint: "try again, or use another companion"}
+	}
+	return nil
+}
