@@ -141,6 +141,7 @@ func TestEveryKeySetsItsField(t *testing.T) {
 		"read_functions":        {"price_of,app.report", func(c *Config) { c.ReadFunctions = []string{"price_of", "app.report"} }},
 		"write_functions":       {"audit", func(c *Config) { c.WriteFunctions = []string{"audit"} }},
 		"companion":             {"h1:7777,[::1]:7777", func(c *Config) { c.Companion = []string{"h1:7777", "[::1]:7777"} }},
+		"tracker":               {"h1:7102,:7103", func(c *Config) { c.Tracker = []string{"h1:7102", ":7103"} }},
 		"sleep_after":           {"30s", func(c *Config) { c.SleepAfter = 30 * time.Second }},
 		"pooler":                {"session", func(c *Config) { c.Pooler = PoolerSession }},
 		"patroni":               {"h1:8008,https://[::1]:8008,auto", func(c *Config) { c.Patroni = []string{"h1:8008", "https://[::1]:8008", "auto"} }},

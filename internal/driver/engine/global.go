@@ -62,7 +62,7 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	guess := c.prepareInquiry(r, q, in, p.minLSN)
 	likely := in.tables != nil && r.HasReached(guess)
 	asksFirst := in.first || q.readOnlyTx || !c.config.fallsBack() || c.payoff.isExpensive(q.stmt)
-	if !asksFirst && t.behind == 0 && (likely || c.payoff.worthTrying(in.begun)) {
+	if !asksFirst && t.behind == 0 && (likely || (!c.hasQueue(r) && c.payoff.worthTrying(in.begun))) {
 		need := nodes.Need{OnTimeline: true, MinLSN: guess, Prove: true, Reached: likely, FallsBack: true, Tried: t.tried}
 		if n := c.nodes.Pick(r, &need, q.seed); n != nil {
 			in.doubtful = !likely
@@ -86,7 +86,14 @@ func (c *chooser) waitPays(r *nodes.Routes, q *query) bool {
 	if q.options.CatchUp != nil || !c.config.CatchUpByDefault || q.readOnlyTx || !c.config.fallsBack() {
 		return true
 	}
-	return c.payoff.isExpensive(q.stmt) || (r.Primary != nil && r.Primary.Running() >= c.config.crowd())
+	return c.hasQueue(r) || c.payoff.isExpensive(q.stmt)
+}
+
+// hasQueue reports whether the primary has a queue, or would have one with all global reads. Throughput then counts more than
+// a round trip: reads that share a question also share their way to the replica, and none is wasted.
+func (c *chooser) hasQueue(r *nodes.Routes) bool {
+	crowd := c.config.crowd()
+	return int(c.payoff.reads.Load()) > crowd || (r.Primary != nil && r.Primary.Running() >= crowd)
 }
 
 // prepareInquiry fills in, unless its question is under way. It returns a guess of the position that the read needs.

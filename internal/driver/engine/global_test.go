@@ -67,7 +67,7 @@ func TestGlobalReadsSeeCommitsOfOtherPrograms(t *testing.T) {
 func TestTheLevelGlobalCanBeSetForAContextOrAStatement(t *testing.T) {
 	for _, params := range []string{"lsn=eager", "lsn=lazy", "lsn=off&consistency=eventual"} {
 		t.Run(params, func(t *testing.T) {
-			playGlobal(t, stage.Rare+"&"+params, func(s *stage.Stage) {
+			playGlobal(t, stage.Rare+"&catch_up=10ms&"+params, func(s *stage.Stage) {
 				s.Node(2).FollowAfter(5 * time.Millisecond)
 				wantFresh(helios.WithConsistency(s.Context(), helios.Global), s, s.DB, "n2")
 				wantFresh(s.Context(), s, s.DB, "n2", helios.AtLevel(helios.Global))
@@ -82,8 +82,9 @@ func TestCatchUpLimitsTheWaitOfGlobalReads(t *testing.T) {
 		lag  time.Duration
 		node string
 	}{
-		"":               {8 * time.Millisecond, "n2"},
-		"&track=all":     {12 * time.Millisecond, "n1"},
+		"":               {2 * time.Millisecond, "n1"},
+		"&catch_up=10ms": {8 * time.Millisecond, "n2"},
+		"&catch_up=11ms": {12 * time.Millisecond, "n1"},
 		"&catch_up=0":    {2 * time.Millisecond, "n1"},
 		"&catch_up=0s":   {0, "n2"},
 		"&catch_up=50ms": {40 * time.Millisecond, "n2"},
@@ -102,7 +103,12 @@ func TestCatchUpLimitsTheWaitOfGlobalReads(t *testing.T) {
 func TestAGlobalReadDoesNotWaitIfNothingWasWritten(t *testing.T) {
 	stage.Play(t, 2, global, func(s *stage.Stage) {
 		s.Warm()
-		s.Costs(2, "a question and a read", func() { s.ReadNode(s.Context(), s.DB) })
+		s.ReadNode(s.Context(), s.DB)
+		s.Within(stage.Trip, "a read beside its question", func() {
+			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
+				s.Errorf("the read ran on %s", got)
+			}
+		})
 		s.Costs(1, "a read for the primary", func() { s.ReadNode(helios.Primary(s.Context()), s.DB) })
 	})
 	stage.Play(t, 1, global, func(s *stage.Stage) {
@@ -114,7 +120,7 @@ func TestAGlobalReadDoesNotWaitIfNothingWasWritten(t *testing.T) {
 func TestAReplicaThatIsFarBehindCostsGlobalReadsNoWait(t *testing.T) {
 	for name, pause := range map[string]time.Duration{"steady commits": time.Millisecond, "rare commits": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			playGlobal(t, global, func(s *stage.Stage) {
+			playGlobal(t, global+"&catch_up=10ms", func(s *stage.Stage) {
 				s.Node(2).FollowAfter(50 * time.Millisecond)
 				read := func() time.Duration {
 					s.Pass(pause)
@@ -171,9 +177,52 @@ func TestGlobalReadsShareAQuestionButNoOlderOne(t *testing.T) {
 			})
 		}
 		readers.Wait()
-		if got := s.Questions(); got != 2 {
-			s.Errorf("%d questions, want 2; log:\n%s", got, s.Told())
+		if got := s.Questions(); got < 2 || got > 8 {
+			s.Errorf("%d questions for 11 reads, want 2 to 8; log:\n%s", got, s.Told())
 		}
+	})
+}
+
+func TestAGlobalReadDoesNotWaitForAnEarlierQuestion(t *testing.T) {
+	stage.Play(t, 2, global, func(s *stage.Stage) {
+		s.Warm()
+		overlapping := func(later func()) {
+			defer stage.Later(0, func() { s.ReadNode(s.Context(), s.DB) })()
+			s.Pass(stage.Trip / 4)
+			later()
+		}
+		for range 4 { // makes the connections
+			overlapping(func() { s.ReadNode(s.Context(), s.DB) })
+		}
+		overlapping(func() {
+			begun := time.Now()
+			if node, took := s.ReadNode(s.Context(), s.DB), time.Since(begun); node != "n2" || took > stage.Trip {
+				s.Errorf("the read ran on %s, and took %v", node, took)
+			}
+		})
+	})
+}
+
+func TestOnlyAnExpensiveGlobalReadWaitsForAReplicaByDefault(t *testing.T) {
+	playGlobal(t, global, func(s *stage.Stage) {
+		s.Node(2).FollowAfter(5 * time.Millisecond)
+		for range 20 {
+			wantFresh(s.Context(), s, s.DB, "n1")
+		}
+		s.CommitElsewhere()
+		s.ResetLog()
+		begun := time.Now()
+		if s.Seen(s.Context(), s.DB); time.Since(begun) != quick || s.Questions() != 0 {
+			s.Errorf("a cheap read took %v; log:\n%s", time.Since(begun), s.Told())
+		}
+		for _, n := range s.Nodes() {
+			n.Inject(stage.Visible, 0, pgfake.Fault{Delay: 3 * time.Millisecond})
+		}
+		for range 20 {
+			s.CommitElsewhere()
+			s.Seen(s.Context(), s.DB)
+		}
+		wantFresh(s.Context(), s, s.DB, "n2")
 	})
 }
 

@@ -14,7 +14,9 @@ type payoff struct {
 	misses  atomic.Int32 // moving average of the doubtful reads whose replica lacked a commit, in parts of allMissed
 	triedAt atomic.Int64 // when such a read was last sent in spite of that
 
-	slow [1024]atomic.Int32 // by the hash of a text: its slow executions in a row
+	reads atomic.Int32 // global reads that have no answer yet
+
+	slow [1024]atomic.Int32 // by the hash of a statement: its slow executions in a row
 }
 
 const (
@@ -52,7 +54,7 @@ func (p *payoff) tried(enough bool) {
 var textSeed = maphash.MakeSeed()
 
 func (p *payoff) slowOf(stmt *router.Statement) *atomic.Int32 {
-	return &p.slow[maphash.String(textSeed, stmt.SQL)%uint64(len(p.slow))]
+	return &p.slow[maphash.Comparable(textSeed, stmt)%uint64(len(p.slow))]
 }
 
 // isExpensive reports whether stmt would take much of the primary's time.
