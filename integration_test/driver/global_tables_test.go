@@ -28,7 +28,7 @@ import (
 )
 
 // startTracker starts a tracker for the cluster at an address. stop may be called several times.
-func startTracker(t *testing.T, c *pgtest.Cluster, address string) (stop func()) {
+func startTracker(t testing.TB, c *pgtest.Cluster, address string) (stop func()) {
 	t.Helper()
 	var source []*pgconn.Config
 	for _, n := range c.Nodes {
@@ -201,7 +201,7 @@ func (s *tableScene) read(ctx context.Context, db *sql.DB, pool *heliospgx.Pool)
 	}
 	// A function keeps the snapshot of its caller, to which a table is empty that was rewritten meanwhile.
 	if rewritten := got == 0 && strings.HasSuffix(one.read, "()"); got < want && !rewritten {
-		s.t.Errorf("%s returned %d, want %d; on a replica: %t", one.query, got, want, onReplica)
+		s.t.Errorf("stale read: %s returned %d, want %d; on a replica: %t", one.query, got, want, onReplica)
 	}
 	if s.reads.Add(1); onReplica && recent {
 		s.byTable.Add(1)
