@@ -166,7 +166,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.Var((*nameList)(&c.Zones), "zones", "zone of each host, in the order of the hosts: `eu1a,eu1b,`")
 	fs.Var((*weightList)(&c.Weights), "weights", "share of the reads for each host, in the order of the hosts, 1 if not given: `1,1,2`")
 	fs.DurationVar(&c.MaxLag, "max_lag", c.MaxLag, "skip replicas with a greater lag; 0 accepts any lag")
-	fs.DurationVar(&c.CatchUp, "catch_up", c.CatchUp, "how long a read waits for a replica that is behind, before the primary answers it; 0 does not wait; if not given, reads with consistency=global wait 10ms")
+	fs.DurationVar(&c.CatchUp, "catch_up", c.CatchUp, "how long a read waits for a replica that is behind, before the primary answers it; 0 does not wait; if not given, global reads wait 10ms if they are expensive or the primary has a queue")
 	fs.TextVar(&c.ReplicaFallback, "replica_fallback", c.ReplicaFallback, "what happens to a read that no replica may answer: the primary answers it, or it fails: `primary | error`")
 	fs.DurationVar(&c.FailoverWait, "failover_wait", c.FailoverWait, "how long a write waits for a primary before it is sent, if the cluster was reachable before; 0 does not wait")
 	fs.DurationVar(&c.ProbeInterval, "probe_interval", c.ProbeInterval, "time between two probes of a node while the cluster has a primary")

@@ -159,10 +159,10 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	s.access = access{log.State}
 	s.configurer = newConfigurer(s)
 	s.mux.PermitRaft = s.access.checkNode
-	var tables func(context.Context, http.ResponseWriter) error
+	var tables api.Streamer
 	if r := node.Relay(); r != nil {
 		s.tracker = tracker.NewService(r.ReadWAL, cfg.Log)
-		tables = s.tracker.Stream
+		tables = s.tracker
 	}
 	s.api = api.New(api.Config{
 		Cluster: judged{s}, Token: cfg.Token, ReadToken: cfg.ReadToken, ClientCerts: cfg.TLS != nil,

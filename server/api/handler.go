@@ -34,9 +34,8 @@ type Config struct {
 	// request names no limit. 0 means no limit. A replica with an unknown lag passes the check too.
 	LagThreshold time.Duration
 
-	// Tables writes the stream of the tracker of tables until its context ends. After an error it has written nothing. It is
-	// nil if there is no tracker.
-	Tables func(context.Context, http.ResponseWriter) error
+	// Tables is the tracker of tables; nil if there is none.
+	Tables Streamer
 
 	Metrics      *Metrics      // the companion's own metrics; a new value if nil
 	Log          *slog.Logger  // no logging if nil

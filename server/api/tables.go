@@ -1,8 +1,15 @@
 package api
 
 import (
+	"context"
 	"net/http"
 )
+
+// A Streamer answers a request with a stream.
+type Streamer interface {
+	// Stream writes until ctx ends. If it returns an error, it has written nothing.
+	Stream(ctx context.Context, w http.ResponseWriter) error
+}
 
 // tables answers GET /v1/tables with the stream of the tracker, until the client disconnects.
 func (h *Handler) tables(w http.ResponseWriter, r *http.Request) error {
@@ -12,7 +19,7 @@ func (h *Handler) tables(w http.ResponseWriter, r *http.Request) error {
 	case r.Method == http.MethodHead:
 		return nil
 	}
-	if err := h.cfg.Tables(r.Context(), w); err != nil {
+	if err := h.cfg.Tables.Stream(r.Context(), w); err != nil {
 		return &Error{Code: CodeBusy, Message: err.Error(), Hint: "try again, or use another companion"}
 	}
 	return nil
