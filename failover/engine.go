@@ -59,7 +59,9 @@ type Report struct {
 	// BoundSlots are the replication slots that exist only on the primary. If another node becomes
 	// the primary, it does not have these slots.
 	BoundSlots []string `json:"bound_slots,omitempty"`
-	// UncopiedSlots are the primary's slots with failover = true of which a standby has no usable copy.
+	// LogicalSlots are the logical slots of a primary, or those of which a standby has a usable copy.
+	LogicalSlots []string `json:"logical_slots,omitempty"`
+	// UncopiedSlots are the primary's other logical slots, unless they are excluded.
 	UncopiedSlots []string `json:"uncopied_slots,omitempty"`
 	// AwaitsArchive is true while the node's promotion waits for the WAL archive. The node limits that wait itself.
 	AwaitsArchive bool `json:"awaits_archive,omitempty"`

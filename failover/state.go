@@ -275,4 +275,7 @@ type Sealed struct {
 type Switchover struct {
 	To string    `json:"to,omitempty"` // "" lets the engine choose; the primary itself for a restart in place
 	At time.Time `json:"at"`
+
+	// Force accepts the loss of logical replication slots. A target of an earlier release ignores it.
+	Force bool `json:"force,omitempty"`
 }

@@ -162,7 +162,28 @@ func (e *bulletinWriter) compose(s *failover.State, warnings []string, now time.
 		n.Problems = slices.Concat(n.Problems, lossesOf(s, m.Name, e.reports[m.Name].Report))
 		b.Nodes = append(b.Nodes, n)
 	}
+	for i := range b.Nodes {
+		if b.Nodes[i].Role == "primary" {
+			e.addSlots(s, &b.Nodes[i], b.Nodes)
+		}
+	}
 	return b
+}
+
+// addSlots adds to the entry of a primary which replicas would keep each of its logical slots.
+func (e *bulletinWriter) addSlots(s *failover.State, primary *topology.Reported, nodes []topology.Reported) {
+	for _, name := range e.reports[primary.Name].LogicalSlots {
+		slot := topology.Slot{Name: name, Copies: []string{}}
+		for i, m := range s.Members {
+			up := nodes[i].Role == "replica" && nodes[i].State == string(failover.ServerUp)
+			if up && m.Candidate() && slices.Contains(e.reports[m.Name].LogicalSlots, name) {
+				slot.Copies = append(slot.Copies, m.Name)
+			}
+		}
+		if primary.Slots = append(primary.Slots, slot); len(slot.Copies) == 0 && !slices.Contains(primary.BoundSlots, name) {
+			primary.BoundSlots = append(slices.Clip(primary.BoundSlots), name)
+		}
+	}
 }
 
 // historyOf returns the switch points of the timelines, from the log. If forced failovers

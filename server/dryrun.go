@@ -91,25 +91,36 @@ func (s *Server) switchoverSteps(ctx context.Context, to string) ([]string, erro
 	if unlogged {
 		steps = append(steps, "lose the rows of the unlogged tables on "+state.Primary+", which no replica has")
 	}
+	var primary, next failover.Report
 	for _, r := range reports {
-		if r.Node == to && len(r.UncopiedSlots) > 0 {
-			steps = slices.Insert(steps, 1, fmt.Sprintf("wait for copies of the replication slots %s on %s, and cancel the switchover without them", strings.Join(r.UncopiedSlots, ", "), to))
+		switch r.Node {
+		case state.Primary:
+			primary = r
+		case to:
+			next = r
 		}
 	}
-	return append(steps, s.lostSlots(state.Primary)...), nil
+	bound := slices.DeleteFunc(slices.Clone(primary.BoundSlots), func(slot string) bool { return slices.Contains(next.LogicalSlots, slot) })
+	uncopied := slices.DeleteFunc(slices.Clone(primary.LogicalSlots), func(slot string) bool {
+		return slices.Contains(next.LogicalSlots, slot) || (slices.Contains(bound, slot) && !slices.Contains(next.UncopiedSlots, slot))
+	})
+	if len(uncopied) > 0 {
+		steps = slices.Insert(steps, 1, fmt.Sprintf("wait for copies of the replication slots %s on %s, and cancel the switchover without them, unless it is forced", strings.Join(uncopied, ", "), to))
+	}
+	if len(next.LogicalSlots) > 0 {
+		steps = append(steps, "keep the replication slots "+strings.Join(next.LogicalSlots, ", "))
+	}
+	return append(steps, loseSlots(bound)...), nil
 }
 
 // replicaBudget limits the wait for a replica's report. helios switchover waits 2 s for the dry run that
 // precedes it, and a frozen replica must not cost it the warnings.
 const replicaBudget = 1500 * time.Millisecond
 
-// lostSlots returns the step of a dry run that names the slots which only the primary has; none if it has none.
-func (s *Server) lostSlots(primary string) []string {
-	b, _ := s.board.peek()
-	for _, n := range b.Nodes {
-		if n.Name == primary && len(n.BoundSlots) > 0 {
-			return []string{fmt.Sprintf("lose the replication slots %s: their clients must be set up again", strings.Join(n.BoundSlots, ", "))}
-		}
+// loseSlots returns the step of a dry run that names lost slots; none if there are none.
+func loseSlots(slots []string) []string {
+	if len(slots) == 0 {
+		return nil
 	}
-	return nil
+	return []string{fmt.Sprintf("lose the replication slots %s: their clients must be set up again", strings.Join(slots, ", "))}
 }

@@ -79,7 +79,7 @@ func (s *Server) recordParting(ctx context.Context, p parting) (answered, record
 }
 
 // handOverBudget limits the switchover before a node halts.
-const handOverBudget = 20 * time.Second
+const handOverBudget = 25 * time.Second
 
 // handsOver reports whether a node that halts gives the role of the primary away. Like a failover, that
 // does not happen while the operator has switched automatic changes off.
@@ -100,7 +100,7 @@ func (s *Server) handOver(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, handOverBudget, fmt.Errorf("not done within %v", handOverBudget))
 	defer cancel()
-	if err := s.Do(ctx, api.Order{By: self, Switchover: &api.Switchover{}, Halting: self}); err != nil {
+	if err := s.Do(ctx, api.Order{By: self, Switchover: &api.Switchover{Force: true}, Halting: self}); err != nil {
 		s.logger.WarnContext(ctx, "the primary stops without a switchover", "error", err)
 	}
 }

@@ -125,11 +125,11 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 	case o.Halting != "" && !handsOver(state, o.Halting):
 		return refused("", "%s is not the primary, or automatic changes are switched off", o.Halting)
 	case o.Switchover != nil:
-		return s.switchOver(ctx, o.Switchover.To)
+		return s.switchOver(ctx, o.Switchover.To, o.Switchover.Force)
 	case o.Failover != nil:
 		return s.failOver(ctx, *o.Failover, o.By)
 	case o.Promote != "" && state.Phase == failover.PhaseReady && s.primaryIsUp():
-		return s.switchOver(ctx, o.Promote)
+		return s.switchOver(ctx, o.Promote, false)
 	case o.Promote != "":
 		return s.failOver(ctx, api.Failover{To: o.Promote}, o.By)
 	case o.Pause != nil:
@@ -228,14 +228,14 @@ func (s *Server) primaryIsUp() bool {
 }
 
 // switchOver requests a switchover and waits for its result.
-func (s *Server) switchOver(ctx context.Context, to string) error {
+func (s *Server) switchOver(ctx context.Context, to string, force bool) error {
 	before := s.log.State()
 	// The companion of the new primary may have ended after its last report. Test this first,
 	// because during the switchover the cluster has no primary.
 	if m, ok := before.Member(to); ok && to != s.cfg.Self.Name && !s.peers.AnswersAs(ctx, m, peer.OrderDial) {
 		return refused("start its companion, or name another node", "the companion of %s does not answer", to)
 	}
-	if err := s.propose(ctx, failover.Command{Switchover: &failover.Switchover{To: to, At: time.Now()}}); err != nil {
+	if err := s.propose(ctx, failover.Command{Switchover: &failover.Switchover{To: to, At: time.Now(), Force: force}}); err != nil {
 		return err
 	}
 	return s.awaitState(ctx, func(now *failover.State) (bool, error) {

@@ -2,10 +2,12 @@ package server
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/restart"
 )
 
@@ -46,6 +48,29 @@ func (r *restarter) run(ctx context.Context) error {
 			wait.For(ctx, r.advance(ctx, state))
 		default:
 			wait.For(ctx, restartPoll)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// askForOwn orders the restart of this node's standby when it needs one for a copy of a slot, until ctx ends. The leader
+// refuses the order while another one runs, or while the cluster needs the standby.
+func (r *restarter) askForOwn(ctx context.Context) error {
+	self := r.s.cfg.Self.Name
+	for wait.For(ctx, wait.Next(restartRetry)) == nil {
+		state := r.s.log.State()
+		if !r.s.node.NeedsRestart() || state.Paused || state.Primary == self || state.Restart.Running() {
+			continue
+		}
+		// The only standby can never be spared for a failover. It is restarted unless commits need it.
+		servers := slices.DeleteFunc(slices.Clone(state.Members), func(m failover.Member) bool { return m.Witness || m.NoCandidate })
+		force := len(servers) == 2 && (state.Settings.Mode != failover.Semisync || state.Settings.MinReplicas == 0) && !r.s.Local().Paused
+		asking, cancel := context.WithTimeout(ctx, checkBudget)
+		err := r.s.Do(asking, api.Order{By: self + ", for logical slots", Restart: &api.Restart{Node: self, Force: force}})
+		cancel()
+		if err != nil {
+			r.s.logger.DebugContext(ctx, "the restart for a copy of a slot has to wait", "reason", err)
+			wait.For(ctx, restartRetry)
 		}
 	}
 	return context.Cause(ctx)

@@ -215,6 +215,7 @@ func (s *Server) Run(ctx context.Context) error {
 		return (&reporter{s: s}).run(ctx)
 	})
 	group.Go(func() error { return (&restarter{s: s}).run(ctx) })
+	group.Go(func() error { return (&restarter{s: s}).askForOwn(ctx) })
 	group.Go(func() error { return s.listen(ctx) })
 	group.Go(func() error { return s.lag.Run(ctx, s.lagObservation) })
 	group.Go(func() error { return s.members.Run(ctx) })

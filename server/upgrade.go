@@ -159,7 +159,10 @@ func (s *Server) planBeginning(ctx context.Context, state *failover.State, o api
 			steps = append(steps, fmt.Sprintf("clone %s with the programs in %s", m.Name, a.Programs))
 		}
 	}
-	steps = append(steps, s.lostSlots(state.Primary)...)
+	b, _ := s.board.peek()
+	if i := slices.IndexFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == state.Primary }); i >= 0 {
+		steps = append(steps, loseSlots(b.Nodes[i].SlotsLostInUpgrade())...)
+	}
 	if own.PgBackRest {
 		steps = append(steps, "leave to you: pgbackrest stanza-upgrade, and a full backup; no WAL is archived before")
 	}

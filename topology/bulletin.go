@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -57,6 +58,8 @@ type Reported struct {
 	// BoundSlots are the replication slots of a primary that no other node has: logical ones, and those
 	// of programs that receive WAL.
 	BoundSlots []string `json:"bound_slots,omitempty"`
+	// Slots are the logical replication slots of a primary.
+	Slots []Slot `json:"slots,omitempty"`
 	// Archive is what the node knows about the WAL archive; nil if it has not reported that.
 	Archive *wal.Archive `json:"archive,omitempty"`
 
@@ -113,4 +116,23 @@ type Problem struct {
 	Code string `json:"code"` // for programs; helios doctor uses it as the code of the finding
 	What string `json:"what"`
 	Fix  string `json:"fix"` // the remedy, for an operator on that node
+}
+
+// A Slot is a logical replication slot of the primary.
+type Slot struct {
+	Name string `json:"name"`
+	// Copies are the replicas that could take over now, and would keep the slot.
+	Copies []string `json:"copies"`
+}
+
+// SlotsLostInUpgrade returns the replication slots of a primary that a major upgrade may lose. pg_upgrade keeps logical
+// ones only from PostgreSQL 17 on.
+func (r *Reported) SlotsLostInUpgrade() []string {
+	lost := slices.Clone(r.BoundSlots)
+	for _, slot := range r.Slots {
+		if r.Vitals.Version < "17" && !slices.Contains(lost, slot.Name) {
+			lost = append(lost, slot.Name)
+		}
+	}
+	return lost
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
+	"github.com/heliosdb/helios/topology"
 )
 
 // An order is a function that sends an order to a companion.
@@ -101,7 +102,7 @@ const lossTimeout = 2 * time.Second
 
 // nameLosses prints a warning for each thing that a switchover leaves behind.
 func (c *companion) nameLosses(ctx context.Context, w io.Writer) {
-	c.nameBoundSlots(ctx, w)
+	c.nameBoundSlots(ctx, w, func(n *topology.Reported) []string { return n.BoundSlots })
 	ctx, cancel := context.WithTimeout(ctx, lossTimeout)
 	defer cancel()
 	plan, err := c.client.PlanSwitchover(ctx, "")
@@ -116,15 +117,15 @@ func (c *companion) nameLosses(ctx context.Context, w io.Writer) {
 }
 
 // nameBoundSlots prints a warning before the primary or its major version changes. The warning names the replication
-// slots that exist only on the current primary.
-func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer) {
+// slots that lost returns for the current primary.
+func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer, lost func(*topology.Reported) []string) {
 	o, err := c.client.Cluster(ctx)
 	if err != nil {
 		return // the order that follows reports the error
 	}
 	n, _ := reported(o.Bulletin, o.Primary)
-	if len(n.BoundSlots) > 0 {
-		fmt.Fprintf(w, "warning: replication slots stay behind on %s: %s; their clients must be set up again\n", n.Name, strings.Join(n.BoundSlots, ", "))
+	if slots := lost(&n); len(slots) > 0 {
+		fmt.Fprintf(w, "warning: replication slots stay behind on %s: %s; their clients must be set up again\n", n.Name, strings.Join(slots, ", "))
 	}
 }
 
@@ -139,6 +140,7 @@ applications wait for a moment but see no errors. No commit is lost, but unlogge
 empty afterwards. If the primary does not stop in time, the switchover is cancelled.`,
 	}, func(fs *flag.FlagSet, c *companion) cli.Action {
 		to, dry := fs.String("to", "", "`NODE`, like the argument"), dryRunFlag(fs)
+		force := fs.Bool("force", false, "switch over although the node lacks copies of logical replication slots")
 		return func(ctx context.Context, s cli.Streams, args []string) error {
 			node, err := c.optionalNode(args, *to)
 			if err != nil {
@@ -148,7 +150,11 @@ empty afterwards. If the primary does not stop in time, the switchover is cancel
 				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanSwitchover(ctx, node) })
 			}
 			c.nameLosses(ctx, s.Err)
-			return c.sendOrder(ctx, s.Out, func() (*api.Done, error) { return c.client.Switchover(ctx, node) })
+			order := c.client.Switchover
+			if *force {
+				order = c.client.ForceSwitchover
+			}
+			return c.sendOrder(ctx, s.Out, func() (*api.Done, error) { return order(ctx, node) })
 		}
 	})
 }

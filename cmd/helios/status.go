@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -130,7 +131,7 @@ func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health, findi
 	for _, line := range restartLines(o.Restart) {
 		fmt.Fprintln(w, cli.Printable(line))
 	}
-	for _, line := range archiveLines(o.Bulletin) {
+	for _, line := range slices.Concat(archiveLines(o.Bulletin), slotLines(o)) {
 		fmt.Fprintln(w, cli.Printable(line))
 	}
 	t := cli.NewTable("MEMBER", "HOST", "ROLE", "STATE", "TL", "LSN", "RECV", "REPLAY", "LAG", "EPOCH", "LEASE", "NOTE")
@@ -148,6 +149,19 @@ func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health, findi
 		t.Add(append(memberRow(o, m), epoch, lease, noteCell(o, m))...)
 	}
 	return t.Write(w)
+}
+
+// slotLines says for each logical replication slot whether it would survive a failover.
+func slotLines(o *api.Overview) (lines []string) {
+	primary, _ := reported(o.Bulletin, o.Primary)
+	for _, slot := range primary.Slots {
+		fate := "would be lost in a failover"
+		if len(slot.Copies) > 0 {
+			fate = "would survive on " + strings.Join(slot.Copies, ", ")
+		}
+		lines = append(lines, fmt.Sprintf("slot %s: %s", slot.Name, fate))
+	}
+	return lines
 }
 
 // headline returns the line about the cluster.

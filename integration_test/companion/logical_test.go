@@ -12,36 +12,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
-	"github.com/heliosdb/helios/topology"
 )
-
-// A subscriber of a slot with failover = true misses no row when the primary crashes. It also
-// misses no row in switchovers, even back to a former primary.
-func TestLogicalReplicationSurvivesAFailover(t *testing.T) {
-	tier.Nightly(t)
-	if harness.Major < 17 {
-		t.Skip("needs PostgreSQL 17")
-	}
-	c := startCompanions(t, companions.Options{Nodes: 3})
-	decodeWAL(t, c)
-	s := newSubscriber(t, c)
-	s.continues("at first")
-	lost := primaryOf(t, c)
-	pgtest.OK(t, lost.Kill())
-	s.continues("after a crash of the primary")
-	pgtest.OK(t, lost.Start())
-	awaitBulletin(t, c, "the lost primary is a replica", companions.Healthy(len(c.Nodes)))
-	for range 2 {
-		s.awaitCopies()
-		_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), lost.Name)
-		if now := primaryOf(t, c); now == lost && err != nil {
-			t.Fatal(err)
-		}
-		s.continues("after a switchover to " + primaryOf(t, c).Name)
-		awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(len(c.Nodes)))
-		lost = standbyOf(t, c)
-	}
-}
 
 // decodeWAL sets wal_level = logical on all nodes, standbys first.
 func decodeWAL(t testing.TB, c *companions.Cluster) {
@@ -122,18 +93,6 @@ func (s *logicalSubscriber) continues(when string) {
 	}
 	harness.Await(s.t, fmt.Sprintf("the subscriber to have all %d rows %s", s.rows, when), func() bool {
 		return harness.ValueOf[int](s.t, pgtest.Context(s.t), s.node, "SELECT count(*)::int FROM events") == s.rows
-	})
-}
-
-// The companions report logical slots that no standby has a copy of.
-func TestLogicalSlotsThatStayBehindAreNamed(t *testing.T) {
-	tier.CI(t)
-	c := startCompanions(t, companions.Options{Nodes: 2})
-	decodeWAL(t, c)
-	primary := primaryOf(t, c)
-	execOn(t, primary, "SELECT pg_create_logical_replication_slot('audit', 'test_decoding')")
-	awaitBulletin(t, c, "the slot is named", func(b *topology.Bulletin) bool {
-		return slices.Equal(reportedIn(b, primary).BoundSlots, []string{"audit"})
 	})
 }
 

@@ -187,6 +187,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.parameters.Run(ctx) })
 	if a.cfg.State != nil {
 		parts.Go(func() { a.slots.keepSlots(ctx) })
+		if a.cfg.LogicalListen != "" {
+			parts.Go(func() { a.slots.logical.serveConsumers(ctx) })
+		}
 	}
 	<-ctx.Done()
 	halts := errors.Is(context.Cause(ctx), ErrHalt)

@@ -113,11 +113,6 @@ func (c *condition) addAnswering(r *failover.Report, node nodeState, delay strin
 			Fix: fmt.Sprintf("the companion has asked the process %d to end; if this lasts, check the disk of pg_wal", c.frozenReceiver),
 		})
 	}
-	if len(r.UncopiedSlots) > 0 {
-		r.Problems = append(r.Problems, topology.Problem{
-			Code: "slot_not_copied", What: "it has no usable copy of the replication slots " + strings.Join(r.UncopiedSlots, ", "), Fix: copyRemedy,
-		})
-	}
 	if problem, ok := c.replay.problem(node.facts); ok && !r.Streaming {
 		r.Problems, r.Reason = append(r.Problems, problem), cmp.Or(r.Reason, problem.What)
 	}

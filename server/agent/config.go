@@ -57,6 +57,10 @@ type Config struct {
 	// ApplyDelay is the server's recovery_min_apply_delay, in whole milliseconds. 0 leaves it to the
 	// server's own configuration.
 	ApplyDelay time.Duration
+	// ExcludeSlots are the logical replication slots that get no copy. A final * matches any rest.
+	ExcludeSlots []string
+	// LogicalListen is the address for consumers of logical replication slots; "" for none.
+	LogicalListen string
 	// SyncStandbys is the number of standbys that commits of a new cluster wait for.
 	SyncStandbys int
 	// Certificates is a directory with ca.crt, node.crt and node.key. If it is set, a server that

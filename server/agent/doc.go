@@ -30,7 +30,7 @@
 //   - founder (found.go) starts the first server of a cluster: adopt.go, backup.go, preview.go.
 //   - relaySource (source.go, cascade.go) chooses the source of the relay.
 //   - settingsKeeper (settings.go, unconfirmed.go) writes the required settings.
-//   - slotKeeper (slots.go, slotcopies.go, unreadslot.go) keeps replication slots.
+//   - slotKeeper (slots.go, slotcopies.go, logical.go, unreadslot.go) keeps replication slots.
 //   - upgrader (upgrade.go) does the node's part in a major upgrade.
 //   - delayedReceiver (delayedreceiver.go) receives the WAL of a delayed standby.
 //   - drainer (drain.go) lets clients finish before a planned stop.

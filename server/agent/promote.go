@@ -72,6 +72,9 @@ func (a *Agent) promote(ctx context.Context, p failover.Promote) (pgctl.Promotio
 	if err != nil {
 		return took, err
 	}
+	if recovery {
+		a.slots.logical.promoted(ctx, p.Epoch, took.SwitchLSN)
+	}
 	if err := a.readServer(ctx); err != nil {
 		return took, err
 	}
@@ -121,6 +124,9 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	}
 	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.archive.BeforePromotion(ctx, conn) }); err != nil {
 		a.log.WarnContext(ctx, "could not check the WAL archive", "error", err)
+	}
+	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.logical.keeper.BeforePromotion(ctx, conn) }); err != nil {
+		a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", err)
 	}
 	a.mu.Lock()
 	own := max(a.facts.Timeline, p.Until.Timeline)

@@ -67,6 +67,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	r.Reason = a.copier.status.addTo(r.Reason, r.Postgres, a.clock())
 	a.upgrade.addTo(&r, a.assignment.Upgrade)
 	checked.addTo(&r, a.currentLocked(), a.cfg.delay(f), a.parameters.Problems())
+	a.slots.addTo(&r)
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)
 	}
@@ -79,7 +80,7 @@ func (a *Agent) addPrimary(r *failover.Report, status relay.Status) {
 		return
 	}
 	r.LSN = max(r.LSN, status.Head)
-	r.ReplayLSN, r.BoundSlots = r.LSN, a.slots.boundSlots()
+	r.ReplayLSN = r.LSN
 	r.Confirmed, r.Lags = map[string]wal.LSN{}, map[string]time.Duration{}
 	for _, s := range status.Subscribers {
 		if s.Name == relayName || s.Timeline != status.Timeline {
@@ -96,7 +97,7 @@ func (a *Agent) addPrimary(r *failover.Report, status relay.Status) {
 
 // addStandby adds what the relay knows about the local standby.
 func (a *Agent) addStandby(r *failover.Report, status relay.Status) {
-	r.Paused, r.UncopiedSlots, r.AwaitsArchive = a.facts.Paused, a.slots.uncopiedSlots(), a.archiveWait.active.Load()
+	r.Paused, r.AwaitsArchive = a.facts.Paused, a.archiveWait.active.Load()
 	if r.Paused && r.Reason == "" {
 		r.Reason = "replay is paused"
 	}

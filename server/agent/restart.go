@@ -45,7 +45,7 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 	}
 	primary := a.gate.primaryEpoch() != 0
 	if primary { // a slot may be newer than the last survey
-		if err := a.probeConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.findBound(ctx, conn) }); err != nil {
+		if err := a.probeConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.recount(ctx, conn) }); err != nil {
 			return fmt.Errorf("its replication slots cannot be read: %w", err)
 		}
 	}
@@ -95,6 +95,10 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 	if err := errors.Join(a.CheckRestart(ctx), checkpoint(ctx, a.pg)); err != nil {
 		return err
 	}
+	slots, err := a.slots.logical.fetch(ctx)
+	if err != nil {
+		a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", err)
+	}
 	if err := a.lockServer(ctx); err != nil {
 		return err
 	}
@@ -105,7 +109,7 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
 	}
-	a.log.InfoContext(ctx, "restarting the replica, as an operator has ordered")
+	a.log.InfoContext(ctx, "restarting the replica, as ordered")
 	// A stop that has begun is finished: the server accepts no sessions any more.
 	ctx, cancel := context.WithTimeoutCause(context.WithoutCancel(ctx), a.cfg.stopLimit(), errStopTooSlow)
 	defer cancel()
@@ -113,7 +117,12 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 		a.log.DebugContext(ctx, "the replica was not drained", "error", err)
 	}
 	if a.pg.Stop(ctx, pgctl.Fast) != nil { // a promotion may wait for the lock
-		return a.pg.HardStop(context.WithoutCancel(ctx), endGrace)
+		if err := a.pg.HardStop(context.WithoutCancel(ctx), endGrace); err != nil {
+			return err
+		}
+	}
+	if err := a.slots.logical.keeper.Install(ctx, slots); err != nil {
+		a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", err)
 	}
 	return nil
 }

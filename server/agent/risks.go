@@ -15,7 +15,7 @@ import (
 // cluster is semisync, the switch point of the server's timeline, and gateName.
 //
 // An apply worker confirms to its publisher what it has flushed locally, unless its commits wait (store_flush_position
-// in worker.c). PostgreSQL copies no slot to a standby unless the slot is marked as synced, which is new in version 17.
+// in worker.c). Package logical looks after the logical slots of a standby.
 const risksSQL = `
 SELECT code, string_agg(DISTINCT name, ', ' ORDER BY name) FROM (
   SELECT CASE WHEN $1 THEN 'subscription' ELSE 'subscription_async' END, subname::text FROM pg_subscription
@@ -24,9 +24,9 @@ SELECT code, string_agg(DISTINCT name, ', ' ORDER BY name) FROM (
   SELECT 'read_only_database', datname::text FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
    WHERE setrole = 0 AND NOT pg_is_in_recovery() AND setting ~* '^default_transaction_read_only=(on|t|y|1)'
   UNION ALL
-  SELECT 'slot_stale', slot_name::text FROM pg_replication_slots s
+  SELECT 'slot_stale', slot_name::text FROM pg_replication_slots
    WHERE pg_is_in_recovery() AND NOT active AND NOT temporary AND restart_lsn <= $2::text::pg_lsn
-     AND NOT starts_with(slot_name::text, 'helios_archive') AND to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true'
+     AND NOT starts_with(slot_name::text, 'helios_archive') AND slot_type = 'physical'
   UNION ALL
   SELECT 'gate_taken', pid::text FROM pg_stat_replication
    WHERE lower(application_name) = $3 AND (SELECT count(*) > 1 FROM pg_stat_replication WHERE lower(application_name) = $3)

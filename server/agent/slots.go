@@ -33,7 +33,7 @@ import (
 // other slots. They are temporary and belong to the agent's session, which advances them to what
 // the standbys have flushed. So they retain nothing after the agent has ended.
 //
-// The agent sets all of this up only when the primary has a logical slot with failover = true.
+// The agent sets all of this up only when the primary has a logical slot with failover = true. logical.go is for all versions.
 const (
 	standbySlotPrefix = "helios_standby_" // for primary_slot_name
 	flushSlotPrefix   = "helios_flushed_" // for synchronized_standby_slots
@@ -67,9 +67,10 @@ type slotKeeper struct {
 	relay *relay.Relay
 	wake  chan struct{} // an element requests the agent's next step
 
-	mu       sync.Mutex
-	bound    []string // see failover.Report.BoundSlots
-	uncopied []string // see failover.Report.UncopiedSlots
+	logical *logicalSlots
+
+	mu    sync.Mutex
+	bound []string // the physical slots of other programs
 
 	// Only the goroutine of keepSlots uses the fields below.
 	conn *sharedConn        // owns the temporary slots
@@ -80,12 +81,12 @@ type slotKeeper struct {
 	last string             // the last error that was logged
 
 	started time.Time // start time of the server that the next field describes
-	copies  bool      // see copiesSlots
+	decodes bool      // its wal_level is logical
 }
 
 // keepSlots looks after the slots until ctx ends.
 func (k *slotKeeper) keepSlots(ctx context.Context) {
-	defer k.conn.close()
+	defer k.reset()
 	for ctx.Err() == nil {
 		pause := slotSurvey
 		switch {
@@ -112,6 +113,7 @@ func (k *slotKeeper) keepSlots(ctx context.Context) {
 // (ReplicationSlotCleanup in PostgresMain, postgres.c).
 func (k *slotKeeper) reset() {
 	k.conn.close()
+	k.logical.upstream.close()
 	k.at = nil
 }
 
@@ -124,37 +126,41 @@ func (k *slotKeeper) step(ctx context.Context) error {
 		k.reset()
 		return nil
 	}
-	if standby && started.Equal(k.started) && !k.copies { // wal_level changes only with a restart
+	if standby && started.Equal(k.started) && !k.decodes { // wal_level changes only with a restart
 		k.reset()
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("no answer within 5 s"))
-	defer cancel()
 	survey := standby != k.role || !time.Now().Before(k.next)
 	if survey {
 		k.role, k.next = standby, time.Now().Add(slotSurvey)
 	}
+	follows := standby && as.Primary.Name != k.cfg.Name
+	if follows && survey && started.Equal(k.started) {
+		if err := k.logical.follow(ctx, k.conn); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("no answer within 5 s"))
+	defer cancel()
 	return k.conn.do(ctx, func(conn *pgx.Conn) error {
 		if conn != k.of { // the temporary slots have ended with the session
 			k.of, k.at = conn, nil
 		}
 		if !started.Equal(k.started) {
-			can, err := copiesSlots(ctx, conn)
-			if err != nil {
+			if err := conn.QueryRow(ctx, "SELECT current_setting('wal_level') = 'logical'").Scan(&k.decodes); err != nil {
 				return err
 			}
-			k.started, k.copies = started, can
+			k.started, k.next = started, time.Time{}
 		}
 		if !standby && survey {
-			if err := errors.Join(keepUnread(ctx, conn, k.relay.Replicator().Position().LSN), k.findBound(ctx, conn)); err != nil {
+			err := errors.Join(keepUnread(ctx, conn, k.relay.Replicator().Position().LSN), k.findBound(ctx, conn))
+			if err = errors.Join(err, k.logical.lead(ctx, conn)); err != nil {
 				return err
 			}
 		}
-		if !k.copies {
-			return nil
-		}
 		switch {
-		case standby && as.Primary.Name != k.cfg.Name:
+		case !k.decodes, k.pg.Major() < 17:
+		case follows:
 			k.at = nil
 			if survey {
 				return k.synchronize(ctx, conn, as.Primary)
@@ -171,15 +177,6 @@ func (k *slotKeeper) step(ctx context.Context) error {
 	})
 }
 
-// copiesSQL is the condition of copiesSlots.
-const copiesSQL = "(current_setting('wal_level') = 'logical' AND current_setting('server_version_num')::int >= 170000)"
-
-// copiesSlots reports whether the server can copy logical slots from a primary to a standby.
-func copiesSlots(ctx context.Context, conn *pgx.Conn) (can bool, err error) {
-	err = conn.QueryRow(ctx, "SELECT "+copiesSQL).Scan(&can)
-	return can, err
-}
-
 // failoverSlots returns the names of the logical slots that are to survive a failover.
 func failoverSlots(ctx context.Context, conn *pgx.Conn, condition string) ([]string, error) {
 	rows, err := conn.Query(ctx, "SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'logical' AND failover AND NOT temporary "+condition)
@@ -189,13 +186,10 @@ func failoverSlots(ctx context.Context, conn *pgx.Conn, condition string) ([]str
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 
-// findBound finds the slots of the primary that another primary would lack: the logical ones that no
-// standby copies, and the physical ones of programs such as pg_receivewal, connected or not. Since
-// PostgreSQL 19 there can be logical slots with wal_level = replica too, and these are not copied.
+// findBound finds the physical slots of programs such as pg_receivewal, connected or not. Another primary would lack them.
 func (k *slotKeeper) findBound(ctx context.Context, conn *pgx.Conn) error {
-	rows, err := conn.Query(ctx, `SELECT slot_name::text FROM pg_replication_slots s
-		WHERE NOT temporary AND CASE slot_type WHEN 'logical' THEN NOT `+copiesSQL+` OR to_jsonb(s) ->> 'failover' = 'false'
-			ELSE NOT starts_with(slot_name::text, $1) END ORDER BY 1`, standbySlotPrefix) // the column failover is new in PostgreSQL 17
+	rows, err := conn.Query(ctx, `SELECT slot_name::text FROM pg_replication_slots
+		WHERE NOT temporary AND slot_type = 'physical' AND NOT starts_with(slot_name::text, $1) ORDER BY 1`, standbySlotPrefix)
 	if err != nil {
 		return err
 	}
@@ -209,11 +203,22 @@ func (k *slotKeeper) findBound(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// boundSlots returns the last result of findBound.
-func (k *slotKeeper) boundSlots() []string {
+// recount finds the slots of the primary that are newer than the last survey.
+func (k *slotKeeper) recount(ctx context.Context, conn *pgx.Conn) error {
+	return errors.Join(k.findBound(ctx, conn), k.logical.keeper.Recount(ctx, conn))
+}
+
+// addTo adds the slots to a report.
+func (k *slotKeeper) addTo(r *failover.Report) {
+	s := k.logical.keeper.State()
+	r.LogicalSlots, r.Problems = s.Slots, slices.Concat(r.Problems, s.Problems)
+	if !r.Primary {
+		r.UncopiedSlots = s.Uncopied
+		return
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.bound
+	r.BoundSlots = slices.Sorted(slices.Values(slices.Concat(k.bound, s.Excluded)))
 }
 
 // reserve creates, on the primary, the slots of the standbys, and names them in

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
@@ -25,9 +27,10 @@ func (a *Agent) Prepare(ctx context.Context) error {
 		if err := errors.Join(a.checks.checkRestart(ctx), a.checks.checkReturn(ctx)); err != nil {
 			return err
 		}
+		_ = a.probeConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.recount(ctx, conn) }) // it marks new slots, as the next survey would
 		return checkpoint(ctx, a.pg)
 	}
-	if err := a.slots.awaitCopies(ctx, a.actionConn); err != nil {
+	if err := a.slots.logical.awaitCopies(ctx, a.actionConn); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, prepareLimit, fmt.Errorf("PostgreSQL has not answered within %v", prepareLimit))

@@ -119,7 +119,8 @@ func (o Order) Name() string {
 
 // A Switchover hands the primary's role to another node. No commit is lost.
 type Switchover struct {
-	To string `json:"to,omitempty"` // "": the leader chooses
+	To    string `json:"to,omitempty"`    // "": the leader chooses
+	Force bool   `json:"force,omitempty"` // proceed even if logical replication slots are lost
 }
 
 // A Failover makes another node the primary without the cooperation of the present one.

@@ -62,6 +62,7 @@ var (
 	memberBehindFigure = gauge("helios_member_behind_bytes", "WAL that the replica has not replayed, by the newest bulletin.", "member")
 
 	memberPendingFigure = gauge("helios_member_pending_restart", "Number of settings of the member that wait for a restart, by the newest bulletin.", "member")
+	slotCopiesFigure    = gauge("helios_slot_copies", "Number of replicas that would keep a logical replication slot if they took over now, by the newest bulletin.", "slot")
 	restartFigure       = gauge("helios_restart_running", "1 while an order to restart servers is carried out.")
 
 	archiveCompleteFigure   = gauge("helios_archive_complete_lsn", "On a primary that archives: WAL position up to which the archive is complete, except for gaps.")
@@ -165,6 +166,11 @@ func (g gauges) bulletin(put put, b *topology.Bulletin) {
 		}
 		if n.Role == "replica" {
 			g.replica(put, n)
+		}
+		if n.Name == b.Primary {
+			for _, slot := range n.Slots {
+				put(slotCopiesFigure, float64(len(slot.Copies)), slot.Name)
+			}
 		}
 	}
 }

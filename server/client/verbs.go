@@ -75,6 +75,11 @@ func (c *Client) Switchover(ctx context.Context, to string) (*api.Done, error) {
 	return c.post(ctx, "switchover", api.Switchover{To: to})
 }
 
+// ForceSwitchover is like [Client.Switchover], and accepts the loss of logical replication slots.
+func (c *Client) ForceSwitchover(ctx context.Context, to string) (*api.Done, error) {
+	return c.post(ctx, "switchover", api.Switchover{To: to, Force: true})
+}
+
 // PlanSwitchover is the dry run of [Client.Switchover]. It names the node that would take over.
 func (c *Client) PlanSwitchover(ctx context.Context, to string) (*api.Plan, error) {
 	return c.dryRun(ctx, http.MethodPost, "/v1/switchover", api.Switchover{To: to})

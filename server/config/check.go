@@ -127,6 +127,9 @@ func (c *Config) checkAddresses() error {
 	if err := checkAddress("listen", c.Listen); err != nil {
 		return err
 	}
+	if err := checkAddress("logical_listen", c.LogicalListen); c.LogicalListen != "" && err != nil {
+		return err
+	}
 	if c.Advertise == "" {
 		return fmt.Errorf("advertise: not set, and other machines cannot use %s; give an address at which they reach this machine, such as --advertise db1:7101", c.Listen)
 	}

@@ -41,6 +41,9 @@ type Config struct {
 	AllowParameters []string // parameters of PostgreSQL that orders may set besides the harmless ones; a final * matches any rest
 	AllowHBA        bool     // true: orders may add rules to pg_hba.conf
 
+	LogicalListen string   // host:port for consumers of logical replication slots; "": none
+	ExcludeSlots  []string // logical replication slots that get no copy; a final * matches any rest
+
 	PGBin         string        // directory of PostgreSQL's programs; "": search for them
 	Superuser     string        // role with which the companion connects to its own PostgreSQL
 	Fencing       Fencing       // behavior of commits while the companion is not running
@@ -161,6 +164,8 @@ func (c *Config) nodeKeys() []key {
 		{"nonvoter", (*boolean)(&c.NonVoter), "give this companion no vote; its server can still be promoted", "", ScopeNode},
 		{"apply_delay", (*duration)(&c.ApplyDelay), "replay each commit this much later; the node then gets no reads, and has nocandidate and nosync", "", ScopeNode},
 		{"nocascade", (*boolean)(&c.NoCascade), "stream from the primary, not through a companion in the same zone; on the primary, for all nodes", "", ScopeNode},
+		{"logical_listen", (*text)(&c.LogicalListen), "address for consumers of logical replication slots; it is open on the primary, and passes only changes that a failover keeps", "host:port", ScopeNode},
+		{"exclude_slots", (*list)(&c.ExcludeSlots), "logical replication slots that need not survive a change of the primary; give all nodes the same list", "audit,tmp_*", ScopeNode},
 		{"tls", (*text)(&c.TLS), "directory with ca.crt, node.crt and node.key, created by helios cert", "/etc/helios/tls", ScopeNode},
 		{"token_file", (*text)(&c.TokenFile), "file with the token for commands through the API", "/etc/helios/token", ScopeNode},
 		{"read_token_file", (*text)(&c.ReadTokenFile), "file with the token for queries; without it, queries need no token", "/etc/helios/read_token", ScopeNode},

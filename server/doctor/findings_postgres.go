@@ -281,11 +281,11 @@ func slots(p *picture) []Finding {
 	for i := range p.Servers {
 		s := &p.Servers[i]
 		for _, slot := range s.Slots {
-			if slot.Synced && s.InRecovery { // a copy; the primary's slot is checked
+			if s.InRecovery && (slot.Synced || (slot.Logical && !slot.CanFailover && !slot.Active)) { // a copy; the primary's slot is checked
 				continue
 			}
 			found = append(found, slotFinding(s.Node, slot, s.slotLimit())...)
-			if slot.Logical && !slot.Failover && !s.InRecovery {
+			if slot.Logical && slot.CanFailover && !slot.Failover && !s.InRecovery {
 				found = append(found, boundSlot(s.Node, slot))
 			}
 			if slot.Active && !slot.Logical && !s.InRecovery && !strings.HasPrefix(slot.Name, "helios_") { // a companion's own slots have this prefix
@@ -298,16 +298,12 @@ func slots(p *picture) []Finding {
 
 // boundSlot describes a logical slot that only the primary has.
 func boundSlot(node string, s slotAnswer) Finding {
-	f := Finding{
+	return Finding{
 		Code: "slot_bound", Severity: Note, Node: node,
 		What: fmt.Sprintf("logical replication slot %s stays behind when another node becomes the primary", s.Name),
 		Why:  "its subscriber then finds no slot, and must be set up again",
-		Fix:  "upgrade to PostgreSQL 17, where standbys can copy such slots",
+		Fix:  "disable the subscription, run ALTER SUBSCRIPTION NAME SET (failover = true), and enable it again",
 	}
-	if s.CanFailover {
-		f.Fix = "disable the subscription, run ALTER SUBSCRIPTION NAME SET (failover = true), and enable it again"
-	}
-	return f
 }
 
 // receiverSlot describes a physical slot of a program such as pg_receivewal, which only the primary has.

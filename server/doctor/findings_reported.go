@@ -20,6 +20,8 @@ var consequences = map[string]string{
 	"md5_login":              "a false server could learn a hash with which it can log in",
 	"read_only_database":     "writes to them fail, and drivers wait for a primary that takes them",
 	"receiver_frozen":        "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"slot_dropped":           "its consumer cannot continue, because it would miss changes",
+	"slot_not_gated":         "before a crash they can receive changes that the failover loses, and their slots are then dropped",
 	"slot_not_copied":        "a failover to it loses these slots, and a switchover to it is refused",
 	"slot_stale":             "they retain WAL until the disk is full, and return with an old position if the node becomes the primary",
 	"subscription":           whySubscription,

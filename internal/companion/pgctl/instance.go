@@ -196,6 +196,14 @@ func (i *Instance) ConnectSafely(ctx context.Context) (*pgx.Conn, error) {
 	return i.connect(ctx, SafeSession)
 }
 
+// ConnectSafelyTo is like ConnectSafely, for another database.
+func (i *Instance) ConnectSafelyTo(ctx context.Context, database string) (*pgx.Conn, error) {
+	return i.connect(ctx, func(cfg *pgconn.Config) {
+		SafeSession(cfg)
+		cfg.Database = database
+	})
+}
+
 func (i *Instance) connect(ctx context.Context, change func(*pgconn.Config)) (*pgx.Conn, error) {
 	cfg, err := pgx.ParseConfig(i.ConnString())
 	if err != nil {

@@ -105,7 +105,10 @@ func (c Cluster) method(o failover.Restart, own []string, before []failover.Rest
 // switchoverLoses reports whether the primary has slots or unlogged tables that a successor would lack.
 func (c Cluster) switchoverLoses() bool {
 	r := c.primary()
-	return len(r.BoundSlots) > 0 || (r.NextStart != nil && r.NextStart.Unlogged)
+	uncopied := slices.ContainsFunc(c.replicas(), func(m failover.Member) bool {
+		return c.canTakeOver(m) && slices.ContainsFunc(r.LogicalSlots, func(slot string) bool { return !slices.Contains(c.Reports[m.Name].LogicalSlots, slot) })
+	})
+	return uncopied || len(r.BoundSlots) > 0 || (r.NextStart != nil && r.NextStart.Unlogged)
 }
 
 func stepOf(steps []failover.RestartStep, node string) (failover.RestartStep, bool) {

@@ -118,6 +118,7 @@ function notesOf(s, m, r, old) {
     r?.role === "replica" && r.behind >= 1e6 && `${bytes(r.behind)} behind`,
     r?.apply_delay && `delayed by ${r.apply_delay}`,
     r?.pending_restart && `needs a restart for ${r.pending_restart.join(", ")}`,
+    ...(r?.slots ?? []).map(({ name, copies }) => `slot ${name} ${copies.length ? `would survive on ${copies.join(", ")}` : "would be lost in a failover"}`),
     m.name === s.cluster.leader.name && "leads the companions",
     m.nonvoter && "does not vote",
     m.nocandidate && "never promoted",

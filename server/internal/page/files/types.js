@@ -33,6 +33,7 @@
  * @property {string} started_at
  * @property {string} [apply_delay]
  * @property {string[]} [pending_restart]
+ * @property {{name: string, copies: string[]}[]} [slots]
  */
 
 /**

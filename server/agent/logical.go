@@ -1,0 +1,177 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/internal/logical"
+	"github.com/heliosdb/helios/topology"
+	"github.com/heliosdb/helios/wal"
+)
+
+// logicalSlots connects package logical to the node.
+type logicalSlots struct {
+	cfg    Config
+	pg     *pgctl.Instance
+	host   stateReader
+	gate   *gate
+	checks *checks
+	keeper *logical.Keeper
+
+	upstream *sharedConn   // to the primary
+	epoch    atomic.Uint64 // in which upstream was opened
+}
+
+func (a *Agent) newLogicalSlots() *logicalSlots {
+	l := &logicalSlots{cfg: a.cfg, pg: a.pg, host: a, gate: a.gate, checks: a.checks}
+	l.keeper = logical.NewKeeper(logical.Config{DataDir: a.cfg.DataDir, Exclude: a.cfg.ExcludeSlots, Major: a.pg.Major, Connect: a.pg.ConnectSafelyTo, Log: a.log})
+	l.upstream = newSharedConn(func(ctx context.Context) (*pgx.Conn, error) {
+		as := a.current().assignment
+		l.epoch.Store(uint64(as.Epoch))
+		return a.cfg.connectMember(ctx, as.Primary.Name)
+	})
+	return l
+}
+
+// successors returns the names of the other members that a failover may elect.
+func (l *logicalSlots) successors() (names []string) {
+	for _, m := range l.cfg.State().Members {
+		if m.Name != l.cfg.Name && !m.Witness && !m.NoCandidate {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+func (l *logicalSlots) lead(ctx context.Context, conn *pgx.Conn) error {
+	return l.keeper.Lead(ctx, conn, len(l.successors()) > 0)
+}
+
+// upstreamLimit is the time limit for a session of the primary.
+const upstreamLimit = 3 * time.Second
+
+// follow surveys the slots of a standby, also if the primary does not answer.
+func (l *logicalSlots) follow(ctx context.Context, own *sharedConn) error {
+	node := l.host.current()
+	if l.epoch.Load() != uint64(node.assignment.Epoch) {
+		l.upstream.close()
+	}
+	on := logical.Standby{
+		Timeline: node.assignment.Timeline, Delayed: l.cfg.delay(node.facts) != "",
+		LowDisk: slices.ContainsFunc(l.checks.latest().disks.problems, func(p topology.Problem) bool { return p.Code == "disk_space" }),
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, upstreamLimit, fmt.Errorf("no session within %v", upstreamLimit))
+	defer cancel()
+	return own.do(limited, func(conn *pgx.Conn) error {
+		on.Conn = conn
+		err := l.upstream.do(limited, func(primary *pgx.Conn) error {
+			on.Primary = primary
+			return l.keeper.Follow(ctx, on)
+		})
+		if on.Primary == nil {
+			return errors.Join(err, l.keeper.Follow(ctx, on))
+		}
+		return err
+	})
+}
+
+// copyLimit is how long a switchover waits for the copies of slots on its target.
+const copyLimit = 10 * time.Second
+
+// awaitCopies returns an error if the standby would lose a logical slot as the next primary, unless the switchover is forced.
+func (l *logicalSlots) awaitCopies(ctx context.Context, own *sharedConn) error {
+	if l.cfg.State == nil {
+		return nil
+	}
+	by := time.Now().Add(copyLimit)
+	return wait.Until(ctx, slotSurvey/10, func() (bool, error) {
+		limited, cancel := context.WithTimeoutCause(ctx, copyLimit, fmt.Errorf("not done within %v", copyLimit))
+		defer cancel()
+		_ = l.follow(limited, own) // after an error, the last survey counts
+		s, order := l.keeper.State(), l.cfg.State().Switchover
+		switch {
+		case len(s.Uncopied) == 0:
+			return true, nil
+		case time.Now().Before(by):
+			return false, nil
+		case order != nil && order.Force:
+			return true, nil
+		}
+		return false, fmt.Errorf("it would lose the replication slots %s; helios doctor says why, and --force accepts that", strings.Join(s.Uncopied, ", "))
+	})
+}
+
+// fetch returns the files for the copies that a restart of the standby can add.
+func (l *logicalSlots) fetch(ctx context.Context) (files logical.Files, err error) {
+	if len(l.keeper.State().Uncopied) == 0 {
+		return files, nil
+	}
+	own, err := l.pg.ConnectSafely(ctx)
+	if err != nil {
+		return files, err
+	}
+	defer own.Close(ctx) //nolint:errcheck // it was only queried
+	primary, err := l.cfg.connectMember(ctx, l.host.current().assignment.Primary.Name)
+	if err != nil {
+		return files, err
+	}
+	defer primary.Close(ctx) //nolint:errcheck // likewise
+	return l.keeper.Fetch(ctx, own, primary)
+}
+
+// promoted is called when the standby has become the primary of an epoch, whose timeline begins at fork.
+func (l *logicalSlots) promoted(ctx context.Context, epoch failover.Epoch, fork wal.LSN) {
+	if l.cfg.State != nil && slices.ContainsFunc(l.cfg.State().History, func(t failover.Transition) bool { return t.Epoch == epoch && t.Planned }) {
+		fork = 0
+	}
+	l.keeper.Promoted(ctx, fork)
+}
+
+// NeedsRestart reports whether a restart would give the standby a copy of a logical replication slot.
+func (a *Agent) NeedsRestart() bool { return a.slots.logical.keeper.State().NeedsRestart }
+
+// safe returns the end of the WAL that is confirmed, and that a possible successor has. In async, commits do not wait for that.
+func (l *logicalSlots) safe() wal.LSN {
+	confirmed, _ := l.gate.progress()
+	if names := l.successors(); len(names) > 0 {
+		return min(confirmed, l.gate.standbys.Quorum(1, names).Flush)
+	}
+	return confirmed
+}
+
+// serveConsumers keeps the port for consumers open while the server is a running primary, until ctx ends.
+func (l *logicalSlots) serveConsumers(ctx context.Context) {
+	conn := newSharedConn(l.pg.ConnectSafely)
+	gate := logical.Gate{Listen: l.cfg.LogicalListen, Safe: l.safe, Ask: conn.do, Log: l.cfg.Log}
+	leads := func() bool {
+		node := l.host.current()
+		return node.state == failover.ServerUp && !node.facts.Recovery && node.assignment.Primary.Name == l.cfg.Name && l.gate.primaryEpoch() == node.assignment.Epoch
+	}
+	const poll = 50 * time.Millisecond
+	for wait.Until(ctx, poll, func() (bool, error) { return leads(), nil }) == nil {
+		serving, stop := context.WithCancel(ctx)
+		var watching sync.WaitGroup
+		watching.Go(func() {
+			defer stop()
+			wait.Until(serving, poll, func() (bool, error) { return !leads(), nil })
+		})
+		if err := gate.Serve(serving); serving.Err() == nil {
+			l.cfg.Log.ErrorContext(ctx, "logical_listen cannot be opened: consumers cannot connect", "error", err)
+			wait.For(serving, 5*time.Second)
+		}
+		stop()
+		watching.Wait()
+		conn.close()
+	}
+}

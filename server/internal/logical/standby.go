@@ -1,0 +1,191 @@
+package logical
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A Standby is what a survey needs to know about the node.
+type Standby struct {
+	Conn     *pgx.Conn // to its own server
+	Primary  *pgx.Conn // nil if the primary cannot be asked
+	Timeline wal.Timeline
+	Delayed  bool // it keeps no copies, because it is not promoted without an operator
+	LowDisk  bool // it keeps no copies, because they retain WAL
+}
+
+// A survey has the facts of a standby's server.
+type survey struct {
+	own      []slot
+	Replayed wal.LSN
+	Decodes  bool // wal_level is logical
+	Free     int  // replication slots
+}
+
+const standbySQL = `SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, current_setting('wal_level') = 'logical',
+	current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots)`
+
+const (
+	// queryLimit is the time limit of all queries of a survey that decode no WAL.
+	queryLimit = 5 * time.Second
+	// advanceLimit is that of those which do. They read all WAL from the start of the oldest open transaction.
+	advanceLimit = 10 * time.Minute
+	// After they have run, they pause for advancePauseFactor times as long, but for less than a hold lasts.
+	advancePauseFactor, longestAdvancePause = 10, holdFor / 3
+)
+
+// Follow compares the slots of a standby with those of the primary, advances its copies, and drops those that are of no use.
+func (k *Keeper) Follow(ctx context.Context, on Standby) error {
+	k.working.Lock()
+	defer k.working.Unlock()
+	ctx, cancel := context.WithTimeoutCause(ctx, advanceLimit, fmt.Errorf("not done within %v", advanceLimit))
+	defer cancel()
+	k.mu.Lock()
+	k.interrupt = cancel
+	k.mu.Unlock()
+	s, err := k.look(ctx, on)
+	if err != nil {
+		return err
+	}
+	var changed bool
+	var failed error
+	switch {
+	case on.Delayed, on.LowDisk, k.cfg.Major() >= syncsSince:
+		changed, failed = k.tend(ctx, on.Conn, s, nil)
+	case on.Primary != nil:
+		changed, failed = k.tend(ctx, on.Conn, s, k.wanted(k.originals))
+	}
+	if changed {
+		if s, err = k.look(ctx, on); err != nil {
+			return errors.Join(failed, err)
+		}
+	}
+	k.judgeAll(on, s)
+	return failed
+}
+
+// look reads the slots of both servers.
+func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, queryLimit, fmt.Errorf("no answer within %v", queryLimit))
+	defer cancel()
+	if on.Primary != nil {
+		originals, err := readOriginals(ctx, on.Primary)
+		if err != nil {
+			return s, err
+		}
+		k.originals = originals
+	}
+	if err = on.Conn.QueryRow(ctx, standbySQL).Scan(&s.Replayed, &s.Decodes, &s.Free); err == nil {
+		s.own, err = readSlots(ctx, on.Conn)
+	}
+	return s, err
+}
+
+// tend carries out the action for each slot that came from a primary.
+func (k *Keeper) tend(ctx context.Context, conn *pgx.Conn, s survey, originals []slot) (changed bool, failed error) {
+	began := time.Now()
+	mayAdvance := began.After(k.advanceAt)
+	for i := range s.own {
+		copied, original := &s.own[i], find(originals, s.own[i].Name)
+		if copied.Temporary || copied.Synced || !k.cameFromPrimary(copied.Name) {
+			continue
+		}
+		var err error
+		next := decide(copied, original, s.Replayed)
+		if next == advance && mayAdvance {
+			err = k.advance(ctx, copied, max(copied.Confirmed, original.Confirmed))
+			changed, k.advanceAt = true, time.Now().Add(min(advancePauseFactor*time.Since(began), longestAdvancePause))
+		}
+		if next == drop || cannotDecode(err) {
+			k.cfg.Log.InfoContext(ctx, "dropping a logical replication slot that cannot follow the primary", "slot", copied.Name, "error", err)
+			changed, err = true, dropSlot(ctx, conn, copied.Name)
+		}
+		failed = errors.Join(failed, err)
+	}
+	return changed, failed
+}
+
+// advance needs a session in the slot's database (CreateDecodingContext in logical.c). The server stops at its replay position.
+func (k *Keeper) advance(ctx context.Context, copied *slot, to wal.LSN) error {
+	conn, err := k.cfg.Connect(ctx, copied.Database)
+	if err != nil {
+		return fmt.Errorf("slot %s: %s", copied.Name, err.Error()) // it is no error of the slot
+	}
+	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is left to be done
+	_, err = conn.Exec(ctx, "SELECT pg_replication_slot_advance($1, $2::text::pg_lsn)", copied.Name, to.String())
+	return err
+}
+
+// cannotDecode reports whether an error of advance means that WAL or other files of the slot are missing or damaged.
+func cannotDecode(err error) bool {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.Contains([]string{"58P01", "XX000", "XX001"}, refused.Code) // undefined_file, internal_error, data_corrupted
+}
+
+// judgeAll publishes the result of a survey.
+func (k *Keeper) judgeAll(on Standby, s survey) {
+	var state State
+	k.unproven = map[string]string{}
+	for _, original := range k.wanted(k.originals) {
+		copied := find(s.own, original.Name)
+		why := judge(copied, &original, k.cfg.Major(), oldest(k.originals).Xmin)
+		switch {
+		case !s.Decodes:
+			why = whyLevel
+		case copied != nil && !copied.Synced && !k.cameFromPrimary(copied.Name):
+			why = whyTaken
+		case why != whyRestart:
+		case on.LowDisk:
+			why = whyDisk
+		case s.Free <= spareSlots:
+			why = whyRoom
+		case !k.hasWAL(original.Restart):
+			why = whyWAL
+		default:
+			s.Free--
+			state.NeedsRestart = state.NeedsRestart || s.Replayed >= original.Confirmed
+		}
+		if why == "" {
+			state.Slots = append(state.Slots, original.Name)
+		} else {
+			k.unproven[original.Name] = why
+		}
+	}
+	state.Uncopied = slices.Sorted(maps.Keys(k.unproven))
+	state.NeedsRestart = state.NeedsRestart && !on.Delayed && k.restarts.isDue(on.Timeline)
+	if !on.Delayed {
+		state.Problems = uncopiedProblems(k.unproven)
+	}
+	k.publish(state)
+}
+
+// spareSlots stay free for clones, and for the companion's other slots.
+const spareSlots = 2
+
+// restarts keeps slots that come and go, or a copy that always fails, from restarting a standby all the time.
+type restarts struct {
+	timeline wal.Timeline
+	count    int // on this timeline, and without a long pause
+	last     time.Time
+}
+
+var restartPauses = wait.Backoff{First: 5 * time.Second, Longest: 10 * time.Minute}
+
+func (r *restarts) note() { r.count, r.last = r.count+1, time.Now() }
+
+func (r *restarts) isDue(timeline wal.Timeline) bool {
+	if timeline != r.timeline || time.Since(r.last) > 2*restartPauses.Longest {
+		*r = restarts{timeline: timeline}
+	}
+	return r.count == 0 || time.Since(r.last) > restartPauses.After(r.count-1)
+}
