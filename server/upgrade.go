@@ -161,7 +161,7 @@ func (s *Server) planBeginning(ctx context.Context, state *failover.State, o api
 	}
 	b, _ := s.board.peek()
 	if i := slices.IndexFunc(b.Nodes, func(n topology.Reported) bool { return n.Name == state.Primary }); i >= 0 {
-		steps = append(steps, loseSlots(b.Nodes[i].SlotsLostInUpgrade())...)
+		steps = append(steps, loseSlots(b.Nodes[i].BoundSlots)...)
 	}
 	if own.PgBackRest {
 		steps = append(steps, "leave to you: pgbackrest stanza-upgrade, and a full backup; no WAL is archived before")

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -123,16 +122,4 @@ type Slot struct {
 	Name string `json:"name"`
 	// Copies are the replicas that could take over now, and would keep the slot.
 	Copies []string `json:"copies"`
-}
-
-// SlotsLostInUpgrade returns the replication slots of a primary that a major upgrade may lose. pg_upgrade keeps logical
-// ones only from PostgreSQL 17 on.
-func (r *Reported) SlotsLostInUpgrade() []string {
-	lost := slices.Clone(r.BoundSlots)
-	for _, slot := range r.Slots {
-		if r.Vitals.Version < "17" && !slices.Contains(lost, slot.Name) {
-			lost = append(lost, slot.Name)
-		}
-	}
-	return lost
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/topology"
 )
 
 // An order is a function that sends an order to a companion.
@@ -102,7 +101,7 @@ const lossTimeout = 2 * time.Second
 
 // nameLosses prints a warning for each thing that a switchover leaves behind.
 func (c *companion) nameLosses(ctx context.Context, w io.Writer) {
-	c.nameBoundSlots(ctx, w, func(n *topology.Reported) []string { return n.BoundSlots })
+	c.nameBoundSlots(ctx, w)
 	ctx, cancel := context.WithTimeout(ctx, lossTimeout)
 	defer cancel()
 	plan, err := c.client.PlanSwitchover(ctx, "")
@@ -117,15 +116,15 @@ func (c *companion) nameLosses(ctx context.Context, w io.Writer) {
 }
 
 // nameBoundSlots prints a warning before the primary or its major version changes. The warning names the replication
-// slots that lost returns for the current primary.
-func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer, lost func(*topology.Reported) []string) {
+// slots that exist only on the current primary.
+func (c *companion) nameBoundSlots(ctx context.Context, w io.Writer) {
 	o, err := c.client.Cluster(ctx)
 	if err != nil {
 		return // the order that follows reports the error
 	}
 	n, _ := reported(o.Bulletin, o.Primary)
-	if slots := lost(&n); len(slots) > 0 {
-		fmt.Fprintf(w, "warning: replication slots stay behind on %s: %s; their clients must be set up again\n", n.Name, strings.Join(slots, ", "))
+	if len(n.BoundSlots) > 0 {
+		fmt.Fprintf(w, "warning: replication slots stay behind on %s: %s; their clients must be set up again\n", n.Name, strings.Join(n.BoundSlots, ", "))
 	}
 }
 

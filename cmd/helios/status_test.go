@@ -26,6 +26,9 @@ func TestStatusNamesTheConditionOfNodes(t *testing.T) {
 		}, cli.ExitFailed, "outage  n1: commits wait\n    do:   on n1: start a standby\n"},
 		"a primary with a wrong line takes writes": {func(n, _ *topology.Reported) { n.Reason = failover.ReasonConfig + "line 7" }, cli.ExitOK, "line 7"},
 		"a delayed replica":                        {func(_, n *topology.Reported) { n.ApplyDelay = "1h" }, cli.ExitOK, "delayed by 1h"},
+		"logical slots": {func(n, _ *topology.Reported) {
+			n.Slots = []topology.Slot{{Name: "feed", Copies: []string{"n2"}}, {Name: "new"}}
+		}, cli.ExitOK, "slot feed: would survive on n2\nslot new: would be lost in a failover\n"},
 		"an archive with a gap": {func(n, _ *topology.Reported) {
 			n.Archive = &wal.Archive{Mode: "on", Complete: wal.Position{Timeline: 2, LSN: 0x5000000}, Missing: []string{"000000010000000000000003"}, Waiting: 3}
 		}, cli.ExitOK, "archive: INCOMPLETE, it lacks 000000010000000000000003; later WAL is there up to 2:0/5000000, 3 files wait"},

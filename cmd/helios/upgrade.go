@@ -15,7 +15,6 @@ import (
 	"github.com/heliosdb/helios/internal/companion/debian"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/topology"
 )
 
 // upgradeCommand groups the commands of a major upgrade.
@@ -52,7 +51,7 @@ The companions do the work, also if this command is interrupted. Run it again to
 			if *dry {
 				return c.sendDryRun(ctx, s.Out, func() (*api.Plan, error) { return c.client.PlanUpgrade(ctx, order) })
 			}
-			c.nameBoundSlots(ctx, s.Err, (*topology.Reported).SlotsLostInUpgrade)
+			c.nameBoundSlots(ctx, s.Err)
 			fmt.Fprintln(s.Err, "checking the nodes")
 			return c.orderUpgrade(ctx, s, failover.UpgradeTrial, func() (*api.Done, error) { return c.client.Upgrade(ctx, order) })
 		}

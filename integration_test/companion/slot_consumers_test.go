@@ -70,13 +70,13 @@ func (c *slotCluster) createSlot(name, plugin string) {
 func (c *slotCluster) awaitCopies(slots int) {
 	c.t.Helper()
 	awaitBulletin(c.t, c.Cluster, "all nodes are healthy", companions.Healthy(len(c.Nodes)))
-	primary := c.primary()
+	primary, healthy := c.primary(), companions.Healthy(len(c.Nodes))
 	harness.Await(c.t, "copies of the slots on all replicas", func() bool {
 		if harness.Major >= 17 {
 			valueOn(c.t, primary, "SELECT pg_log_standby_snapshot()::text")
 		}
 		b, err := primary.Bulletin(c.t.Context())
-		if err != nil || !companions.Healthy(len(c.Nodes))(b) {
+		if err != nil || !healthy(b) {
 			return false
 		}
 		found := reportedIn(b, primary).Slots
@@ -132,7 +132,7 @@ func startConsumers(c *slotCluster) *consumers {
 			conn.Close(context.Background())
 		}
 	})
-	repeat(t, 5*time.Millisecond, func(ctx context.Context) {
+	repeat(t, 8*time.Millisecond, func(ctx context.Context) {
 		s.writing.Lock()
 		defer s.writing.Unlock()
 		if conn == nil || conn.IsClosed() {
@@ -222,6 +222,11 @@ var primaryChanges = map[string]primaryChange{
 // survive changes the primary in a way, while the consumers run or are stopped.
 func (s *consumers) survive(way string, stopped bool) {
 	s.t.Helper()
+	for _, n := range s.Nodes {
+		if !n.Running() {
+			pgtest.OK(s.t, n.Start())
+		}
+	}
 	s.awaitCopies(2)
 	if stopped {
 		s.stop()
@@ -235,17 +240,17 @@ func (s *consumers) survive(way string, stopped bool) {
 		s.resume()
 	}
 	s.check(fmt.Sprintf("after a %s (consumers stopped: %t)", way, stopped))
-	if !old.Running() {
-		pgtest.OK(s.t, old.Start())
-	}
 }
 
 // The cluster is async, so a crash loses commits. The consumers must not have these.
-func TestConsumersMissNoChangeInAFailoverAndASwitchover(t *testing.T) {
+func TestConsumersMissNoChangeInAFailover(t *testing.T) {
 	tier.CI(t)
-	s := startConsumers(startSlotCluster(t, 3, "--max_failover_lag=0"))
-	s.survive("switchover", true)
-	s.survive("crash", false)
+	startConsumers(startSlotCluster(t, 3, "--max_failover_lag=0")).survive("crash", false)
+}
+
+func TestStoppedConsumersMissNoChangeInASwitchover(t *testing.T) {
+	tier.CI(t)
+	startConsumers(startSlotCluster(t, 2)).survive("switchover", true)
 }
 
 func TestConsumersMissNoChangeInManyChangesOfThePrimary(t *testing.T) {

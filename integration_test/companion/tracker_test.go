@@ -21,7 +21,9 @@ func TestCompanionsTrackTablesThroughASwitchover(t *testing.T) {
 	check := func() {
 		t.Helper()
 		primary, replica := primaryOf(t, c), standbyOf(t, c)
-		onReplica := func() bool { return harness.Value[bool](t, ctx, db, "SELECT pg_is_in_recovery() FROM (SELECT count(*) FROM quiet) q") }
+		onReplica := func() bool {
+			return harness.Value[bool](t, ctx, db, "SELECT pg_is_in_recovery() FROM (SELECT count(*) FROM quiet) q")
+		}
 		harness.Await(t, "a read on a replica that lacks a commit to another table", func() bool {
 			execOn(t, replica, "SELECT pg_wal_replay_resume()")
 			// A checkpoint lists the running transactions. A replica that has started proves nothing before a commit.

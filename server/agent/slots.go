@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/internal/logical"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -92,12 +93,15 @@ func (k *slotKeeper) keepSlots(ctx context.Context) {
 		switch {
 		case len(k.at) > 0:
 			pause = slotAdvance
-		case k.synchronizesSlots():
-			pause = slotSurvey / 10 // after a promotion, subscribers must soon wait for the standbys
+		case k.decodes:
+			pause = slotSurvey / 10 // after a promotion, subscribers must soon wait for the standbys, and copies need their holds
 		}
 		wait.For(ctx, pause)
 		text := ""
-		if err := k.step(ctx); err != nil && ctx.Err() == nil {
+		switch err := k.step(ctx); {
+		case errors.Is(err, errNotDue):
+			continue
+		case err != nil && ctx.Err() == nil:
 			text = firstLine(err)
 			k.reset()
 		}
@@ -117,6 +121,8 @@ func (k *slotKeeper) reset() {
 	k.at = nil
 }
 
+var errNotDue = errors.New("agent: no work on slots is due")
+
 // step does what is due now.
 func (k *slotKeeper) step(ctx context.Context) error {
 	node := k.host.current()
@@ -124,6 +130,7 @@ func (k *slotKeeper) step(ctx context.Context) error {
 	standby, as, started := node.facts.Recovery, node.assignment, node.facts.StartedAt
 	if !answers || !k.pg.Running() || as.Phase != failover.PhaseReady {
 		k.reset()
+		k.next = time.Time{}
 		return nil
 	}
 	if standby && started.Equal(k.started) && !k.decodes { // wal_level changes only with a restart
@@ -133,6 +140,8 @@ func (k *slotKeeper) step(ctx context.Context) error {
 	survey := standby != k.role || !time.Now().Before(k.next)
 	if survey {
 		k.role, k.next = standby, time.Now().Add(slotSurvey)
+	} else if len(k.at) == 0 {
+		return errNotDue
 	}
 	follows := standby && as.Primary.Name != k.cfg.Name
 	if follows && survey && started.Equal(k.started) {
@@ -211,6 +220,9 @@ func (k *slotKeeper) recount(ctx context.Context, conn *pgx.Conn) error {
 // addTo adds the slots to a report.
 func (k *slotKeeper) addTo(r *failover.Report) {
 	s := k.logical.keeper.State()
+	if s.Primary != r.Primary { // there was no survey in this role yet
+		s = logical.State{}
+	}
 	r.LogicalSlots, r.Problems = s.Slots, slices.Concat(r.Problems, s.Problems)
 	if !r.Primary {
 		r.UncopiedSlots = s.Uncopied

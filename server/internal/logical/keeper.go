@@ -48,6 +48,7 @@ type Keeper struct {
 
 // A State is the result of the last survey.
 type State struct {
+	Primary      bool     // the server's role in it
 	Slots        []string // those that the server has as the primary, or would have
 	Uncopied     []string // of a standby: the slots of the primary that it lacks
 	Excluded     []string // of a primary: the slots that no standby copies
@@ -130,7 +131,7 @@ func (k *Keeper) Promoted(ctx context.Context, fork wal.LSN) {
 		k.noteLoss(ctx, name, "this node had no usable copy")
 	}
 	k.originals, k.unproven, k.fork, k.unchecked = nil, nil, fork, nil
-	k.publish(State{Slots: k.State().Slots})
+	k.publish(State{Primary: true, Slots: k.State().Slots})
 }
 
 func (k *Keeper) noteLoss(ctx context.Context, name, why string) {

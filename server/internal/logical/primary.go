@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,7 +58,7 @@ func (k *Keeper) count(ctx context.Context, conn *pgx.Conn) (state State, err er
 	if err != nil {
 		return state, err
 	}
-	k.originals, k.unproven = slots, nil
+	k.originals, k.unproven, state.Primary = slots, nil, true
 	for _, s := range slots {
 		if s.Temporary {
 			continue
@@ -153,6 +154,7 @@ func (k *Keeper) checkConsumers(ctx context.Context, conn *pgx.Conn) (direct []s
 			k.unchecked[name], err = true, errors.Join(err, failed)
 			continue
 		}
+		k.originals = slices.DeleteFunc(k.originals, func(s slot) bool { return s.Name == name })
 		k.noteLoss(ctx, name, fmt.Sprintf("its consumer has received changes after %s, which the failover has lost", k.fork))
 	}
 	return direct, err
