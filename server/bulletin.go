@@ -180,7 +180,8 @@ func (e *bulletinWriter) addSlots(s *failover.State, primary *topology.Reported,
 				slot.Copies = append(slot.Copies, m.Name)
 			}
 		}
-		if primary.Slots = append(primary.Slots, slot); len(slot.Copies) == 0 && !slices.Contains(primary.BoundSlots, name) {
+		primary.Slots = append(primary.Slots, slot)
+		if len(slot.Copies) == 0 && !slices.Contains(primary.BoundSlots, name) {
 			primary.BoundSlots = append(slices.Clip(primary.BoundSlots), name)
 		}
 	}

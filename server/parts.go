@@ -39,7 +39,6 @@ type nodeExtras interface {
 	mover
 	recloner
 	restartable
-	slotCopier
 	unloggedKeeper
 	upgrader
 	formerDataKeeper
@@ -79,8 +78,6 @@ type (
 		CheckRestart(ctx context.Context) error
 		RestartReplica(ctx context.Context, startedAt time.Time) error
 	}
-	// A slotCopier may need a restart for a copy of a logical replication slot.
-	slotCopier interface{ NeedsRestart() bool }
 	// An unloggedKeeper may have unlogged relations.
 	unloggedKeeper interface{ HasUnlogged() bool }
 	// An upgrader can change to another major version.
@@ -106,7 +103,6 @@ type fullNode struct {
 	mover
 	recloner
 	restartable
-	slotCopier
 	unloggedKeeper
 	upgrader
 	formerDataKeeper
@@ -130,7 +126,6 @@ func completeNode(n Node) fullNode {
 		mover:             ownOr[mover](n, defaults),
 		recloner:          ownOr[recloner](n, defaults),
 		restartable:       ownOr[restartable](n, defaults),
-		slotCopier:        ownOr[slotCopier](n, defaults),
 		unloggedKeeper:    ownOr[unloggedKeeper](n, defaults),
 		upgrader:          ownOr[upgrader](n, defaults),
 		formerDataKeeper:  ownOr[formerDataKeeper](n, defaults),
@@ -164,7 +159,6 @@ func (nodeDefaults) Move(context.Context)                    {}
 func (d nodeDefaults) ForceReinit(ctx context.Context) error { return d.node.Reinit(ctx) }
 func (nodeDefaults) CancelReinit() error                     { return errNoData }
 func (nodeDefaults) CheckRestart(context.Context) error      { return refused("", cannotRestart) }
-func (nodeDefaults) NeedsRestart() bool                      { return false }
 func (nodeDefaults) HasUnlogged() bool                       { return false }
 func (nodeDefaults) HasFormerData() bool                     { return false }
 func (nodeDefaults) CheckFormerData() error                  { return nil }

@@ -58,13 +58,13 @@ func (r *restarter) run(ctx context.Context) error {
 func (r *restarter) askForOwn(ctx context.Context) error {
 	self := r.s.cfg.Self.Name
 	for wait.For(ctx, wait.Next(restartRetry)) == nil {
-		state := r.s.log.State()
-		if !r.s.node.NeedsRestart() || state.Paused || state.Primary == self || state.Restart.Running() {
+		state, own := r.s.log.State(), r.s.Local()
+		if !own.WantsRestart || state.Paused || state.Primary == self || state.Restart.Running() {
 			continue
 		}
 		// The only standby can never be spared for a failover. It is restarted unless commits need it.
 		servers := slices.DeleteFunc(slices.Clone(state.Members), func(m failover.Member) bool { return m.Witness || m.NoCandidate })
-		force := len(servers) == 2 && (state.Settings.Mode != failover.Semisync || state.Settings.MinReplicas == 0) && !r.s.Local().Paused
+		force := len(servers) == 2 && (state.Settings.Mode != failover.Semisync || state.Settings.MinReplicas == 0) && !own.Paused
 		asking, cancel := context.WithTimeout(ctx, checkBudget)
 		err := r.s.Do(asking, api.Order{By: self + ", for logical slots", Restart: &api.Restart{Node: self, Force: force}})
 		cancel()

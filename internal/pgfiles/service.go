@@ -80,11 +80,11 @@ func (f *files) giveService(name string, text []byte, known bool) error {
 			return nil
 		}
 	}
-	copied := "[" + name + "]\n"
+	copied := []byte("[" + name + "]\n")
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		copied += key + "=" + want[key] + "\n"
+		copied = append(copied, key+"="+want[key]+"\n"...)
 	}
-	return f.replace("servicefile", []byte(copied))
+	return f.replace("servicefile", copied)
 }
 
 // useHostAddresses makes c connect to the hostaddr of each host of the service.

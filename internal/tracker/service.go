@@ -149,7 +149,7 @@ func (s *Service) Stream(ctx context.Context, w http.ResponseWriter) error {
 		changed, listeners := s.update(r, &u)
 		control.SetWriteDeadline(time.Now().Add(writeTimeout)) //nolint:errcheck // the writers of net/http support it
 		if changed == nil || lines.Encode(&u) != nil || control.Flush() != nil {
-			return nil //nolint:nilerr // the driver has gone
+			return nil // the driver has gone
 		}
 		if listeners > 4 {
 			wait.For(ctx, time.Duration(listeners)*pausePerListener)

@@ -33,7 +33,7 @@ type logicalSlots struct {
 	epoch    atomic.Uint64 // in which upstream was opened
 }
 
-func (a *Agent) newLogicalSlots() *logicalSlots {
+func newLogicalSlots(a *Agent) *logicalSlots {
 	l := &logicalSlots{cfg: a.cfg, pg: a.pg, host: a, gate: a.gate, checks: a.checks}
 	l.keeper = logical.NewKeeper(logical.Config{DataDir: a.cfg.DataDir, Exclude: a.cfg.ExcludeSlots, Major: a.pg.Major, Connect: a.pg.ConnectSafelyTo, Log: a.log})
 	l.upstream = newSharedConn(func(ctx context.Context) (*pgx.Conn, error) {
@@ -137,9 +137,6 @@ func (l *logicalSlots) promoted(ctx context.Context, epoch failover.Epoch, fork 
 	}
 	l.keeper.Promoted(ctx, fork)
 }
-
-// NeedsRestart reports whether a restart would give the standby a copy of a logical replication slot.
-func (a *Agent) NeedsRestart() bool { return a.slots.logical.keeper.State().NeedsRestart }
 
 // safe returns the end of the WAL that is confirmed, and that a possible successor has. In async, commits do not wait for that.
 func (l *logicalSlots) safe() wal.LSN {

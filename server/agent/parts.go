@@ -57,7 +57,7 @@ func (a *Agent) makeParts() {
 	a.parameters = a.newParameterKeeper()
 	a.source = &relaySource{cfg: cfg, pg: pg, relay: a.relay, gate: a.gate, promises: a.promises}
 	a.settings = &settingsKeeper{cfg: cfg, log: log, clock: clock, pg: pg, host: a, gate: a.gate, actionConn: a.actionConn}
-	a.slots = &slotKeeper{cfg: cfg, log: log, pg: pg, host: a, relay: a.relay, wake: a.wake, conn: newSharedConn(pg.ConnectSafely), logical: a.newLogicalSlots()}
+	a.slots = &slotKeeper{cfg: cfg, log: log, pg: pg, host: a, relay: a.relay, wake: a.wake, conn: newSharedConn(pg.ConnectSafely), logical: newLogicalSlots(a)}
 	a.copier = &copier{
 		cfg: cfg, log: log, clock: clock, pg: pg, host: a,
 		relay: a.relay, gate: a.gate, promises: a.promises, files: a.files, source: a.source, archive: a.archive, wake: a.wake,

@@ -225,7 +225,7 @@ func (k *slotKeeper) addTo(r *failover.Report) {
 	}
 	r.LogicalSlots, r.Problems = s.Slots, slices.Concat(r.Problems, s.Problems)
 	if !r.Primary {
-		r.UncopiedSlots = s.Uncopied
+		r.UncopiedSlots, r.WantsRestart = s.Uncopied, s.NeedsRestart
 		return
 	}
 	k.mu.Lock()

@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -43,6 +44,7 @@ func TestMetricsShowTheCompanionsState(t *testing.T) {
 	h := api.New(api.Config{Cluster: c, Metrics: m})
 	c.Change(func(f *apifake.Facts) {
 		f.Local.Archive = &wal.Archive{Mode: "on", Complete: wal.Position{Timeline: 2, LSN: 4096}, Waiting: 3, Missing: []string{"a"}, Problem: "fails"}
+		f.Bulletin.Nodes[1].Slots = []topology.Slot{{Name: "feed", Copies: []string{"n1"}}}
 	})
 	m.GateConfirmed(3 * time.Millisecond)
 	m.Rejoined("rewind", 2*time.Second)
@@ -77,6 +79,7 @@ func TestMetricsShowTheCompanionsState(t *testing.T) {
 		`helios_raft_last_contact_seconds{node="n2"}`:                          "0.02",
 		`helios_member_up{member="n1",node="n2"}`:                              "1",
 		`helios_member_lag_seconds{member="n1",node="n2"}`:                     "0.03",
+		`helios_slot_copies{node="n2",slot="feed"}`:                            "1",
 		`helios_member_behind_bytes{member="n1",node="n2"}`:                    "256",
 		`helios_wal_connected{node="n2"}`:                                      "1",
 		`helios_wal_received_bytes_total{node="n2"}`:                           "16384",

@@ -74,7 +74,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if result == share.Left {
 		return result
 	}
-	if result == share.Answered && r.place.beside && !(c.chooser.confirmBeside(ctx, &r.q, t, &r.place, read.Proved) && read.Proved >= r.place.minLSN) {
+	if result == share.Answered && r.place.beside && (!c.chooser.confirmBeside(ctx, &r.q, t, &r.place, read.Proved) || read.Proved < r.place.minLSN) {
 		t.behind++
 		c.counts.behind.Add(1)
 		s.recycle(a)

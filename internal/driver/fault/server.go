@@ -99,7 +99,7 @@ func Permanent(err error) error {
 			return nil
 		}
 		if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-			return &refusedLogin{answer, connect}
+			return &refusedLoginError{answer, connect}
 		}
 		return answer
 	}
@@ -117,14 +117,14 @@ func Permanent(err error) error {
 	return nil
 }
 
-// A refusedLogin has the text of the server's answer. Programs for pgx also look for its ConnectError.
-type refusedLogin struct {
+// A refusedLoginError has the text of the server's answer. Programs for pgx also look for its ConnectError.
+type refusedLoginError struct {
 	answer  *pgconn.PgError
 	connect *pgconn.ConnectError
 }
 
-func (e *refusedLogin) Error() string   { return e.answer.Error() }
-func (e *refusedLogin) Unwrap() []error { return []error{e.answer, e.connect} }
+func (e *refusedLoginError) Error() string   { return e.answer.Error() }
+func (e *refusedLoginError) Unwrap() []error { return []error{e.answer, e.connect} }
 
 // EndsAnySession reports whether the server ended a session for a reason outside the statement: the
 // server was shut down, replay cancelled the statement, or the session was idle for too long. The

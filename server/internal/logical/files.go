@@ -93,7 +93,8 @@ func (k *Keeper) Fetch(ctx context.Context, own, primary *pgx.Conn) (Files, erro
 		return Files{}, err
 	}
 	f := Files{slots: slices.DeleteFunc(k.wanted(slots), func(s slot) bool { return !slices.Contains(names, s.Name) })}
-	if f.content, err = readFiles(ctx, primary, names); err != nil {
+	f.content, err = readFiles(ctx, primary, names)
+	if err != nil {
 		return Files{}, err
 	}
 	var flushed string
