@@ -40,8 +40,9 @@ func TestASessionReceivesErrWriteLostOnce(t *testing.T) {
 	bystander := helios.WithSession(ctx, helios.NewSession())
 	harness.Exec(t, reader, db, "INSERT INTO t VALUES (3)")
 	harness.Exec(t, writer, db, "INSERT INTO t VALUES (4)")
-	_, err := c.Failover(ctx)
+	promoted, err := c.Failover(ctx)
 	pgtest.OK(t, err)
+	harness.Await(t, "the driver to find the new primary", func() bool { return known.Status().Primary == promoted.Addr() })
 
 	if lost := readConcurrently(t, reader, db); lost != 1 {
 		t.Errorf("%d of 16 reads of the session that lost its write returned ErrWriteLost, want 1", lost)

@@ -107,7 +107,7 @@ var bodies = map[string]string{
 	"/v1/hba":                `{"add": ["host a b all md5"], "remove": ["host a c all md5"], "first": true}`,
 	"/v1/dry-run/hba":        `{"add": ["host a b all md5"], "remove": ["host a c all md5"], "first": true}`,
 
-	"/v1/switchover":    `{"to": "n1"}`,
+	"/v1/switchover":    `{"to": "n1", "force": true}`,
 	"/v1/failover":      `{"to": "n1", "force": true, "accept_loss": "n2"}`,
 	"/v1/promote":       `{"node": "n1"}`,
 	"/v1/pause":         `{}`,
@@ -119,7 +119,7 @@ var bodies = map[string]string{
 	"/v1/settings": `{"replication_mode": "semisync", "k": 2, "min_replicas": 1, "auto_failover": false, "lease": "1s500ms", "seal_budget": "100ms",
 		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216}`,
 
-	"/v1/dry-run/switchover": `{"to": "n1"}`,
+	"/v1/dry-run/switchover": `{"to": "n1", "force": true}`,
 
 	"/v1/restart": restartBody, "/v1/restart/cancel": `{}`, "/v1/dry-run/restart": restartBody, "/v1/dry-run/restart/cancel": `{}`,
 

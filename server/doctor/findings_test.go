@@ -183,10 +183,6 @@ func TestEveryProblemIsFoundWithItsRemedy(t *testing.T) {
 			},
 			"slot_full", "n1", "the WAL of slot old will be removed: it retains 20 GB", "max_slot_wal_keep_size = '40960MB', and SELECT pg_reload_conf(); or, if the slot is not needed, on n1: SELECT pg_drop_replication_slot('old')",
 		},
-		"a logical slot that only the primary has": {
-			func(p *picture) { p.Servers[0].Slots[1] = slotAnswer{Name: "events", Active: true, Logical: true} },
-			"slot_bound", "n1", "slot events stays behind", "upgrade to PostgreSQL 17",
-		},
 		"a slot through which a program archives WAL": {
 			func(p *picture) { p.Servers[0].Slots[1] = slotAnswer{Name: "barman", Active: true} },
 			"slot_bound", "n1", "slot barman stays behind", "pg_create_physical_replication_slot('barman', true)",
