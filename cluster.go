@@ -98,6 +98,11 @@ type Route struct {
 	Pins   bool   `json:"pins,omitempty"`  // whether the Conn would keep the connection
 
 	Companion string `json:"companion,omitempty"` // state of the connection to companions, as text; "" if the DSN names none
+
+	// These are set for a read on the primary. They are Reason, Cause and Remedy of a [PrimaryRead].
+	PrimaryReason string `json:"primary_reason,omitempty"`
+	Cause         string `json:"cause,omitempty"`
+	Remedy        string `json:"remedy,omitempty"`
 }
 
 // Explain returns to which node sql would be sent at this moment, and why. It applies the
@@ -117,6 +122,7 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Route, error) {
 		return route, err
 	}
 	route.Node, route.Reason, route.Check = choice.Node.Name(), choice.Reason, choice.MustProve
+	route.PrimaryReason, route.Cause, route.Remedy = choice.PrimaryReason.String(), choice.Cause.Text, choice.Cause.Remedy
 	if v := nodes.In(latest, route.Node); v != nil {
 		route.Role = v.Role.String()
 		if v.State != topology.StateUp {

@@ -72,6 +72,7 @@ type Stats struct {
 	Reads          map[string]uint64 `json:"reads"`           // by node
 	Writes         map[string]uint64 `json:"writes"`          // by node
 	PrimaryReads   map[string]uint64 `json:"primary_reads"`   // reads on the primary, by the reasons in docs/driver/routing.md
+	ReplicaReads   uint64            `json:"replica_reads"`   // reads on replicas; with PrimaryReads, these are all reads
 	SharedReads    uint64            `json:"shared_reads"`    // reads that were answered in one round trip with others
 	Retries        uint64            `json:"retries"`         // statements that were sent again after a failure of a node or a connection
 	Behind         uint64            `json:"behind"`          // reads that a replica could not answer because it had not replayed enough WAL
@@ -164,9 +165,10 @@ func modeOf(p front.Pooler) string {
 func (c *Cluster) Stats() Stats {
 	n := c.inner().Counts()
 	st := Stats{
-		Reads: map[string]uint64{}, Writes: map[string]uint64{}, PrimaryReads: c.inner().PrimaryReads(), SharedReads: c.inner().SharedReads(),
+		Reads: map[string]uint64{}, Writes: map[string]uint64{}, SharedReads: c.inner().SharedReads(),
 		Retries: n.Retries, Behind: n.Behind, Learned: n.Learned, Conflicts: n.Conflicts, Resolved: n.Resolved, Statements: n.Statements,
 	}
+	st.ReplicaReads, st.PrimaryReads = c.inner().Reads()
 	st.Waits, st.PrimaryChanges = c.inner().Nodes().Counts()
 	st.Sessions, st.WritesLost = c.inner().Ledger().Counts()
 	for _, node := range c.inner().Nodes().All() {
@@ -174,6 +176,28 @@ func (c *Cluster) Stats() Stats {
 		st.Reads[node.Name()], st.Writes[node.Name()] = counts.Reads, counts.Writes
 	}
 	return st
+}
+
+// A PrimaryRead describes the reads of one statement that the primary has answered for one reason.
+type PrimaryRead struct {
+	SQL    string        `json:"sql"`              // without constants and comments, with each list cut to one element
+	Reason string        `json:"reason"`           // a key of Stats.PrimaryReads
+	Cause  string        `json:"cause"`            // for people: the function, table or setting behind the reason, at a recent read
+	Remedy string        `json:"remedy,omitempty"` // for people: what moves the read to a replica; "" if nothing does
+	Calls  uint64        `json:"calls"`            // since the statement has entered the list
+	Time   time.Duration `json:"time_ns"`          // of these calls, each from sending until its last row was read
+	Last   time.Time     `json:"last"`             // end of the last call
+}
+
+// CostliestReads returns up to 200 statements that have cost the primary most time as reads, the most expensive first.
+// The list is empty while the cluster has only one node. Package heliosdebug shows it as a page.
+func (c *Cluster) CostliestReads() []PrimaryRead {
+	costs := c.inner().CostliestReads()
+	list := make([]PrimaryRead, len(costs))
+	for i, cost := range costs {
+		list[i] = PrimaryRead(cost)
+	}
+	return list
 }
 
 // Lag returns the age of the newest data that queries on a node see. It is 0 for the
@@ -260,4 +284,9 @@ type Execution struct {
 		Len() int
 		Statement(i int) (sql string, args int)
 	}
+
+	Role string // of the node, as last seen: primary, replica or unknown; "" if the statement was not sent
+
+	// These are set for a read that has succeeded on the primary. They are Reason, Cause and Remedy of a [PrimaryRead].
+	PrimaryReason, Cause, Remedy string
 }

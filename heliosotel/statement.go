@@ -19,10 +19,14 @@ import (
 
 // Attributes of spans that the OpenTelemetry conventions do not define.
 const (
-	nodeKey     = attribute.Key("helios.node")
-	reasonKey   = attribute.Key("helios.reason")
-	attemptsKey = attribute.Key("helios.attempts")
-	waitedKey   = attribute.Key("helios.waited_seconds")
+	nodeKey          = attribute.Key("helios.node")
+	reasonKey        = attribute.Key("helios.reason")
+	roleKey          = attribute.Key("helios.role")
+	primaryReasonKey = attribute.Key("helios.primary_reason")
+	causeKey         = attribute.Key("helios.cause")
+	remedyKey        = attribute.Key("helios.remedy")
+	attemptsKey      = attribute.Key("helios.attempts")
+	waitedKey        = attribute.Key("helios.waited_seconds")
 )
 
 // A reporter reports statements.
@@ -86,7 +90,10 @@ func describe(e *helios.Execution, summary string) []attribute.KeyValue {
 func route(e *helios.Execution) []attribute.KeyValue {
 	attributes := []attribute.KeyValue{attemptsKey.Int(e.Attempts), waitedKey.Float64(e.Waited.Seconds())}
 	if e.Node != "" {
-		attributes = append(attributes, nodeKey.String(e.Node), reasonKey.String(e.Reason))
+		attributes = append(attributes, nodeKey.String(e.Node), reasonKey.String(e.Reason), roleKey.String(e.Role))
+	}
+	if e.PrimaryReason != "" {
+		attributes = append(attributes, primaryReasonKey.String(e.PrimaryReason), causeKey.String(valid(e.Cause)), remedyKey.String(valid(e.Remedy)))
 	}
 	return attributes
 }

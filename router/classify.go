@@ -80,6 +80,7 @@ type classifier struct {
 	hadQuery  bool  // a statement of the text has expressions
 	class     Class // the highest class so far
 	reason    string
+	writes    bool   // the text itself needs the class Write or a higher one
 	lasting   bool   // something in the text outlives the transaction, or must not run on a replica
 	unknown   int    // number of functions that are not in the built-in table, and that the catalog does not call harmless
 	why       string // what the catalog says about the first of them; "" for nothing
@@ -89,6 +90,12 @@ type classifier struct {
 // raise changes the text's class to the given one, if that is higher. The reason of the text is the
 // first reason for its highest class.
 func (c *classifier) raise(class Class, reason string) {
+	c.writes = c.writes || class >= Write
+	c.raiseForCode(class, reason)
+}
+
+// raiseForCode is like raise, for the effects of code that the text does not show.
+func (c *classifier) raiseForCode(class Class, reason string) {
 	if class != Read {
 		c.lasting = true
 	}
@@ -349,7 +356,7 @@ func (c *classifier) finish() {
 	s := c.s
 	mayBeRead := c.class < Write // the text may be a read once the catalog knows more
 	if c.class == PrimaryRead && c.unknown > 0 {
-		c.raise(Write, c.whyUnknown())
+		c.raiseForCode(Write, c.whyUnknown())
 	}
 	switch {
 	case s.Count == 0:
@@ -368,6 +375,7 @@ func (c *classifier) finish() {
 		s.Functions, s.ByCatalog = nil, false
 		s.EndsWithTx = c.class == Session && !c.lasting && c.unknown == 0 && s.Count == 1
 	}
+	s.MayOnlyRead = c.class == Write && !c.writes
 	if s.Count > 1 {
 		s.Functions = nil
 		if c.class == Write {

@@ -63,7 +63,7 @@ func (c *classifier) use(v verdict) {
 		c.raise(PrimaryRead, v.reason)
 		c.s.PerServer = true
 	case mayWrite:
-		c.raise(Write, v.reason)
+		c.raiseForCode(Write, v.reason)
 		c.s.SetsLocal = true
 	case absent, harmless:
 	}

@@ -101,6 +101,9 @@ type Statement struct {
 	// has another reason, if the text has several statements, or if there are more than eight such
 	// functions.
 	Functions []string
+	// MayOnlyRead is set if the text itself only reads, and needs the primary because it reaches code that may
+	// write: a function, also through a view, a policy, an operator or a cast.
+	MayOnlyRead bool
 	// Footprint has the tables of the text. Only a result of [Catalog.With] knows them.
 	Footprint Footprint
 

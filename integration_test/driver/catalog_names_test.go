@@ -90,5 +90,5 @@ func TestALockedTableDoesNotDelayLookUps(t *testing.T) {
 	defer tx.Rollback()
 	harness.Exec(t, ctx, tx, "LOCK t, v, w")
 	awaitRoute(t, ctx, db, "SELECT * FROM v", "replica", "")
-	awaitRoute(t, ctx, db, "SELECT * FROM w", "primary", "relation w uses pg_try_advisory_lock")
+	awaitRoute(t, ctx, db, "SELECT * FROM w", "primary", "function pg_try_advisory_lock acts on one server, or asks about it (through relation w)")
 }

@@ -64,18 +64,18 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 		{"SELECT app.cost(1)", "replica", ""},
 		{"SELECT cost('a')", "primary", "function cost is volatile"},
 		{"SELECT app.hidden()", "primary", "function hidden uses EXECUTE"},
-		{"SELECT app.deep()", "primary", "function deep uses hidden"},
-		{"SELECT app.gather(id) FROM app.t", "primary", "function gather uses step"},
+		{"SELECT app.deep()", "primary", "(through function deep"},
+		{"SELECT app.gather(id) FROM app.t", "primary", "function step is volatile (through function gather)"},
 		{"SELECT app.add_up(id) FROM app.t", "replica", ""},
-		{"SELECT 1 === 1", "primary", "operator === uses same"},
+		{"SELECT 1 === 1", "primary", "function same is volatile (through operator ===)"},
 		{"SELECT 1 ==== 1", "replica", ""},
-		{"SELECT 1::app.checked", "primary", "type checked uses audit"},
-		{"SELECT CAST(1 AS app.checked)", "primary", "type checked uses audit"},
-		{"SELECT * FROM app.logged", "primary", "relation logged uses audit"},
-		{"SELECT * FROM app.t, app.outermost", "primary", "relation outermost uses logged"},
+		{"SELECT 1::app.checked", "primary", "function audit is volatile (through type checked)"},
+		{"SELECT CAST(1 AS app.checked)", "primary", "function audit is volatile (through type checked)"},
+		{"SELECT * FROM app.logged", "primary", "function audit is volatile (through relation logged)"},
+		{"SELECT * FROM app.t, app.outermost", "primary", "function audit is volatile (through relation outermost, relation logged)"},
 		{"SELECT * FROM app.plain", "replica", ""},
-		{"SELECT * FROM app.sessions", "primary", "relation sessions uses pg_stat_activity"},
-		{"SELECT * FROM app.secret", "primary", "relation secret uses audit"},
+		{"SELECT * FROM app.sessions", "primary", "(through relation sessions"},
+		{"SELECT * FROM app.secret", "primary", "function audit is volatile (through a policy of relation secret)"},
 		{"SELECT * FROM app.counter", "primary", "relation counter: a standby is up to 32 values ahead"},
 	}
 	for _, tt := range tests {
@@ -93,7 +93,7 @@ func TestTheCatalogDecidesAboutFunctionsAndViews(t *testing.T) {
 		t.Error("a function was executed on a replica after this program had made it volatile")
 	}
 	awaitRoute(t, ctx, db, "SELECT app.price(1)", "primary", "function price is volatile")
-	awaitRoute(t, ctx, db, "SELECT * FROM app.plain", "primary", "relation plain uses price")
+	awaitRoute(t, ctx, db, "SELECT * FROM app.plain", "primary", "(through relation plain")
 }
 
 // awaitRoute waits until the driver sends a query to a node with that role. If reason is not empty,

@@ -66,7 +66,7 @@ func TestCallsThatATextDoesNotNameRunOnThePrimary(t *testing.T) {
 		`SELECT json_populate_record(NULL::holders, '{"h": 1}')`, `SELECT json_populate_record(r, '{"h": 1}') FROM holders r`,
 		"SELECT 1 FROM spans WHERE s && '[1,2]'", "SELECT * FROM listed", "SELECT * FROM populated", "SELECT copied()", "SELECT * FROM ranks ORDER BY r",
 	} {
-		awaitRoute(t, ctx, db, query, "primary", " uses ")
+		awaitRoute(t, ctx, db, query, "primary", "(through ")
 	}
 
 	tx := beginTx(t, ctx, db, &sql.TxOptions{ReadOnly: true})
@@ -81,7 +81,7 @@ func TestCallsThatATextDoesNotNameRunOnThePrimary(t *testing.T) {
 	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FUNCTION got(bigint) RETURNS bool STABLE LANGUAGE sql AS 'SELECT grab()';
 		CREATE CAST (bigint AS bool) WITH FUNCTION got(bigint) AS IMPLICIT`))
 	for _, query := range []string{"SELECT NOT count(*) FROM people", "VALUES (true), (5000000000)"} {
-		awaitRoute(t, ctx, db, query, "primary", "a cast between built-in types uses got")
+		awaitRoute(t, ctx, db, query, "primary", "(through a cast between built-in types")
 	}
 	pgtest.OK(t, c.Primary().Exec(ctx, "DROP CAST (bigint AS bool)"))
 	awaitRoute(t, ctx, db, "SELECT count(*) FROM people", "replica", "")

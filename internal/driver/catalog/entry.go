@@ -44,6 +44,8 @@ type entry struct {
 	wanted    atomic.Bool  // whether a statement has asked for a check
 	written   atomic.Bool  // whether a write has relied on the fact since the last check began
 
+	notes atomic.Pointer[notes] // nil until the fact is known
+
 	files       atomic.Pointer[nameFiles] // nil until they were looked up
 	filesWanted atomic.Bool
 

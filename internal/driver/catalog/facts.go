@@ -25,31 +25,34 @@ type graph struct {
 	missing map[key]bool // those of them that must be fetched
 }
 
-// fact returns what a name does. complete is false if objects are missing for that.
-func (g *graph) fact(n name) (f router.Fact, complete bool) {
+// fact returns what a name does, and why. complete is false if objects are missing for that.
+func (g *graph) fact(n name) (f router.Fact, why *notes, complete bool) {
 	use := g.walk(n, 0)
-	f = router.Fact{Exists: use.exists, Class: use.class, Reason: use.reason, Use: use.footprint()}
+	f = router.Fact{Exists: use.exists, Class: use.class, Reason: use.notes.class.Text, Use: use.footprint()}
+	why = new(use.notes)
+	why.tables = use.tableNames()
 	if n.events == 0 {
-		return f, !use.incomplete
+		return f, why, !use.incomplete
 	}
 	change := g.walk(n, n.events)
-	f.Change = change.footprint()
-	return f, !use.incomplete && !change.incomplete
+	f.Change, why.writesAll = change.footprint(), change.notes.writesAll
+	return f, why, !use.incomplete && !change.incomplete
 }
 
 // A walk collects the effects of everything that one name leads to.
 type walk struct {
 	*graph
 	seen map[step]bool
-	path []string // descriptions of the objects that lead to the current one
+	path []hop // the objects that lead to the current one, which is the last
 
 	bare                bool // whether the name has no other schema than pg_catalog
 	exists, incomplete  bool
 	class               router.Class
-	reason              string
+	notes               notes
+	onlyVolatile        bool // whether isVolatile is the only cause of the class
 	reads, writes       []uint32
-	slots               []tracker.Slot // of the files that are read
-	untracked           bool           // whether there may be further ones
+	slots               map[tracker.Slot]string // of the files that are read, with the names of their tables
+	untracked           bool                    // whether there may be further ones
 	readsAll, writesAll bool
 	reveals, derived    bool
 	sets                bool // whether a setting may change
@@ -77,7 +80,7 @@ func (s step) to(k key, change router.Events) step {
 }
 
 func (g *graph) walk(n name, change router.Events) *walk {
-	w := &walk{graph: g, seen: map[step]bool{}, bare: n.Schema == "" || n.Schema == "pg_catalog"}
+	w := &walk{graph: g, seen: map[step]bool{}, slots: map[tracker.Slot]string{}, bare: n.Schema == "" || n.Schema == "pg_catalog"}
 	w.visit(step{key: keyOf(n), change: change, anywhere: n.anywhere})
 	return w
 }
@@ -94,25 +97,20 @@ func (w *walk) footprint() router.Footprint {
 }
 
 // raise notes that the current object needs the primary. what completes a sentence about it.
-func (w *walk) raise(class router.Class, what string) {
-	if class <= w.class {
-		return
-	}
-	w.class = class
-	switch len(w.path) {
-	case 0:
-		w.reason = "a name" + what
-	case 1:
-		w.reason = w.path[0] + what
-	default:
-		_, used, _ := strings.Cut(w.path[1], " ")
-		w.reason = w.path[0] + " uses " + used
+func (w *walk) raise(class router.Class, what, remedy string) {
+	if class > w.class || (class == w.class && w.onlyVolatile && what != isVolatile) {
+		w.class, w.notes.class, w.onlyVolatile = class, w.cause(what, remedy), what == isVolatile
 	}
 }
 
 // unknownCode notes code that may do anything.
 func (w *walk) unknownCode(what string) {
-	w.raise(router.Write, what)
+	forRead, forWrite := "", ""
+	if n := len(w.path); n > 0 && strings.HasPrefix(w.path[n-1].label, kindNames[function]) {
+		forRead, forWrite = vouch, avoidDynamic
+	}
+	w.raise(router.Write, what, forRead)
+	w.blame(!w.readsAll, !w.writesAll, what, forWrite)
 	w.readsAll, w.writesAll, w.sets = true, true, true
 }
 
@@ -144,14 +142,8 @@ func (w *walk) visit(s step) {
 	case s.oid == 0:
 		w.name(s, o)
 	default:
-		w.enter(kindNames[s.kind]+" "+o.name, func() { w.object(s, o) })
+		w.enter(hop{kindNames[s.kind] + " " + o.name, o}, func() { w.object(s, o) })
 	}
-}
-
-func (w *walk) enter(description string, f func()) {
-	w.path = append(w.path, description)
-	f()
-	w.path = w.path[:len(w.path)-1]
 }
 
 // name visits the objects that a name may mean.
@@ -161,7 +153,7 @@ func (w *walk) name(s step, o *object) {
 	w.reveals = w.reveals || (s.called && len(l.relations) > 0 && s.change == 0)
 	switch {
 	case o.opaque != "" || l.tooMany:
-		w.enter("name "+s.name.Text, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
+		w.enter(hop{label: "name " + s.name.Text}, func() { w.unknownCode(cmp.Or(o.opaque, " has too many objects to check")) })
 	case l.many:
 		w.readsAll, w.writesAll = true, w.writesAll || s.change != 0
 		w.visit(step{key: keyOf(name{Reference: router.Reference{Name: router.Name{Kind: router.OperatorName, Text: anyType}}}), anywhere: true})
@@ -172,11 +164,11 @@ func (w *walk) name(s step, o *object) {
 	case s.name.Kind != router.OperatorName:
 		w.follow(s, l, s.change)
 	case s.name.Text == builtInCasts:
-		w.enter("a cast between built-in types", func() { w.follow(s, l, 0) })
+		w.enter(hop{label: "a cast between built-in types"}, func() { w.follow(s, l, 0) })
 	case s.name.Text == anyType:
-		w.enter("the type of a column in some schema", func() { w.follow(s, l, 0) })
+		w.enter(hop{label: "the type of a column in some schema"}, func() { w.follow(s, l, 0) })
 	default:
-		w.enter("operator "+s.name.Text, func() { w.follow(s, l, 0) })
+		w.enter(hop{label: "operator " + s.name.Text}, func() { w.follow(s, l, 0) })
 	}
 }
 
@@ -198,7 +190,7 @@ func (w *walk) follow(s step, l *links, change router.Events) {
 	next(dataType, l.held, 0)
 	next(function, l.implied, 0)
 	if l.locks || l.modifies {
-		w.raise(router.Write, " locks or changes rows")
+		w.raise(router.Write, " locks or changes rows", "")
 	}
 }
 
@@ -222,17 +214,17 @@ func (w *walk) object(s step, o *object) {
 // relation has the rules for tables, views and sequences.
 func (w *walk) relation(s step, o *object) {
 	if f, builtIn := router.BuiltIn(router.Name{Kind: router.RelationName, Text: o.name}, generation); builtIn {
-		w.raise(f.Class, " differs between servers")
+		w.raise(f.Class, " differs between servers", "")
 	}
 	switch {
 	case o.has("S"):
-		w.raise(router.PrimaryRead, ": a standby is up to 32 values ahead") // SEQ_LOG_VALS in sequence.c
+		w.raise(router.PrimaryRead, ": a standby is up to 32 values ahead", "") // SEQ_LOG_VALS in sequence.c
 	case o.has(flagUnlogged):
-		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it")
+		w.raise(router.PrimaryRead, " is unlogged or temporary: a standby cannot read it", "if its rows are worth their WAL, run ALTER TABLE NAME SET LOGGED")
 	case o.has("f") && !s.volatile:
-		w.raise(router.PrimaryRead, " is a foreign table: its files and connections may differ between servers")
+		w.raise(router.PrimaryRead, " is a foreign table: its files and connections may differ between servers", "")
 	case s.volatile: // each of its queries takes a new snapshot, which the checks of a replica's answer do not cover
-		w.raise(router.Write, " is read by a volatile function")
+		w.raise(router.Write, " is read by a volatile function", "")
 	}
 	if s.oid < firstUserOID || o.has("f") { // a foreign table may be one of this database
 		w.readsAll, w.writesAll = true, w.writesAll || s.change != 0
@@ -243,18 +235,20 @@ func (w *walk) relation(s step, o *object) {
 	family := w.family(s.oid, o)
 	w.reads = append(w.reads, family...)
 	view := o.has("v")
-	w.slots = append(w.slots, o.onUse.slots...)
+	for _, slot := range o.onUse.slots {
+		w.slots[slot] = o.name
+	}
 	hasRows := !view && !o.has("p")
 	w.untracked = w.untracked || o.has(flagCrowded) || (hasRows && len(o.onUse.slots) == 0)
 	w.derived = w.derived || len(o.onUse.relations)+len(o.onUse.functions) > 0
 	if o.has("p") && s.change&router.Updates != 0 { // a row that moves is deleted and inserted (ExecCrossPartitionUpdate in nodeModifyTable.c)
 		s.change = allEvents
 	}
-	var below router.Events
 	if view {
-		below = s.change
+		w.follow(s, &o.onUse, s.change)
+	} else {
+		w.table(s, o)
 	}
-	w.follow(s, &o.onUse, below) // a view's query, policies, and the tables that inherit
 	if s.change == 0 {
 		return
 	}
@@ -266,9 +260,17 @@ func (w *walk) relation(s step, o *object) {
 	w.follow(s, &o.onChange, allEvents) // rules, defaults, constraints, and conditions of triggers
 	for _, t := range o.onChange.triggers {
 		if t.on&s.change != 0 {
-			w.visit(s.to(t.target, t.does))
+			w.enter(hop{label: "a trigger of relation " + o.name}, func() { w.visit(s.to(t.target, t.does)) })
 		}
 	}
+}
+
+// table visits what a query of a table uses: its policies, the tables that inherit, and the types of its columns.
+func (w *walk) table(s step, o *object) {
+	policies := o.onUse
+	policies.children, policies.held, policies.implied = nil, nil, nil
+	w.enter(hop{label: "a policy of relation " + o.name}, func() { w.follow(s, &policies, 0) })
+	w.follow(s, &links{children: o.onUse.children, held: o.onUse.held, implied: o.onUse.implied}, 0)
 }
 
 // family returns the tables at the top of the partitions or the inheritance of a table.
@@ -282,7 +284,7 @@ func (w *walk) family(oid uint32, o *object) (tops []uint32) {
 	}
 	for _, parent := range o.onUse.parents {
 		if p := w.get(key{kind: relation, oid: parent}); p != nil {
-			w.enter("relation "+p.name, func() { tops = append(tops, w.family(parent, p)...) })
+			w.enter(hop{label: "relation " + p.name}, func() { tops = append(tops, w.family(parent, p)...) })
 		}
 	}
 	return tops
@@ -294,14 +296,14 @@ const maxInheritance = 200
 func (w *walk) function(s step, o *object) {
 	system := o.schema == "pg_catalog" && s.oid < firstUserOID
 	if f, found := w.functions.Configured(o.schema, o.name); found {
-		w.raise(f.Class, " is in write_functions")
+		w.raise(f.Class, " is in write_functions", "if it only reads, remove it from that key")
 		w.readsAll, w.writesAll, w.derived = true, true, true
 		w.sets = w.sets || f.Class == router.Write
 		return
 	}
 	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, generation); found && (system || o.has(flagExtension)) {
 		if !w.isJudged(s) {
-			w.raise(f.Class, " acts on one server, or asks about it")
+			w.raise(f.Class, " acts on one server, or asks about it", "")
 		}
 		w.sets = w.sets || (o.name == "set_config" && !w.isJudged(s))
 		w.locks = w.locks || (strings.Contains(o.name, "advisory_") && !strings.Contains(o.name, "_xact_") && !w.isJudged(s))
@@ -315,10 +317,12 @@ func (w *walk) function(s step, o *object) {
 	switch {
 	case o.has("v") && s.implied && !o.isCompiled():
 		s.volatile = true
+	case o.has("v") && (system || o.has(flagExtension)): // pg_dump would not keep a change
+		w.raise(router.Write, isVolatile, vouch)
 	case o.has("v"):
-		w.raise(router.Write, " is volatile")
+		w.raise(router.Write, isVolatile, declareStable)
 	case o.has("s") && system:
-		w.raise(router.Write, " may ask about the server")
+		w.raise(router.Write, " may ask about the server", "")
 	}
 	s.anywhere, s.called = s.anywhere || o.has(flagOwnPath), true
 	w.reveals = w.reveals || len(o.onUse.relations) > 0
@@ -344,7 +348,7 @@ func (w *walk) body(s step, o *object) {
 	default:
 		for _, use := range o.uses {
 			if use.Target {
-				w.raise(router.Write, " changes rows")
+				w.raise(router.Write, " changes rows", "")
 			}
 			w.visit(s.to(keyOf(name{Reference: use.Reference, anywhere: s.anywhere && use.Schema == ""}), use.Events))
 		}

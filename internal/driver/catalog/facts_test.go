@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 
 	"github.com/heliosdb/helios/router"
@@ -54,7 +55,7 @@ func newGraph(objects database) *graph {
 func (d database) fact(n name) router.Fact {
 	g := newGraph(database{})
 	for {
-		if f, complete := g.fact(n); complete {
+		if f, _, complete := g.fact(n); complete {
 			return f
 		}
 		for k := range g.missing {
@@ -138,18 +139,18 @@ func TestWhatAQueryWithANameDoes(t *testing.T) {
 		"view":                         {named(rel, "open_orders"), router.Read, "", "reads [20001 20005] writes [] derived"},
 		"view that locks rows":         {named(rel, "locked_orders"), router.Write, "relation locked_orders locks or changes rows", "reads [20001 20006] writes [] derived"},
 		"unlogged table":               {named(rel, "scratch"), router.PrimaryRead, "relation scratch is unlogged or temporary: a standby cannot read it", "reads [20007] writes []"},
-		"view of an unlogged table":    {named(rel, "scratch_view"), router.PrimaryRead, "relation scratch_view uses scratch", "reads [20007 20008] writes [] derived"},
+		"view of an unlogged table":    {named(rel, "scratch_view"), router.PrimaryRead, "relation scratch is unlogged or temporary: a standby cannot read it (through relation scratch_view)", "reads [20007 20008] writes [] derived"},
 		"sequence":                     {named(rel, "ids"), router.PrimaryRead, "relation ids: a standby is up to 32 values ahead", "reads [20009] writes []"},
 		"foreign table":                {named(rel, "remote"), router.PrimaryRead, "relation remote is a foreign table: its files and connections may differ between servers", "reads all writes [] reveals"},
 		"table of the system":          {named(rel, "pg_class"), router.Read, "", "reads all writes [] reveals"},
 		"table with a trigger":         {named(rel, "audited"), router.Read, "", "reads [20011] writes []"},
 		"view of a dropped table":      {named(rel, "orphan"), router.Write, "relation orphan was dropped during its look-up", anything},
-		"cycle of inheritance":         {named(rel, "own_parent"), router.Write, "relation own_parent uses own_parent", "reads all writes all reveals sets"},
+		"cycle of inheritance":         {named(rel, "own_parent"), router.Write, "relation own_parent inherits too deeply (through " + strings.Repeat("relation own_parent, ", 3) + "…, relation own_parent)", "reads all writes all reveals sets"},
 		"volatile check":               {named(rel, "checked"), router.Read, "", "reads [20015] writes [] derived"},
-		"volatile check with a query":  {named(rel, "checked_by_query"), router.Write, "relation checked_by_query uses is_known", "reads [20001 20016] writes [] reveals derived"},
+		"volatile check with a query":  {named(rel, "checked_by_query"), router.Write, "relation orders is read by a volatile function (through relation checked_by_query, function is_known)", "reads [20001 20016] writes [] reveals derived"},
 		"stable function":              {named(fn, "total"), router.Read, "", "reads [20001] writes [] reveals derived"},
 		"volatile function":            {named(fn, "roll"), router.Write, "function roll is volatile", "reads [] writes [] derived"},
-		"call of a volatile function":  {named(fn, "outer_roll"), router.Write, "function outer_roll uses roll", "reads [] writes [] derived"},
+		"call of a volatile function":  {named(fn, "outer_roll"), router.Write, "function roll is volatile (through function outer_roll)", "reads [] writes [] derived"},
 		"stable function that writes":  {named(fn, "liar"), router.Write, "function liar changes rows", "reads [20002] writes [20002] derived"},
 		"dynamic SQL":                  {named(fn, "dynamic"), router.Write, "function dynamic uses EXECUTE", anything},
 		"other language":               {named(fn, "snake"), router.Write, "function snake is written in plpython3u", anything},
@@ -204,7 +205,7 @@ func TestAFactIsIncompleteWhileAnObjectIsMissing(t *testing.T) {
 	} {
 		g := newGraph(shop())
 		delete(g.objects, tt.missing)
-		_, complete := g.fact(target(tt.relation, allEvents))
+		_, _, complete := g.fact(target(tt.relation, allEvents))
 		if want := map[key]bool{tt.missing: true}; complete || !maps.Equal(g.missing, want) {
 			t.Errorf("without %s: complete %v, missing %v, want false, %v", what, complete, g.missing, want)
 		}
@@ -216,7 +217,7 @@ func TestNamesBeyondTheLimitOfObjectsAreUnknownCode(t *testing.T) {
 	for oid := range uint32(maxObjects) {
 		g.objects[key{kind: dataType, oid: firstUserOID + oid}] = &object{}
 	}
-	f, complete := g.fact(named(router.RelationName, "orders"))
+	f, _, complete := g.fact(named(router.RelationName, "orders"))
 	if got, want := describe(f.Use), "reads all writes all reveals sets"; !complete || f.Class != router.Write || got != want {
 		t.Errorf("complete %v, class %v, %s, want true, %v, %s", complete, f.Class, got, router.Write, want)
 	}

@@ -18,10 +18,11 @@ import (
 
 // nameFiles are the files of all tables that a query reads through one name. It is immutable.
 type nameFiles struct {
-	slots []tracker.Slot
-	all   bool         // whether the name may depend on more than these
-	at    wal.Position // the look-up has seen all commits up to here
-	ended moment       // of the look-up
+	slots  []tracker.Slot
+	tables map[tracker.Slot]string // the names for LastWritten
+	all    bool                    // whether the name may depend on more than these
+	at     wal.Position            // the look-up has seen all commits up to here
+	ended  moment                  // of the look-up
 }
 
 // LastCommit returns a position that covers all commits that the tracker has decoded and that can affect stmt. The result is
@@ -111,8 +112,7 @@ func (f *follower) walkOnDeputy(ctx context.Context, entries []*entry) []*nameFi
 	var found []*nameFiles
 	for _, e := range entries {
 		w := g.walk(e.name, 0)
-		slices.Sort(w.slots)
-		found = append(found, &nameFiles{slots: slices.Compact(w.slots), all: w.readsAll || w.untracked || w.class != e.fact.Class, at: at})
+		found = append(found, &nameFiles{slots: slices.Sorted(maps.Keys(w.slots)), tables: w.slots, all: w.readsAll || w.untracked || w.class != e.fact.Class, at: at})
 	}
 	return found
 }

@@ -297,8 +297,9 @@ func (f *follower) askDeputy(ctx context.Context, due *round, canWait bool) bool
 
 // A result is what a round has found for an entry.
 type result struct {
-	fact router.Fact
-	keys []key
+	fact  router.Fact
+	notes *notes
+	keys  []key
 }
 
 // resolve returns the results for the entries of a round. It reads the objects that they have led to before in one
@@ -313,8 +314,8 @@ func (f *follower) resolve(ctx context.Context, due *round) (map[*entry]result, 
 		for _, e := range due.entries {
 			if _, done := results[e]; !done {
 				g.needed = map[key]bool{}
-				if fact, complete := g.fact(e.name); complete {
-					results[e] = result{fact, slices.Collect(maps.Keys(g.needed))}
+				if fact, why, complete := g.fact(e.name); complete {
+					results[e] = result{fact, why, slices.Collect(maps.Keys(g.needed))}
 				}
 			}
 		}
@@ -383,6 +384,7 @@ func (f *follower) publish(due *round, results map[*entry]result) {
 		}
 		news = news || !e.known
 		e.fact, e.known, e.keys = r.fact, true, r.keys
+		e.notes.Store(r.notes)
 		e.checked.set(due.begun)
 		if f.link.primary {
 			e.confirmed.set(due.begun)

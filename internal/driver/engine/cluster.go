@@ -20,7 +20,6 @@ import (
 	"github.com/heliosdb/helios/internal/driver/strong"
 	"github.com/heliosdb/helios/internal/dsn"
 	"github.com/heliosdb/helios/router"
-	"github.com/heliosdb/helios/wal"
 )
 
 // A Config has the settings of a cluster. Those with the name of a field of helios.Config mean the same.
@@ -96,6 +95,7 @@ type Cluster struct {
 	lost    *outcome.Resolver
 	sharing sharing
 	tally   *offload.Tally
+	costs   offload.Costs
 	names   *preparedNames
 
 	database string            // name of the database
@@ -220,35 +220,6 @@ func (c *Cluster) NewConn() (*Conn, error) {
 	args := make([]any, 0, 4) // a whole cache line, so that other Conns do not share it
 	c.census.opened()
 	return &Conn{cluster: c, opened: true, number: number, seed: number * seedStep, args: args}, nil
-}
-
-// A Choice is the node to which a statement would be sent.
-type Choice struct {
-	Stmt      *router.Statement // nil if the statement has invalid options, or the cluster is closed
-	Node      *nodes.Node       // nil after an error
-	Reason    string
-	MustProve bool
-	MinLSN    wal.LSN
-}
-
-// Explain chooses a node for sql, with the options of ctx. It does not execute sql.
-func (c *Cluster) Explain(ctx context.Context, sql string) (Choice, error) {
-	if err := c.nodes.Start(); err != nil {
-		return Choice{}, err
-	}
-	dc := Conn{cluster: c}
-	var q query
-	if err := dc.newQuery(ctx, &q, sql, nil); err != nil {
-		return Choice{}, err
-	}
-	q.session = q.session.Clone() // ErrWriteLost is returned once: leave it to a statement of the session
-	var p place
-	t := tries{inquiry: inquiry{first: true}}
-	if c.offloads(&q) {
-		t.strong = c.strong.CurrentState(ctx)
-	}
-	err := c.chooser.locate(ctx, &q, &t, &p)
-	return Choice{q.stmt, p.node, p.reason, p.mustProve, p.minLSN}, err
 }
 
 // PickBy returns the replica to which strategy would send a read.

@@ -181,7 +181,7 @@ func (r *run) recordExecution() {
 		r.dc.cluster.ledger.SchemaChanged(r.place.node, r.conn.Result())
 	}
 	r.place.node.Executed(r.dc.number, r.q.writes())
-	r.dc.cluster.countRead(r.dc.number, &r.q, &r.place)
+	r.countRead()
 }
 
 // broke ends a call that failed with err, without its complete answer. It gives the connection

@@ -34,7 +34,7 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 			return pool.EventEnd, err
 		}
 	}
-	r.conn, r.place = dc.held, place{node: dc.heldNode, reason: "the session keeps its connection", cause: dc.heldCause()}
+	r.conn, r.place = dc.held, place{node: dc.heldNode, reason: reasonHeld, cause: dc.heldCause()}
 	r.q.placed(r.q.onReplica)
 	if dc.keeping.active || dc.cluster.config.Dialect != nil {
 		r.conn.UseSchema(dc.cluster.catalog.Version())

@@ -158,12 +158,6 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
 	return err
 }
 
-// reasonStrong is the result of needsPrimary if only the consistency level requires the primary.
-const reasonStrong = "consistency strong"
-
-// reasonUnknown is the result of needsPrimary for names that the catalog has not looked up.
-const reasonUnknown = "the catalog does not know all its names yet"
-
 // needsPrimary returns why q must run on the primary, as a text and for the counters. The result is
 // offload.None if q may use a replica.
 func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, offload.Reason) {
@@ -171,21 +165,21 @@ func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, off
 	case c.config.ReplicasOnly:
 		return "", offload.None
 	case c.config.PrimaryOnly:
-		return "target_session_attrs requires a server that accepts writes", offload.Requested
+		return reasonTarget, offload.Requested
 	case q.hint() == router.HintPrimary:
-		return "hint", offload.Requested
+		return reasonHint, offload.Requested
 	case q.readOnlyTx && q.hint() != router.HintReplica && c.catalog.Full():
 		return reasonUnknown, offload.UnknownName // a later statement could not be looked up
 	case q.writingTx:
-		return "a transaction that may write", offload.Transaction
+		return reasonWritingTx, offload.Transaction
 	case c.serializable() && !q.namesLevel:
 		return "sessions are serializable by default, which standbys refuse", offload.Serializable
 	case t.toPrimary:
-		return "a replica could not execute it", offload.Statement
+		return reasonRefused, offload.Statement
 	case q.beginsOnReplica() && q.level.Kind == LevelStrong:
 		return reasonStrong, offload.Requested
 	case q.snapshotPerStmt && q.level.Kind == LevelGlobal: // its replica could fall behind between two statements
-		return "consistency global, in a transaction with read committed", offload.Transaction
+		return reasonReadCommitted, offload.Transaction
 	case q.defaultLevel && r.TakesNoWrites && r.ReadablePrimary != nil && c.config.Level.seesAllPrograms():
 		return "no node takes writes", offload.UnknownLSN
 	case q.beginsOnReplica():
@@ -195,7 +189,7 @@ func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, off
 	case q.stmt.Class != router.Read:
 		return q.stmt.Reason, offload.Statement
 	case q.treatAsWrite:
-		return "a replica has refused this text before", offload.Statement
+		return reasonRefusedOnce, offload.Statement
 	case q.stmt.HasUnknown() && len(r.Replicas) > 0: // without replicas, names are not looked up
 		return reasonUnknown, offload.UnknownName
 	case q.level.Kind == LevelStrong:
@@ -236,7 +230,7 @@ func (c *chooser) decideNode(r *nodes.Routes, name string, p *place) error {
 	if v != nil && v.State == topology.StateRefused {
 		return fault.Unsent(n.Name(), errors.New(v.Reason))
 	}
-	p.node, p.reason = n, "the caller named this node"
+	p.node, p.reason = n, reasonNamed
 	if v == nil || v.Role != topology.RoleReplica {
 		p.cause = offload.Requested
 	}

@@ -30,6 +30,7 @@ type run struct {
 	sentAt        int64                  // Unix time in ns before sending; 0 if the balancer does not measure
 	confirm       func(had wal.LSN) bool // see chooser.confirmBeside; nil unless place.beside is set
 	globalAt      int64                  // nodes.Set.Elapsed before a global read was sent, without its waits; 0 for other statements
+	listedFrom    time.Time              // when a read was sent to the primary; zero for other statements
 	tenure        uint64                 // of the node, before the statement was sent
 	asked         ledger.Question        // about the WAL position, sent with this call
 	deferredOn    wal.Timeline           // set if this write does not ask for its WAL position: the timeline of the primary

@@ -108,6 +108,7 @@ func (r *run) send(ctx context.Context, f *frame) (pool.Event, error) {
 // sendCall does the work of send for a statement that may run on the connection.
 func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	conn, q := r.conn, &r.q
+	r.startClock()
 	if r.trace.hasPgxTracer() {
 		r.dc.cluster.sharing.noteSample(r.place.node, conn)
 		r.trace.start(ctx, conn.Peek(), q)

@@ -70,6 +70,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		}
 		r.trace.start(ctx, sample.(*pgx.Conn), &r.q) //nolint:forcetypeassert // samples has nothing else
 	}
+	r.startClock()
 	result := s.counted(ctx, r, read)
 	if result == share.Left {
 		return result
@@ -88,7 +89,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		c.ledger.Read(n, read.Tenure, r.q.session, &read.Sight)
 	}
 	n.Executed(r.dc.number, false)
-	c.countRead(r.dc.number, &r.q, &r.place)
+	r.countRead()
 	if r.q.raw || r.trace != nil {
 		r.tag = string(read.Tag)
 		r.trace.completed(r.tag)

@@ -1,20 +1,52 @@
 package engine
 
 import (
-	"github.com/heliosdb/helios/router"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/offload"
 )
 
-// countRead counts q, which has succeeded at p, unless it is not a read. A call of functions that only read
-// counts as a read, although it is sent to the primary like a write.
-func (c *Cluster) countRead(shard uint64, q *query, p *place) {
-	if q.stmt.Class >= router.Write || q.stmt.Count == 0 || q.stmt.TxControl {
+// countRead counts the statement, which has succeeded, unless it is not a read.
+func (r *run) countRead() {
+	c := r.dc.cluster
+	why, isRead := r.q.primaryReason(&r.place)
+	if !isRead || (why == offload.Function && r.hasWritten()) {
 		return
 	}
-	c.tally.Count(shard, p.cause)
+	c.tally.Count(r.dc.number, why)
+	if why == offload.None {
+		return
+	}
+	if !r.listedFrom.IsZero() {
+		c.costs.Add(r.q.stmt.SQL, why, r.listedFrom, func() offload.Cause { return r.dc.causeOf(&r.q, &r.place, why) })
+	}
+	if r.trace != nil {
+		r.trace.explain(why, r.dc.causeOf(&r.q, &r.place, why))
+	}
 }
 
-// PrimaryReads returns the numbers of reads on the primary, by reason.
-func (c *Cluster) PrimaryReads() map[string]uint64 { return c.tally.OnPrimary() }
+// hasWritten reports whether the server has told that a statement outside a transaction has got a transaction ID.
+func (r *run) hasWritten() bool {
+	call := r.conn.Result()
+	return r.dc.tx == nil && call.Identify && !call.Assign && call.Identity.XID != 0
+}
+
+// startClock is called before the statement is sent. With one server, a list of all reads would tell nothing.
+func (r *run) startClock() {
+	r.listedFrom = time.Time{}
+	if r.place.cause == offload.None {
+		return
+	}
+	if _, isRead := r.q.primaryReason(&r.place); isRead && len(r.dc.cluster.nodes.View().Nodes) > 1 {
+		r.listedFrom = time.Now()
+	}
+}
+
+// Reads returns the number of reads on replicas, and those of the reads on the primary by reason.
+func (c *Cluster) Reads() (onReplicas uint64, onPrimary map[string]uint64) { return c.tally.Reads() }
+
+// CostliestReads returns the reads that have taken most of the primary's time.
+func (c *Cluster) CostliestReads() []offload.Cost { return c.costs.List() }
 
 // SharedReads returns the number of reads that were answered in a round trip with others.
 func (c *Cluster) SharedReads() uint64 { return c.sharing.Shared() }

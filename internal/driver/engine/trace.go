@@ -9,6 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -29,6 +31,8 @@ type Execution struct {
 		Len() int
 		Statement(i int) (sql string, args int)
 	}
+	Role                         string
+	PrimaryReason, Cause, Remedy string
 }
 
 // Len returns the number of statements, for Execution.Batch.
@@ -39,6 +43,7 @@ func (b *batch) Statement(i int) (sql string, args int) { return b.texts[i], len
 
 // A trace collects the facts for an Execution, and reports to the tracer for pgx.
 type trace struct {
+	nodes  *nodes.Set
 	log    *slog.Logger                     // logs the statement at level DEBUG
 	report func(context.Context, Execution) // nil without WithTracer
 	Execution
@@ -64,7 +69,10 @@ func (c *Cluster) beginTrace(sql string, args int) *trace {
 	if c.config.Tracer == nil && c.config.PgxTracer == nil && !c.config.Log.Enabled(context.Background(), slog.LevelDebug) {
 		return nil
 	}
-	return &trace{log: c.config.Log, report: c.config.Tracer, pgx: c.config.PgxTracer, Execution: Execution{SQL: sql, Args: args, Database: c.database, Schema: c.schema, Begun: time.Now()}}
+	return &trace{
+		nodes: c.nodes, log: c.config.Log, report: c.config.Tracer, pgx: c.config.PgxTracer,
+		Execution: Execution{SQL: sql, Args: args, Database: c.database, Schema: c.schema, Begun: time.Now()},
+	}
 }
 
 // hasPgxTracer reports whether there is a tracer for pgx. t may be nil.
@@ -112,6 +120,14 @@ func (t *trace) addAttempt(p *place) {
 	t.Waited, t.Node, t.Reason = time.Since(t.Begun), p.node.Name(), p.reason
 	t.Host, t.Port = p.node.Endpoint()
 	t.Attempts++
+	if v := nodes.In(t.nodes.View(), t.Node); v != nil {
+		t.Role = v.Role.String()
+	}
+}
+
+// explain notes why a read has run on the primary.
+func (t *trace) explain(why offload.Reason, cause offload.Cause) {
+	t.PrimaryReason, t.Cause, t.Remedy = why.String(), cause.Text, cause.Remedy
 }
 
 // completed notes the command tag of the statement. t may be nil.
@@ -153,6 +169,9 @@ func (t *trace) write(ctx context.Context) {
 	}
 	facts := []slog.Attr{
 		slog.String("node", t.Node), slog.String("reason", t.Reason), slog.String("sql", router.WithoutPassword(t.SQL)), slog.Duration("took", t.Took),
+	}
+	if t.PrimaryReason != "" {
+		facts = append(facts, slog.String("primary_reason", t.PrimaryReason), slog.String("cause", t.Cause), slog.String("remedy", t.Remedy))
 	}
 	if t.Attempts > 1 {
 		facts = append(facts, slog.Int("attempts", t.Attempts), slog.Duration("waited", t.Waited))

@@ -47,7 +47,11 @@ func (l *Ledger) Acknowledged(w *Write) error {
 		l.doubtCatalogs(w.Node)
 	}
 	if w.Footprint.Reveals || tables.Generation == 0 || !l.cfg.Tables {
-		return l.record(w, router.Tables{})
+		err := l.record(w, router.Tables{})
+		if l.cfg.Tables {
+			l.shared.Blame(w.statements())
+		}
+		return err
 	}
 	err := l.record(w, tables)
 	wrong := func(stmt *router.Statement) bool { return stmt != nil && !l.catalog.Wrote(stmt) }

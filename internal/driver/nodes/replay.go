@@ -154,6 +154,11 @@ func (p *ReplayWaiters) pollReplay(n *Node, wake <-chan struct{}) {
 	}
 }
 
+// HasReplayed reports whether the replica n has replayed lsn. It asks n if that is not known.
+func (p *ReplayWaiters) HasReplayed(n *Node, lsn wal.LSN) bool {
+	return n.Reached() >= lsn || (p.askReplay(n) && n.Reached() >= lsn)
+}
+
 // askReplay asks n for its replay position, and reports whether it got one. After an error, reads
 // continue to wait for other replicas.
 //

@@ -15,6 +15,7 @@ const (
 	Behind                     // no replica has replayed that position
 	Timeline                   // no replica is known to be on the primary's timeline
 	NoReplica                  // no replica is up and suitable
+	Function                   // it reaches a function that may write, and is not known to have written
 
 	reasonCount
 )
@@ -30,7 +31,11 @@ var reasons = [reasonCount]struct{ name, remedy string }{
 	Behind:       {"behind", "the replicas had not replayed what the reads must see: set catch_up to more than their lag, use a session for each user, or lower the consistency level"},
 	Timeline:     {"timeline", "the replicas are not known to follow the new primary: check that they do, and grant pg_monitor to the user"},
 	NoReplica:    {name: "no_replica"},
+	Function:     {"function", "these reads call functions that may write: declare those that only read as STABLE; Cluster.CostliestReads names them"},
 }
 
 // String returns the name of the reason; "" for None.
 func (r Reason) String() string { return reasons[r].name }
+
+// Remedy returns what helps most reads with this reason; "" if nothing does.
+func (r Reason) Remedy() string { return reasons[r].remedy }

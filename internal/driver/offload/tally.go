@@ -56,13 +56,13 @@ func (t *Tally) Count(shard uint64, why Reason) {
 	}
 }
 
-// OnPrimary returns the reads on the primary by the name of their reason. It has all reasons.
-func (t *Tally) OnPrimary() map[string]uint64 {
+// Reads returns the reads on replicas, and those on the primary by the name of their reason. The map has all reasons.
+func (t *Tally) Reads() (onReplicas uint64, onPrimary map[string]uint64) {
 	total, byName := t.sum(), map[string]uint64{}
 	for why := None + 1; why < reasonCount; why++ {
 		byName[why.String()] = total[why]
 	}
-	return byName
+	return total[None], byName
 }
 
 func (t *Tally) sum() (total counts) {

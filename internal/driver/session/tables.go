@@ -1,6 +1,7 @@
 package session
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,9 @@ type ByTable struct {
 	located   uint64  // guarded by mu; the highest first argument of locate
 	locatedAt uint64  // guarded by mu; the position that covers it
 
+	// culprits are the statements of the last write that counted for all tables; nil if they are not known.
+	culprits atomic.Pointer[[]*router.Statement]
+
 	// These come last, because the garbage collector scans a value up to its last pointer.
 	all    slot // for writes that may affect every table
 	tables [slots]slot
@@ -39,6 +43,9 @@ func (b *ByTable) each(tables router.Tables, f func(*slot)) {
 	case b == nil:
 	case tables.Generation == 0:
 		f(&b.all)
+		if b.culprits.Load() != nil {
+			b.culprits.Store(nil)
+		}
 	default:
 		for _, oid := range tables.OIDs {
 			f(&b.tables[oid%slots])
@@ -136,4 +143,29 @@ func (s *State) ForgetTables() { s.CountFor(router.Tables{}) }
 func (s *State) CountFor(tables router.Tables) {
 	s.byTable.wroteUnlocated(tables, s.unlocated.Load())
 	s.byTable.wrote(tables, uint64(s.Token().LSN))
+}
+
+// Blame notes the statements of a write that was just recorded for all tables. The session must track tables.
+func (s *State) Blame(culprits []*router.Statement) { s.byTable.culprits.Store(&culprits) }
+
+// LastAffecting returns that of the tables which was written last. It returns 0 and the argument of Blame, if any, if a write
+// that counts for all tables came later. The session must track tables.
+func (s *State) LastAffecting(tables router.Tables) (table uint32, culprits []*router.Statement) {
+	b, located := s.byTable, s.locatedUpTo.Load()
+	at := func(of *slot) uint64 {
+		if of.unlocated.Load() > located {
+			return math.MaxUint64
+		}
+		return of.lsn.Load()
+	}
+	last := at(&b.all)
+	for _, oid := range tables.OIDs {
+		if written := at(&b.tables[oid%slots]); written > last {
+			table, last = oid, written
+		}
+	}
+	if blamed := b.culprits.Load(); blamed != nil && table == 0 {
+		return 0, *blamed
+	}
+	return table, nil
 }

@@ -62,7 +62,7 @@ type Edge struct {
 // Edges returns the forbidden imports.
 func Edges() []Edge { //nolint:funlen // a table
 	driver := []string{".", "./router", "./pool", "./topology", "./topology/watch", "./lag", "./wal"}
-	application := append([]string{"./heliospgx", "./httpsession"}, driver...)
+	application := append([]string{"./heliosdebug", "./heliospgx", "./httpsession"}, driver...)
 	return []Edge{
 		{
 			From: application,

@@ -1,0 +1,48 @@
+package heliosdebug_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/heliosdebug"
+	"github.com/heliosdb/helios/internal/testkit/stage"
+)
+
+func get(s *stage.Stage, target string) *httptest.ResponseRecorder {
+	response := httptest.NewRecorder()
+	heliosdebug.Handler(s.DB).ServeHTTP(response, httptest.NewRequestWithContext(s.Context(), http.MethodGet, target, nil))
+	return response
+}
+
+func TestThePageShowsStatementsAsTextWithoutTheirData(t *testing.T) {
+	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
+		if page := get(s, "/").Body.String(); !strings.Contains(page, "No statement is listed") {
+			s.Errorf("the page before the first read is\n%s", page)
+		}
+		s.ReadNode(s.Context(), s.DB)
+		for _, secret := range []string{"secret1", "secret2", "secret3"} {
+			s.Exec(helios.Primary(s.Context()), s.DB, `SELECT '`+secret+`' AS "<script>" /* `+secret+` */`)
+		}
+		page := get(s, "/debug/helios").Body.String()
+		for _, want := range []string{"1 of 4 reads (25 %)", "&lt;script&gt;", "a hint asks for the primary", "remove the hint"} {
+			if !strings.Contains(page, want) {
+				s.Errorf("the page lacks %q:\n%s", want, page)
+			}
+		}
+		text := get(s, "/?format=json").Body.String()
+		if strings.Contains(page+text, "secret") || strings.Contains(page, "<script>") {
+			s.Errorf("a constant, a comment or markup is shown:\n%s\n%s", page, text)
+		}
+		var found struct{ Statements []helios.PrimaryRead }
+		if err := json.Unmarshal([]byte(text), &found); err != nil || len(found.Statements) != 1 || found.Statements[0].Calls != 3 {
+			s.Errorf("JSON = %s (%v), want one statement with 3 calls", text, err)
+		}
+		if code := get(s, "/?format=xml").Code; code != http.StatusBadRequest {
+			s.Errorf("format=xml: status %d, want 400", code)
+		}
+	})
+}
