@@ -29,12 +29,12 @@
 //
 //   - eventual: any state of the database
 //   - bounded:200ms: all commits that are older than that
-//   - session, the default: the writes of its own program or session
+//   - session, the default: the writes of its own process or session, not those of other instances
 //   - global: all commits that any program has had acknowledged
 //   - strong: that, and all that an earlier strong read has seen
 //
-// A program with several instances needs global, because one instance must see what another one has
-// written:
+// The connection string sets the level. The manual says which one to choose, at
+// https://github.com/heliosdb/helios/blob/main/docs/driver/consistency.md#choose-a-level.
 //
 //	db, err := sql.Open("helios", "helios://app@db1,db2,db3/shop?consistency=global")
 //
@@ -69,7 +69,8 @@
 // # Failover
 //
 // The driver follows a failover by any tool: the companion helios server, Patroni, or an operator.
-// Reads continue on the replicas meanwhile. Writes wait for the new primary, by default for up to 10 seconds.
+// Writes, and global and strong reads, wait for the new primary, by default for up to 10 seconds.
+// Other reads continue on replicas that are fresh enough.
 // A former primary gets no writes once the driver has seen the timeline of its successor.
 //
 // An open transaction fails with its server. [InTx] runs it again on the new primary, and also after a
@@ -83,7 +84,9 @@
 // # Connections and statistics
 //
 // A connection of database/sql ([Conn]) has no socket. It borrows a physical connection for each
-// statement. The [Cluster] of a *sql.DB probes the nodes, and has a pool of physical connections for
+// statement. Under load, small reads share round trips, also with a single server.
+//
+// The [Cluster] of a *sql.DB probes the nodes, and has a pool of physical connections for
 // each. [ClusterOf] returns it: [Cluster.Status] describes the nodes, and [Cluster.Stats] counts where the reads
 // ran. When [Cluster.Close] returns, all its goroutines have ended and all its connections are closed.
 //
