@@ -152,7 +152,7 @@ func TestDocsLinksLeadSomewhere(t *testing.T) {
 // The index leads to every page, and the manual stays short.
 func TestDocsHaveAnIndexAndALimit(t *testing.T) {
 	tier.Quick(t)
-	const maxTop, maxBytes = 6, 345_000
+	const maxTop, maxBytes = 6, 330_000
 	pages := documentation(t)
 	listed := map[string]bool{"docs/README.md": true}
 	for _, l := range pages["docs/README.md"].links {
