@@ -184,7 +184,7 @@ const importedByExamples = `bytes context database/sql encoding/json errors fmt 
 	github.com/XSAM/otelsql github.com/prometheus/client_golang/prometheus github.com/prometheus/client_golang/prometheus/promhttp
 	go.opentelemetry.io/otel/metric/noop
 	github.com/heliosdb/helios github.com/heliosdb/helios/heliospgx github.com/heliosdb/helios/httpsession github.com/heliosdb/helios/wal/relay
-	github.com/heliosdb/helios/heliosotel github.com/heliosdb/helios/heliospq github.com/heliosdb/helios/heliosprom`
+	github.com/heliosdb/helios/heliosotel github.com/heliosdb/helios/heliospq github.com/heliosdb/helios/heliosprom github.com/heliosdb/helios/heliosdebug`
 
 // Go fragments in the documentation compile. A fragment has declarations, or statements that may
 // use the variables ctx and db.

@@ -65,6 +65,16 @@ func runInstances(ctx context.Context, c *pgtest.Cluster, lag, d time.Duration, 
 	return row, err
 }
 
+// runTrackedInstances is runInstances with a tracker of tables.
+func runTrackedInstances(ctx context.Context, c *pgtest.Cluster, lag, d time.Duration, params []string) (instancesRow, error) {
+	address, stop, err := startTracker(ctx, c.Primary())
+	if err != nil {
+		return instancesRow{}, err
+	}
+	defer stop()
+	return runInstances(ctx, c, lag, d, slices.Concat(params, []string{"tracker=" + address, "companion_sslmode=disable"}))
+}
+
 // serveInstance is the work of a process that runInstances has started.
 func serveInstance(ctx context.Context, s cli.Streams, dsns string) (err error) {
 	clusterDSN, primaryDSN, _ := strings.Cut(dsns, " ")
@@ -83,9 +93,9 @@ func serveInstance(ctx context.Context, s cli.Streams, dsns string) (err error) 
 	return shop.Serve(ctx, s.In, s.Out, [2]shop.Client{shop.DB{DB: cluster}, shop.DB{DB: primary}})
 }
 
-// writeInstances prints the rows to a tabwriter.
-func writeInstances(w io.Writer, rows []instancesRow) {
-	fmt.Fprintf(w, "\nReads of %d processes with consistency=global, %d requests/s, next to pgx on the primary\n\n", instances, instancesRate)
+// writeInstances prints the rows to a tabwriter. also completes the title.
+func writeInstances(w io.Writer, also string, rows []instancesRow) {
+	fmt.Fprintf(w, "\nReads of %d processes with consistency=global%s, %d requests/s, next to pgx on the primary\n\n", instances, also, instancesRate)
 	fmt.Fprintln(w, "LAG ADDED\tREADS\tSTALE\tON THE REPLICA\tP50\tP50 OF PGX")
 	for _, r := range rows {
 		fmt.Fprintf(w, "%d ms\t%d\t%d\t%.1f %%\t%s ×%.2f\t%s\n", r.Lag.Milliseconds(), r.Helios.Reads, r.Helios.Stale, r.Percent,

@@ -29,7 +29,8 @@ each cell of the table. Arguments such as catch_up=10ms are added to the DSN.
   busy         no sessions, 2000 requests/s
   sessions     a session for each user, 500 requests/s
   global       four processes take the requests of each user in turn, with
-               consistency=global, 500 requests/s; next to pgx on the primary
+               consistency=global, 500 requests/s; next to pgx on the primary;
+               without and with a tracker of tables
 
 ` + shop.Mix + `
 
@@ -59,8 +60,9 @@ type OffloadReport struct {
 	System  string         `json:"system"`
 	CPUs    int            `json:"cpus"`
 	Params  []string       `json:"dsn_parameters,omitempty"`
-	Results []offloadCell  `json:"results"`          // row by row
-	Global  []instancesRow `json:"global,omitempty"` // one for each lag
+	Results []offloadCell  `json:"results"`                       // row by row
+	Global  []instancesRow `json:"global,omitempty"`              // one for each lag
+	Tracked []instancesRow `json:"global_with_tracker,omitempty"` // the same with a tracker of tables
 
 	columns []offloadColumn
 	global  bool // whether the workload "global" runs
@@ -174,7 +176,11 @@ func (r *OffloadReport) measure(ctx context.Context, d time.Duration, says io.Wr
 			if err != nil {
 				return err
 			}
-			r.Global = append(r.Global, row)
+			tracked, err := runTrackedInstances(ctx, c, lag, d, r.Params)
+			if err != nil {
+				return err
+			}
+			r.Global, r.Tracked = append(r.Global, row), append(r.Tracked, tracked)
 		}
 	}
 	return nil
@@ -205,7 +211,7 @@ func (r *OffloadReport) stale() (stale, reads int) {
 	for _, cell := range r.Results {
 		stale, reads = stale+cell.Stale, reads+cell.Reads
 	}
-	for _, row := range r.Global {
+	for _, row := range slices.Concat(r.Global, r.Tracked) {
 		stale, reads = stale+row.Helios.Stale+row.Pgx.Stale, reads+row.Helios.Reads+row.Pgx.Reads
 	}
 	return stale, reads
@@ -222,7 +228,8 @@ func (r *OffloadReport) write(out io.Writer, asJSON bool) error {
 		r.writeShares(w)
 	}
 	if r.global {
-		writeInstances(w, r.Global)
+		writeInstances(w, "", r.Global)
+		writeInstances(w, " and a tracker", r.Tracked)
 	}
 	stale, reads := r.stale()
 	fmt.Fprintf(w, "\n%d of %d reads were stale\n", stale, reads)

@@ -15,27 +15,33 @@ import (
 	"github.com/heliosdb/helios/wal/relay"
 )
 
-// addTracked adds helios with a tracker of tables. Like a companion, the tracker is beside the primary, and the link lies
-// between it and the driver.
-func (f *driverSet) addTracked(ctx context.Context, a *benchTarget, o *rivals.Options, choose func(*rivals.Driver) rivals.Operation) error {
-	primary := a.local.Primary()
+// startTracker starts a tracker of tables beside the primary, like that of a companion.
+func startTracker(ctx context.Context, primary *pgtest.Node) (address string, stop func(), err error) {
 	source, err := relay.ParseSource(strings.Replace(primary.DSN(), primary.Addr(), primary.DirectAddr(), 1))
 	if err != nil {
-		return err
+		return "", nil, err
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
-		return err
+		return "", nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
 		standalone.Run(ctx, standalone.Config{Source: source, Log: slog.New(slog.DiscardHandler)}, listener) //nolint:errcheck // the share on the replica shows a failure
 	})
-	address, before := listener.Addr().String(), f.stop
+	return listener.Addr().String(), func() { cancel(); running.Wait() }, nil
+}
+
+// addTracked adds helios with a tracker of tables. The link lies between the tracker and the driver.
+func (f *driverSet) addTracked(ctx context.Context, a *benchTarget, o *rivals.Options, choose func(*rivals.Driver) rivals.Operation) error {
+	address, stopTracker, err := startTracker(ctx, a.local.Primary())
+	if err != nil {
+		return err
+	}
+	before := f.stop
 	f.stop = func() error {
-		cancel()
-		running.Wait()
+		stopTracker()
 		return before()
 	}
 	if a.link > 0 {
