@@ -45,6 +45,7 @@ func TestParametersSetReadsLinesAsPostgresDoes(t *testing.T) {
 			"search_path": `"$user", public`, "archive_command": "cp %p /backup/%f", "log_line_prefix": "%m [%p] ",
 		},
 		"\ufeffwork_mem = '32MB'\r\nrandom_page_cost = 1.1\t# it's fast\r\n": {"work_mem": "32MB", "random_page_cost": "1.1"},
+		"jit = 'off'\nwork_mem = '1MB'\nJIT = 'on'\nwork_mem = '2MB'\n":      {"jit": "on", "work_mem": "2MB"},
 		"a.b='it''s #1' # c\nWork_Mem 4MB\na.c 'x=y'\na.d = ''":              {"a.b": "it's #1", "work_mem": "4MB", "a.c": "x=y", "a.d": ""},
 		"search_path=\"$user\", public\na.b=test -f '%f' \\n\na.c=":          {"search_path": `"$user", public`, "a.b": `test -f '%f' \n`, "a.c": ""},
 	} {
@@ -55,7 +56,7 @@ func TestParametersSetReadsLinesAsPostgresDoes(t *testing.T) {
 		}
 	}
 	for _, line := range []string{
-		"a.b=geheim # c", "a.b=geheim#c", "a.b = x geheim", "a.b = 'geheim", "a.b='x' geheim", `a.b = "geheim"`, "a.b=‘geheim’", "a.b = geheim;", "a.b =", "geheim", "JIT = on",
+		"a.b=geheim # c", "a.b=geheim#c", "a.b = x geheim", "a.b = 'geheim", "a.b='x' geheim", `a.b = "geheim"`, "a.b=‘geheim’", "a.b = geheim;", "a.b =", "geheim",
 	} {
 		code, _, stderr := runHelios(t.Context(), "# c\njit = off\n\n"+line, "parameters", "set", "-")
 		if code != cli.ExitUsage || !strings.Contains(stderr, "line 4") || strings.Contains(stderr, "geheim") {
@@ -64,6 +65,9 @@ func TestParametersSetReadsLinesAsPostgresDoes(t *testing.T) {
 		if len(orders) > 0 {
 			t.Errorf("%q sets %q", line, <-orders)
 		}
+	}
+	if code, _, stderr := runHelios(t.Context(), "", "parameters", "set", "jit=on", "JIT=off"); code != cli.ExitUsage || !strings.Contains(stderr, "named twice") {
+		t.Errorf("a parameter in two arguments: exit code %d, %q, want a refusal", code, stderr)
 	}
 	if code, _, stderr := runHelios(t.Context(), "", "parameters", "set", "a.b='x' # y", "a.c = 'x y'"); code != cli.ExitOK {
 		t.Errorf("arguments: exit code %d, %s", code, stderr)

@@ -58,7 +58,8 @@ postgresql.conf, or NAME=VALUE. This keeps secrets out of the list of processes.
 	}, parametersToSet)
 }
 
-// parametersToSet returns the order for the arguments of parameters set.
+// parametersToSet returns the order for the arguments of parameters set. Of several lines for one
+// parameter the last one counts, as in postgresql.conf.
 func parametersToSet(args []argument) (api.ParametersPatch, error) {
 	patch, places := api.ParametersPatch{Set: map[string]string{}}, map[string]string{}
 	for _, arg := range args {
@@ -66,9 +67,10 @@ func parametersToSet(args []argument) (api.ParametersPatch, error) {
 		if err != nil {
 			return patch, fmt.Errorf("%s %w", arg.place(), err)
 		}
-		if first, twice := places[strings.ToLower(name)]; twice {
+		if first, twice := places[strings.ToLower(name)]; twice && arg.line == 0 {
 			return patch, fmt.Errorf("%q is named twice, in %s and %s", name, first, arg.place())
 		}
+		maps.DeleteFunc(patch.Set, func(earlier, _ string) bool { return strings.EqualFold(earlier, name) })
 		patch.Set[name], places[strings.ToLower(name)] = value, arg.place()
 	}
 	return patch, nil
