@@ -276,6 +276,35 @@ func TestThePageGivesOrdersOnlyWithTheToken(t *testing.T) {
 	}
 }
 
+func TestThePageKeepsATokenThatGetsNoAnswer(t *testing.T) {
+	tier.Nightly(t)
+	b := startBrowser(t)
+	const token, readToken = "order-0123456789abcdef", "read-0123456789abcdef"
+	c := startCompanions(t, overTLS(t, companions.Options{Nodes: 1, Flags: []string{"--token_file=" + tokenFile(t, token), "--read_token_file=" + tokenFile(t, readToken)}}))
+	// The next check of a token gets no answer, until the page's own time limit ends it.
+	const silence = `(real => { window.fetch = (path, init) => path !== "access.json" ? real(path, init) :
+		new Promise((_, reject) => { window.fetch = real; init.signal.onabort = () => reject(init.signal.reason); }); return true; })(fetch.bind(window))`
+
+	b.Open(pageOf(c.Nodes[0]))
+	b.Await("#login", "needs a token")
+	b.Eval(silence)
+	b.Press(readToken + browser.Enter)
+	b.Await("#login", "Try again")
+	b.Press(browser.Enter)
+	b.Await("#verdict", "takes writes")
+
+	orderOnPage(t, b, token, "pause", "{}")
+	b.Eval(silence)
+	b.Click(`button[data-order="resume"]`)
+	b.Await("#order[open]", "End the pause")
+	b.Click("#order-confirm")
+	b.Await("#order", "Refused: orders need a token")
+	b.Eval(silence)
+	b.Press(token + browser.Enter) // the field has the focus
+	b.Await("#order", "Not sent, try again: the companion does not answer")
+	awaitOrder(t, b, "The pause has ended")
+}
+
 // Without a token, the programs of this machine may give orders. Other pages in its browser may not.
 func TestOtherPagesGiveNoOrdersAndDoNotFrameThePage(t *testing.T) {
 	tier.Nightly(t)

@@ -333,14 +333,17 @@ async function confirm() {
     sent = current.given = !hasChanged(current) && !current.order.obstacle;
     if (sent) await current.order.give();
     current.answered = sent;
+    tokenInput.value = "";
   } catch (error) {
-    const unknown = sent && !(error instanceof Refused && error.code !== "timeout");
+    const refused = error instanceof Refused && error.code !== "timeout";
+    const outcome = sent ? "Outcome unknown, check the cluster before you repeat the order" : "Not sent, try again";
     const why = error instanceof Refused ? [error.message, capital(error.hint)] : ["the companion does not answer"];
-    const lines = [`${unknown ? "Outcome unknown, check the cluster before you repeat the order" : "Refused"}: ${why[0]}.`, ...why.slice(1)];
+    const lines = [`${refused ? "Refused" : outcome}: ${why[0]}.`, ...why.slice(1)];
     current.result = { level: "warning", lines, ended: true };
     current.given = sent; // after a wrong token, the order can be confirmed again
+    if (!sent && refused && error.code === "unauthorized") tokenLabel.hidden = false; // the check on opening may have got no answer
+    if (refused || sent) tokenInput.value = ""; // a token that got no answer may be right
   }
-  tokenInput.value = "";
   showDialog();
   if (!current.given && !tokenLabel.hidden) tokenInput.focus();
 }

@@ -102,7 +102,8 @@ function logIn() {
         form.hidden = true;
         resolve(undefined);
       } catch (error) {
-        show("login-error", error instanceof Refused ? `${capital(error.message)}.` : "The companion does not answer.");
+        show("login-error", error instanceof Refused ? `${capital(error.message)}.` : "The companion does not answer. Try again.");
+        if (!(error instanceof Refused)) return; // a token that got no answer may be right
       }
       input.value = "";
     };
