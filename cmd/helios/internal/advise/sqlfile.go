@@ -28,12 +28,14 @@ type script struct {
 	hasRows    bool // that COPY has had a row
 	oldStrings bool // standard_conforming_strings is off
 
-	now scriptStatement
+	conditions []condition // the outermost first
+	now        scriptStatement
 }
 
 // A scriptStatement is the statement that is being read.
 type scriptStatement struct {
 	text      []byte
+	variants  []variant
 	verb      string // the first word, in upper case; after the queries of a WITH, the word that follows them
 	object    string // the second word
 	last      string // the last token, in upper case
@@ -43,7 +45,7 @@ type scriptStatement struct {
 	hasWith   bool
 	hasAs     bool
 	hasInput  bool // an INSERT has had its VALUES or query, or an UPDATE its SET
-	lateWith  bool // the last token is a WITH at a place where no query may begin
+	lateWith  int  // 1 after a WITH at a place where no query may begin, 2 after the next token; else 0
 	fromStdin bool
 	named     bool // a comment with a name precedes it
 	hasKind   bool // that comment has a kind too, so the file has no bare names
@@ -84,6 +86,9 @@ func readScript(r io.Reader, emit func(sql string) error) error {
 		return fmt.Errorf("line %d: a quoted text or a comment begins here, and its closing %s is missing", s.opened, s.closer)
 	case s.hasRows:
 		return fmt.Errorf(`line %d: the rows of this COPY do not end: the line \. is missing`, s.rowsFrom)
+	}
+	for len(s.conditions) > 0 {
+		s.branch("endif")
 	}
 	return s.end(len(s.now.text))
 }
@@ -218,12 +223,17 @@ func (s *script) follow(token string, first bool) error {
 	now := &s.now
 	lacks := first && now.lacksSemicolon(token)
 	switch {
-	case now.lateWith && !slices.Contains(afterWith, token):
+	case now.lateWith == 1 && token == "RECURSIVE", now.lateWith == 2 && (token == "AS" || token == "("): // unlike RESTART WITH 5
 		return errors.New("the semicolon before WITH is missing")
 	case lacks && token != "WITH":
 		return fmt.Errorf("the semicolon before %s is missing", token)
+	case lacks:
+		now.lateWith = 1
+	case now.lateWith == 1 && !slices.Contains(afterWith, token):
+		now.lateWith = 2
+	default:
+		now.lateWith = 0
 	}
-	now.lateWith = lacks
 	now.take(token)
 	return nil
 }
@@ -264,7 +274,7 @@ func (st *scriptStatement) take(token string) {
 
 // beforeVerb are the tokens after which one of the verbs continues a statement, as a keyword or a name.
 var beforeVerb = strings.Fields(`, . = < > + - / | FOR KEY DO UNION INTERSECT EXCEPT ALL DISTINCT SELECT AS BY SET WHERE AND OR NOT ON FROM JOIN
-	INTO RETURNING WHEN THEN ELSE CASE HAVING BETWEEN COLUMN`)
+	INTO RETURNING WHEN THEN ELSE CASE HAVING BETWEEN COLUMN TABLE EXISTS USING ONLY TO`)
 
 // endsAtName reports whether a comment with a bare name divides two statements. token follows it.
 func (st *scriptStatement) endsAtName(token string) bool {
@@ -289,7 +299,7 @@ func (st *scriptStatement) lacksSemicolon(token string) bool {
 	case "INSERT":
 		return token != "DO" && ((token != "SELECT" && token != "WITH") || st.hasInput) // ON CONFLICT DO
 	case "CREATE", "ALTER":
-		isPart := st.verb == "ALTER" && (token == "ALTER" || token == "DROP")
+		isPart := (st.verb == "ALTER" && (token == "ALTER" || token == "DROP")) || st.last == "COMMIT" // ON COMMIT DROP
 		return !isPart && !st.hasAs && slices.Contains([]string{"TABLE", "INDEX", "UNIQUE"}, st.object)
 	}
 	return false
@@ -297,17 +307,20 @@ func (st *scriptStatement) lacksSemicolon(token string) bool {
 
 // end emits the statement in the first n bytes of the text. The rest begins the next one.
 func (s *script) end(n int) error {
-	sql, done := strings.TrimSpace(string(s.now.text[:n])), s.now
+	texts, done := s.now.texts(n), s.now
 	s.now = scriptStatement{text: append(done.text[:0], done.text[n:]...)}
-	switch {
-	case done.verb == "":
-		return nil
-	case done.fromStdin && n == len(done.text):
+	if done.fromStdin && n == len(done.text) {
 		s.rowsFrom = s.line
-	case done.verb == "SET" && strings.Contains(sql, "standard_conforming_strings"):
-		s.oldStrings = stringsOff.MatchString(sql)
 	}
-	return s.emit(sql)
+	for _, sql := range texts {
+		if done.verb == "SET" && strings.Contains(sql, "standard_conforming_strings") {
+			s.oldStrings = stringsOff.MatchString(sql)
+		}
+		if err := s.emit(strings.TrimSpace(sql)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // arguments matches the arguments of a command of psql. They end at a backslash outside of quotes
@@ -330,6 +343,8 @@ func (s *script) command(line string) (rest string, err error) {
 		err = errors.New(`\gexec runs statements that are not in the file; remove it, or give the server's log to --log`)
 	case "g", "gx", "gset", "gdesc", "watch", "crosstabview", "parse", "sendpipeline":
 		err = s.end(len(s.now.text))
+	case "if", "elif", "else", "endif":
+		s.branch(strings.ToLower(name))
 	case "r", "reset":
 		s.now = scriptStatement{}
 	case "copy":
