@@ -88,7 +88,8 @@ func (r *reader) rows(shape []token, open token) []token {
 // list reads the elements after open, and the token that closes them. If the length of the list
 // varies, it leaves out the elements that repeat an earlier one.
 func (r *reader) list(open token, varies bool) []token {
-	if r.depth++; r.depth > maxDepth {
+	r.depth++
+	if r.depth > maxDepth {
 		r.rest, r.next = "", token{}
 		return []token{open, {text: cut}}
 	}
@@ -96,7 +97,8 @@ func (r *reader) list(open token, varies bool) []token {
 	for goesOn := true; goesOn; {
 		element := r.element()
 		if key := format(element); key != "" && !seen[key] {
-			if element[0].spaced = len(list) > 1; element[0].spaced {
+			element[0].spaced = len(list) > 1
+			if element[0].spaced {
 				list = append(list, token{text: ","})
 			}
 			seen[key], list = varies, append(list, element...)
@@ -108,7 +110,8 @@ func (r *reader) list(open token, varies bool) []token {
 	if varies && slices.ContainsFunc(list, func(t token) bool { return t.text == constant }) {
 		list = append(list, token{text: ","}, token{text: more, spaced: true})
 	}
-	if r.depth--; r.next.is(")", "]") {
+	r.depth--
+	if r.next.is(")", "]") {
 		list = append(list, token{text: r.take().text})
 	}
 	return list
