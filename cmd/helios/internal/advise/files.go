@@ -16,11 +16,12 @@ import (
 )
 
 // reportLogs reports on the statements in logs. Without names it reads the standard input.
-func reportLogs(s cli.Streams, names []string, asJSON bool) error {
+func reportLogs(s cli.Streams, names []string, prefix linePrefix, asJSON bool) error {
 	if len(names) == 0 {
 		names = []string{"-"}
 	}
 	w := newRouteCounts()
+	w.prefix = prefix
 	for _, name := range names {
 		if err := w.addLogFile(s.In, name); err != nil {
 			return cli.Failed(fmt.Errorf("route: %w", err), "")
@@ -55,7 +56,7 @@ func withFile(name string, read func(io.Reader) error) error {
 // addLog adds the statements in a log.
 func (w *routeCounts) addLog(log io.Reader) error {
 	audited, before := false, w.statements
-	for m, err := range logMessages(log) {
+	for m, err := range logMessages(log, &w.prefix) {
 		if err != nil {
 			return err
 		}
@@ -63,15 +64,20 @@ func (w *routeCounts) addLog(log io.Reader) error {
 			w.end(m.session)
 		}
 		audited = audited || m.isAudit()
-		text, _ := m.statement()
+		text, isStatement := m.statement()
 		switch sql := ofApplication(text, m.calls > 0); {
+		case !isStatement && translatedStatement.MatchString(m.text):
+			w.coverage.translated++
 		case sql == "":
 		case m.calls > 0:
 			if err := w.addCalls(sql, m.calls); err != nil {
 				return err
 			}
 		default:
-			w.add(m.session, "", sql)
+			w.coverage.add(m, w.add(m.session, "", sql))
+			if m.oddPrefix != "" && (w.odd.oddPrefix == "" || (w.odd.session != "" && m.session == "")) { // no ID is worse than a guess
+				w.odd = m
+			}
 		}
 	}
 	w.audited = w.audited || audited

@@ -18,6 +18,8 @@ type logMessage struct {
 	session string // session ID or process ID; "" if the log does not have them
 	text    string
 	calls   int // executions according to pg_stat_statements; 0 in a log
+	// oddPrefix is the text before the severity, if its form is not known. session is then "" or a guess.
+	oddPrefix string
 }
 
 // statement returns the SQL text that the message reports as executed. Each execution is reported
@@ -50,10 +52,10 @@ func (m logMessage) isAudit() bool {
 }
 
 // logMessages yields the messages of a log or an export, one at a time.
-func logMessages(log io.Reader) iter.Seq2[logMessage, error] {
+func logMessages(log io.Reader, prefix *linePrefix) iter.Seq2[logMessage, error] {
 	return func(yield func(logMessage, error) bool) {
 		stopped := errors.New("stopped")
-		j := newJoiner(func(m logMessage) error {
+		j := newJoiner(prefix, func(m logMessage) error {
 			if !yield(m, nil) {
 				return stopped
 			}

@@ -43,7 +43,7 @@ func TestPrefixesContainTheSession(t *testing.T) {
 		"":                                                           "",
 	} {
 		entry := prefix + "LOG:  statement: SELECT 1\n"
-		if m, ok := parseStderr(entry); !ok || m.session != want || m.text != "statement: SELECT 1" {
+		if m, ok := parseStderr(entry, &linePrefix{}); !ok || m.session != want || m.text != "statement: SELECT 1" {
 			t.Errorf("parseStderr(%q) = %+v, %v, want the session %q", entry, m, ok, want)
 		}
 	}
@@ -53,7 +53,7 @@ func TestOnlyMessagesOfLevelLogCount(t *testing.T) {
 	for _, entry := range []string{
 		"[1] ERROR:  LOG:  statement: SELECT 1\n", "[1] STATEMENT:  SELECT 'LOG:  statement: x'\n", "\tLOG of yesterday\n", "LOG: \n", "",
 	} {
-		if m, ok := parseStderr(entry); ok {
+		if m, ok := parseStderr(entry, &linePrefix{}); ok {
 			t.Errorf("parseStderr(%q) = %+v, want no message", entry, m)
 		}
 	}
@@ -98,7 +98,7 @@ func FuzzLogFormats(f *testing.F) {
 			"jsonlog": `{"timestamp":"` + at + `",` + string(object[1:]) + "\n",
 		} {
 			var got []logMessage
-			for m, err := range logMessages(strings.NewReader(log)) {
+			for m, err := range logMessages(strings.NewReader(log), &linePrefix{}) {
 				must.OK(t, err)
 				got = append(got, m)
 			}

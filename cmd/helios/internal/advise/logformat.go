@@ -4,14 +4,23 @@ import (
 	"encoding/csv"
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 )
 
 // severities are the words that PostgreSQL writes between log_line_prefix and a message, or a part of
 // a message such as its DETAIL. A colon and two spaces follow.
-var severities = []string{
+var severities = append([]string{
 	"LOG", "DETAIL", "STATEMENT", "ERROR", "HINT", "CONTEXT", "LOCATION", "QUERY", "FATAL", "PANIC", "WARNING", "NOTICE", "INFO",
 	"DEBUG1", "DEBUG2", "DEBUG3", "DEBUG4", "DEBUG5", "BACKTRACE",
+}, translatedLog...)
+
+// translatedLog is the severity LOG in the languages that translate it.
+var translatedLog = []string{"LOGG", "СООБЩЕНИЕ", "ЗАПИСУВАННЯ", "ჟურნალი", "로그", "日志"}
+
+// isLog reports whether a severity is LOG, in any language.
+func isLog(severity string) bool {
+	return severity == "LOG" || slices.Contains(translatedLog, severity)
 }
 
 // cutSeverity cuts an entry at its first severity. If there is none, severity is "".
@@ -45,32 +54,18 @@ var sqlState = regexp.MustCompile(`^[0-9A-Z]{2}[0-9P][0-9A-Z]{2}: `)
 
 // parseStderr reads an entry of the format stderr. Each line after the first one begins with an
 // additional tab.
-func parseStderr(entry string) (m logMessage, ok bool) {
+func parseStderr(entry string, form *linePrefix) (m logMessage, ok bool) {
 	prefix, severity, text := cutSeverity(entry)
-	if severity != "LOG" {
+	if !isLog(severity) {
 		return m, false
 	}
 	text = strings.ReplaceAll(strings.TrimRight(text, "\r\n"), "\n\t", "\n")
-	return logMessage{session: prefixSession(prefix), text: text[len(sqlState.FindString(text)):]}, true
-}
-
-// prefixSessions match the session ID (%c) or the process ID (%p) in the usual forms of
-// log_line_prefix.
-var prefixSessions = []*regexp.Regexp{
-	regexp.MustCompile(`\b([0-9a-f]{8}\.[0-9a-f]+)\b`),
-	regexp.MustCompile(`\[([0-9]+)(?:-[0-9]+)?\]`),
-	regexp.MustCompile(`(?i)\b(?:pid|process)[=: ]+([0-9]+)`),
-}
-
-// prefixSession returns the session ID or the process ID in the text before a message; "" if there
-// is none.
-func prefixSession(prefix string) string {
-	for _, form := range prefixSessions {
-		if found := form.FindStringSubmatch(prefix); found != nil {
-			return found[1]
-		}
+	session, known := form.session(prefix)
+	m = logMessage{session: session, text: text[len(sqlState.FindString(text)):]}
+	if !known {
+		m.oddPrefix = prefix + severity + ":"
 	}
-	return ""
+	return m, true
 }
 
 // csvBegin matches the first line of an entry of the format csvlog, up to the number of the entry
@@ -105,5 +100,5 @@ func parseCSV(entry string) (m logMessage, ok bool, err error) {
 	if len(fields) <= csvMessage {
 		return m, false, errors.New("it has too few columns")
 	}
-	return logMessage{session: fields[csvSession], text: fields[csvMessage]}, fields[csvSeverity] == "LOG", nil
+	return logMessage{session: fields[csvSession], text: fields[csvMessage]}, isLog(fields[csvSeverity]), nil
 }

@@ -1,7 +1,6 @@
 package advise
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,6 +15,7 @@ import (
 // A joiner puts the lines of a log together to messages. It keeps the last entry of each source,
 // because more of its lines may follow.
 type joiner struct {
+	prefix  *linePrefix
 	emit    func(logMessage) error
 	entries map[string]*openEntry // by source
 	last    string                // source of the last line
@@ -44,8 +44,8 @@ const (
 	maxStrays  = 64 << 10
 )
 
-func newJoiner(emit func(logMessage) error) *joiner {
-	return &joiner{emit: emit, entries: map[string]*openEntry{}, partial: map[string]string{}}
+func newJoiner(prefix *linePrefix, emit func(logMessage) error) *joiner {
+	return &joiner{prefix: prefix, emit: emit, entries: map[string]*openEntry{}, partial: map[string]string{}}
 }
 
 // add takes the next item of the log.
@@ -55,7 +55,10 @@ func (j *joiner) add(it logItem) error {
 	}
 	first, more, several := strings.Cut(strings.TrimLeft(it.Text, "\x00"), "\n") // logrotate's copytruncate leaves zeros
 	l := logLine{text: first, source: it.Source, prefixed: it.Wrapped, partial: it.Partial, syslog: it.Syslog, pid: it.Session}
-	l.cutPrefixes()
+	uncut := l
+	if l.cutPrefixes(); l.text != first && j.prefix.begins(first) && !j.prefix.begins(l.text) { // '%u | %p ' looks like docker compose
+		l = uncut
+	}
 	if isIndented(l.text) && (!l.prefixed || (j.entries[l.source] == nil && strings.HasPrefix(j.last, l.source))) { // log_line_prefix may look like a source
 		l.source = j.last
 	}
@@ -113,7 +116,7 @@ func (j *joiner) line(l logLine) error {
 	case continues && e != nil:
 		e.addChunk(syslogEscapes.Replace(rest))
 		return nil
-	case numbered && (l.syslog || prefixSession(strings.SplitN(rest, ":  ", 2)[0]) != ""): // else the number may be log_line_prefix
+	case numbered && (l.syslog || j.prefix.followsNumbers(rest)): // else the number may be log_line_prefix
 		l.text, pid = rest, l.pid
 	}
 	begins := beginsEntry(l.text)
@@ -249,7 +252,7 @@ func isWrapped(line string) bool {
 }
 
 // parse returns the message of a complete entry. ok is false if its level is not LOG.
-func (e *openEntry) parse() (m logMessage, ok bool, err error) {
+func (e *openEntry) parse(prefix *linePrefix) (m logMessage, ok bool, err error) {
 	switch {
 	case e.csv:
 		if m, ok, err = parseCSV(e.text.String()); err != nil {
@@ -258,7 +261,7 @@ func (e *openEntry) parse() (m logMessage, ok bool, err error) {
 	case isWrapped(e.head):
 		err = errors.New("the entries are wrapped in YAML, or in JSON or CSV with other text around it; export them as JSON, and save nothing else in the file")
 	default:
-		m, ok = parseStderr(e.text.String())
+		m, ok = parseStderr(e.text.String(), prefix)
 	}
 	return m, ok, err
 }
@@ -270,11 +273,14 @@ func (j *joiner) close(source string) error {
 		return nil
 	}
 	delete(j.entries, source)
-	m, ok, err := e.parse()
+	m, ok, err := e.parse(j.prefix)
 	if err != nil {
 		return err
 	}
-	m.session = scoped(source, cmp.Or(m.session, e.pid))
+	if e.pid != "" && (m.session == "" || m.oddPrefix != "") {
+		m.session, m.oddPrefix = e.pid, ""
+	}
+	m.session = scoped(source, m.session)
 	for n := 0; ok && n < e.repeats; n++ {
 		if err := j.emit(m); err != nil {
 			return err

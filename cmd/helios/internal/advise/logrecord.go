@@ -86,7 +86,7 @@ func (rr *recordReader) read(r record) error {
 	bare := logMessage{text: it.Text}
 	_, isStatement := bare.statement()
 	it.Whole = r["error_severity"] != "" || isStatement || bare.bounds() || bare.isAudit()
-	if text == "" || (it.Whole && cmp.Or(r["error_severity"], r["errorlevel"], "LOG") != "LOG") {
+	if text == "" || (it.Whole && !isLog(cmp.Or(r["error_severity"], r["errorlevel"], "LOG"))) {
 		return nil
 	}
 	return rr.add(it)

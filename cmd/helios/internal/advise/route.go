@@ -53,7 +53,8 @@ A log may have the format stderr, csvlog, jsonlog or syslog, with the prefixes o
 journalctl, Docker or kubectl, or be a cloud console's export in JSON or CSV. An
 export of pg_stat_statements needs the columns query and calls.
 - stands for the standard input. To follow transactions, the log must have
-process IDs, as with log_line_prefix = '%m [%p] '.`,
+process IDs, as with log_line_prefix = '%m [%p] '. Common prefixes are known. For
+another one, the command asks for --log_line_prefix.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			zero := fs.Bool("0", false, "texts on the standard input are separated by NUL instead of line breaks")
 			asJSON := fs.Bool("json", false, "print one JSON object per statement, or one for all files")
@@ -65,9 +66,14 @@ process IDs, as with log_line_prefix = '%m [%p] '.`,
 				}
 				return nil
 			})
+			var prefix linePrefix
+			fs.Func("log_line_prefix", "the server's `value` of log_line_prefix, which tells where a log has the process IDs", prefix.set)
 			return func(_ context.Context, s cli.Streams, args []string) error {
 				if isLog {
-					return reportLogs(s, append(logs, args...), *asJSON)
+					return reportLogs(s, append(logs, args...), prefix, *asJSON)
+				}
+				if prefix.given != nil {
+					return cli.UsageError("route: --log_line_prefix is only for logs", "add --log")
 				}
 				files, err := areSQLFiles(args)
 				if err != nil {

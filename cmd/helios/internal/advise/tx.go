@@ -58,7 +58,7 @@ func (tx *openTx) add(stmt *router.Statement, f routeFinding) bool {
 }
 
 // findings yields each statement that replicas do not answer, with the number of its executions.
-// The transaction must have ended.
+// The reasons of reads are final only if the transaction has ended.
 func (tx *openTx) findings() iter.Seq2[routeFinding, int] {
 	return func(yield func(routeFinding, int) bool) {
 		reason, remedy := tx.verdict()
