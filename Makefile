@@ -116,7 +116,8 @@ bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, 
 picture: ## measure concurrent reads beside pgxpool, and draw docs/internals/speed.svg from the figures
 	@scripts/setup
 	@go build -o bin/ ./cmd/helios
-	@export HELIOS_PG_BIN="$$(scripts/postgres-bin)"; bench='bin/helios bench driver --local --json --concurrency 512 --duration 15s'; \
+	@export HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_DRIVER_DEFAULTS=consistency=global; \
+		bench='bin/helios bench driver --local --json --concurrency 512 --duration 15s'; \
 		{ $$bench --workload share --one-server && $$bench --workload global && $$bench --workload global --link 1ms; } >bin/speed.json
 	@go run ./internal/bench/picture <bin/speed.json >bin/speed.svg 'One server' \
 		'Primary and replica; each read sees the writes of another program' 'The same, over a network with a round trip of 1 ms'

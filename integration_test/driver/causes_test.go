@@ -64,16 +64,19 @@ func causeCases(tracker string) map[string]causeCase {
 			"function tenant is volatile (through a policy of relation docs)", "ALTER FUNCTION public.tenant STABLE"),
 		"an unlogged table": runs("cache", "statement", "relation cache is unlogged", "ALTER TABLE public.cache SET LOGGED"),
 		"a function with EXECUTE": {
-			habit{from: "report()"}, habit{from: "report()", params: []string{"read_functions=public.report"}},
+			habit{from: "report()"},
+			habit{from: "report()", params: []string{"read_functions=public.report"}},
 			"function", "function report uses EXECUTE", "add public.report to the key read_functions",
 		},
 		"a write to the same table": {
-			habit{write: insert}, habit{write: insert, params: []string{waits}, replays: true},
+			habit{write: insert},
+			habit{write: insert, params: []string{waits}, replays: true},
 			"behind", "this process has written table orders", "set catch_up",
 		},
 		"a write of another user": {habit{write: insert}, habit{write: insert, session: true}, "behind", "table orders", "give each user a session"},
 		"RETURNING on another table": {
-			habit{write: update + " RETURNING n"}, habit{write: update},
+			habit{write: update + " RETURNING n"},
+			habit{write: update},
 			"behind", "UPDATE counters counts for all tables, because it returns", "leave out RETURNING",
 		},
 		"a trigger with EXECUTE": {
@@ -82,19 +85,23 @@ func causeCases(tracker string) map[string]causeCase {
 			"behind", "INSERT events counts for all tables, because function audit uses EXECUTE (through a trigger of relation events)", "without EXECUTE",
 		},
 		"another program, without a tracker": {
-			habit{other: update, params: global}, habit{other: update, params: tracked},
+			habit{other: update, params: global},
+			habit{other: update, params: tracked},
 			"behind", "without a tracker each commit counts for all tables", "helios wal track",
 		},
 		"another program, on the same table": {
-			habit{other: insert, params: tracked}, habit{other: insert, params: append(tracked, waits), replays: true},
+			habit{other: insert, params: tracked},
+			habit{other: insert, params: append(tracked, waits), replays: true},
 			"behind", "some program has written table orders", "set catch_up",
 		},
 		"a transaction": {
-			habit{tx: &sql.TxOptions{}}, habit{tx: &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead}},
+			habit{tx: &sql.TxOptions{}},
+			habit{tx: &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead}},
 			"transaction", "its transaction may write", "ReadOnly: true",
 		},
 		"a setting on the connection": {
-			habit{onConn: "SET work_mem = '1MB'"}, habit{params: []string{"work_mem=1MB"}},
+			habit{onConn: "SET work_mem = '1MB'"},
+			habit{params: []string{"work_mem=1MB"}},
 			"transaction", "state on the server, from SET", "into the connection string",
 		},
 		"a hint":        {habit{hint: true}, habit{}, "requested", "a hint asks for the primary", "remove the hint"},
