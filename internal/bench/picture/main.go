@@ -14,11 +14,13 @@ import (
 
 func main() {
 	svg, err := draw(os.Stdin, os.Args[1:])
+	if err == nil {
+		_, err = os.Stdout.WriteString(svg)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "picture:", err)
-		os.Exit(1)
+		os.Exit(1) //nolint:forbidigo // this is main
 	}
-	fmt.Print(svg)
 }
 
 // A report has the fields that the picture needs.
