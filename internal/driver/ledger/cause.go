@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/offload"
@@ -31,47 +30,41 @@ func (l *Ledger) WhyBehind(read Reader) offload.Cause {
 		c := catalog.WhyReadsAll(read.Stmt)
 		return offload.Cause{Text: "this process has written, and " + cmp.Or(c.Text, "the read may use any table"), Remedy: useSessions}
 	}
-	oid, culprits := l.shared.LastAffecting(read.Stmt.Footprint.Reads)
+	oid, culprit := l.shared.LastAffecting(read.Stmt.Footprint.Reads)
 	if name := catalog.TableName(read.Stmt, oid); name != "" {
 		return offload.Cause{Text: "this process has written table " + name, Remedy: useSessions}
 	}
-	return whyAllTables(culprits)
+	return whyAllTables(culprit)
 }
 
-// whyAllTables explains why a write, or a transaction of several statements, counts for all tables.
-func whyAllTables(stmts []*router.Statement) offload.Cause {
-	counts := func(stmt *router.Statement, why string) string {
-		return router.Summarize(stmt.SQL) + " counts for all tables, because " + why
-	}
-	for _, stmt := range stmts {
-		switch c := catalog.WhyWritesAll(stmt); {
-		case stmt.Footprint.Writes.Generation != 0:
-		case c.Remedy != "":
-			return offload.Cause{Text: counts(stmt, c.Text), Remedy: c.Remedy + "; or " + useSessions}
-		default:
-			return offload.Cause{Text: counts(stmt, cmp.Or(c.Text, "the driver does not know its tables")), Remedy: useSessions}
-		}
-	}
-	switch i := slices.IndexFunc(stmts, func(s *router.Statement) bool { return s.Footprint.Reveals }); {
-	case i < 0:
+// whyAllTables explains why a write counts for all tables. stmt is the result of Write.culprit.
+func whyAllTables(stmt *router.Statement) offload.Cause {
+	if stmt == nil {
 		return offload.Cause{Text: "a statement of this process counts for all tables, as DDL and a failed write do", Remedy: useSessions}
-	case stmts[i].Class < router.Write:
-		return offload.Cause{
-			Text:   "a transaction counts for all tables, because it writes and also reads (" + router.Summarize(stmts[i].SQL) + ")",
-			Remedy: "read before the transaction; or " + useSessions,
-		}
-	default:
-		return offload.Cause{
-			Text:   counts(stmts[i], "it returns or locks rows that others may have written"),
-			Remedy: "leave out RETURNING or the lock; or " + useSessions,
-		}
 	}
+	var c offload.Cause
+	switch summary := router.Summarize(stmt.SQL); {
+	case stmt.Footprint.Writes.Generation == 0:
+		c = catalog.WhyWritesAll(stmt)
+		c.Text = summary + " counts for all tables, because " + cmp.Or(c.Text, "the driver does not know its tables")
+	case stmt.Class < router.Write:
+		c = offload.Cause{Text: "a transaction counts for all tables, because it writes and also reads (" + summary + ")", Remedy: "read before the transaction"}
+	default:
+		c = offload.Cause{Text: summary + " counts for all tables, because it returns or locks rows that others may have written", Remedy: "leave out RETURNING or the lock"}
+	}
+	if c.Remedy != "" {
+		c.Remedy += "; or "
+	}
+	c.Remedy += useSessions
+	return c
 }
 
-// statements returns those of a write or of its transaction, in a slice of their own.
-func (w *Write) statements() []*router.Statement {
-	if w.Stmt != nil {
-		return []*router.Statement{w.Stmt}
+// culprit returns the statement because of which w counts for all tables, or nil.
+func (w *Write) culprit() *router.Statement {
+	for _, stmt := range w.Stmts {
+		if stmt.Footprint.Writes.Generation == 0 || stmt.Footprint.Reveals {
+			return stmt
+		}
 	}
-	return slices.Clone(w.Stmts)
+	return w.Stmt
 }

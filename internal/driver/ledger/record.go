@@ -49,7 +49,7 @@ func (l *Ledger) Acknowledged(w *Write) error {
 	if w.Footprint.Reveals || tables.Generation == 0 || !l.cfg.Tables {
 		err := l.record(w, router.Tables{})
 		if l.cfg.Tables {
-			l.shared.Blame(w.statements())
+			l.shared.Blame(w.culprit())
 		}
 		return err
 	}

@@ -23,8 +23,8 @@ type ByTable struct {
 	located   uint64  // guarded by mu; the highest first argument of locate
 	locatedAt uint64  // guarded by mu; the position that covers it
 
-	// culprits are the statements of the last write that counted for all tables; nil if they are not known.
-	culprits atomic.Pointer[[]*router.Statement]
+	// culprit is the statement because of which the last write counted for all tables; nil if it is not known.
+	culprit atomic.Pointer[router.Statement]
 
 	// These come last, because the garbage collector scans a value up to its last pointer.
 	all    slot // for writes that may affect every table
@@ -43,8 +43,8 @@ func (b *ByTable) each(tables router.Tables, f func(*slot)) {
 	case b == nil:
 	case tables.Generation == 0:
 		f(&b.all)
-		if b.culprits.Load() != nil {
-			b.culprits.Store(nil)
+		if b.culprit.Load() != nil {
+			b.culprit.Store(nil)
 		}
 	default:
 		for _, oid := range tables.OIDs {
@@ -145,12 +145,12 @@ func (s *State) CountFor(tables router.Tables) {
 	s.byTable.wrote(tables, uint64(s.Token().LSN))
 }
 
-// Blame notes the statements of a write that was just recorded for all tables. The session must track tables.
-func (s *State) Blame(culprits []*router.Statement) { s.byTable.culprits.Store(&culprits) }
+// Blame notes the statement because of which a write was just recorded for all tables. The session must track tables.
+func (s *State) Blame(culprit *router.Statement) { s.byTable.culprit.Store(culprit) }
 
 // LastAffecting returns that of the tables which was written last. It returns 0 and the argument of Blame, if any, if a write
 // that counts for all tables came later. The session must track tables.
-func (s *State) LastAffecting(tables router.Tables) (table uint32, culprits []*router.Statement) {
+func (s *State) LastAffecting(tables router.Tables) (table uint32, culprit *router.Statement) {
 	b, located := s.byTable, s.locatedUpTo.Load()
 	at := func(of *slot) uint64 {
 		if of.unlocated.Load() > located {
@@ -164,8 +164,8 @@ func (s *State) LastAffecting(tables router.Tables) (table uint32, culprits []*r
 			table, last = oid, written
 		}
 	}
-	if blamed := b.culprits.Load(); blamed != nil && table == 0 {
-		return 0, *blamed
+	if table == 0 {
+		return 0, b.culprit.Load()
 	}
 	return table, nil
 }
