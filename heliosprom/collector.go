@@ -78,6 +78,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	for n := range now.status.Nodes {
 		node := &now.status.Nodes[n]
 		for i, m := range memberMetrics {
+			if now.status.Asleep && m.name == "member_up" { // it is not known, and 0 would raise an alert
+				continue
+			}
 			m.send(to, c.ofMember[i], node, node.Name)
 		}
 	}

@@ -165,3 +165,24 @@ func TestTwoHandlesOfOneDatabaseAreRegisteredWithALabelEach(t *testing.T) {
 		t.Errorf("helios_driver_has_primary has %d values, %v; want 2", n, err)
 	}
 }
+
+func TestADriverThatSleepsReportsNoFailure(t *testing.T) {
+	servers, registry := pgcanned.NewCluster(2), prometheus.NewPedanticRegistry()
+	db, err := helios.Open("helios://app@n1,n2/shop?sslmode=disable&sleep_after=1s", helios.WithDialFunc(servers.Dial), helios.WithLookupFunc(servers.Lookup))
+	must.OK(t, err)
+	defer db.Close()
+	registry.MustRegister(heliosprom.NewCollector(db))
+	must.OK(t, db.PingContext(t.Context()))
+	cluster, err := helios.ClusterOf(db)
+	must.OK(t, err)
+	must.OK(t, wait.Until(t.Context(), 10*time.Millisecond, func() (bool, error) { return cluster.Status().Asleep, nil }))
+	got := values(t, registry)
+	for _, name := range []string{"helios_driver_has_primary", "helios_driver_member_up{n1:5432}"} {
+		if value, found := got[name]; found {
+			t.Errorf("%s = %v, want no value", name, value)
+		}
+	}
+	if _, found := got["helios_driver_reads_total{n1:5432}"]; !found {
+		t.Errorf("the counters are missing in %v", got)
+	}
+}

@@ -12,7 +12,10 @@ func hasCompanion(s *snapshot) bool { return s.status.Companion != nil }
 
 // clusterMetrics have one value for each cluster.
 var clusterMetrics = []metric[*snapshot]{
-	{name: "has_primary", help: "1 if there is a node that takes writes.", read: func(s *snapshot) float64 { return one(s.status.Primary != "") }},
+	{
+		name: "has_primary", help: "1 if there is a node that takes writes.", known: func(s *snapshot) bool { return !s.status.Asleep },
+		read: func(s *snapshot) float64 { return one(s.status.Primary != "") },
+	},
 	{name: "split_brain", help: "1 if two nodes are primaries on one timeline.", read: func(s *snapshot) float64 { return one(s.status.Split) }},
 	{name: "timeline", help: "PostgreSQL's newest known timeline.", read: func(s *snapshot) float64 { return float64(s.status.Timeline) }},
 	{name: "sessions", help: "Named sessions that are remembered.", read: func(s *snapshot) float64 { return float64(s.stats.Sessions) }},

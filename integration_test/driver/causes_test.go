@@ -49,7 +49,7 @@ type causeCase struct {
 	reason, cause, remedy string
 }
 
-func causeCases(tracker string) map[string]causeCase {
+func causeCases(tracker, closed string) map[string]causeCase {
 	const insert, update = "INSERT INTO orders VALUES (1)", "UPDATE counters SET n = n + 1"
 	global, tracked := []string{"consistency=global"}, []string{"consistency=global", "tracker=" + tracker}
 	waits := "catch_up=1m"
@@ -93,6 +93,10 @@ func causeCases(tracker string) map[string]causeCase {
 			habit{other: insert, params: tracked},
 			habit{other: insert, params: append(tracked, waits), replays: true},
 			"behind", "some program has written table orders", "set catch_up",
+		},
+		"a tracker at a wrong address": {
+			habit{other: update, params: []string{"consistency=global", "tracker=" + closed}}, habit{other: update, params: tracked},
+			"behind", "connection refused", "the keys tracker",
 		},
 		"a transaction": {
 			habit{tx: &sql.TxOptions{}},
@@ -183,8 +187,11 @@ func TestTheListNamesEachCauseAndItsRemedyMovesTheRead(t *testing.T) {
 	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), causesSchema))
 	tracker := "127.0.0.1:" + strconv.Itoa(harness.FreePort(t))
 	startTracker(t, c, tracker)
-	for name, tt := range causeCases(tracker) {
+	for name, tt := range causeCases(tracker, "127.0.0.1:"+strconv.Itoa(harness.FreePort(t))) {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && slices.Contains([]string{"a hint", "a strong read", "an unlogged table", "a write of another user", "a volatile function", "a transaction"}, name) {
+				t.Skip("only in the long form")
+			}
 			db, last := tt.before.open(t, c)
 			cluster := harness.ClusterOf(t, db)
 			fits := func(reason, cause, remedy string) bool {
@@ -198,6 +205,9 @@ func TestTheListNamesEachCauseAndItsRemedyMovesTheRead(t *testing.T) {
 				}
 			}()
 			harness.Await(t, "the cause in the list, the trace and Explain", func() bool {
+				if last.Load() != nil {
+					time.Sleep(300 * time.Millisecond) // the list renews a cause once a second
+				}
 				_, route = tt.before.do(t, c, db)
 				e := last.Load()
 				listed := slices.ContainsFunc(cluster.CostliestReads(), func(r helios.PrimaryRead) bool {

@@ -29,7 +29,8 @@ type Follower struct {
 	Go       func(func(context.Context)) // starts a goroutine, whose context ends with the owner
 	Log      *slog.Logger
 
-	current atomic.Pointer[Copy] // nil without a stream
+	current atomic.Pointer[Copy]  // nil without a stream
+	failure atomic.Pointer[error] // why the last stream has ended
 	running atomic.Bool
 	asked   atomic.Bool // whether Copy was called since the last check
 	useful  atomic.Bool // whether it has returned a copy since then
@@ -70,6 +71,18 @@ func (f *Follower) Copy(system uint64, timeline wal.Timeline) *Copy {
 	return c
 }
 
+// Trouble says why Copy has returned nil.
+func (f *Follower) Trouble() string {
+	switch failure := f.failure.Load(); {
+	case f.current.Load() != nil:
+		return errUseless.Error()
+	case failure != nil:
+		return (*failure).Error()
+	default:
+		return "none has answered yet"
+	}
+}
+
 var (
 	errIdle    = errors.New("no read needs it")
 	errUseless = errors.New("it is late, or has another cluster or timeline")
@@ -85,11 +98,12 @@ func (f *Follower) run(ctx context.Context) {
 		if errors.Is(err, errIdle) || ctx.Err() != nil {
 			return
 		}
+		f.failure.Store(&err)
 		if failures++; helped {
 			failures = 0
 		}
 		if failures == 3*len(f.Trackers) {
-			f.Log.InfoContext(ctx, "no tracker of tables: global reads need all commits", "tracker", tracker, "error", err)
+			f.Log.WarnContext(ctx, "no tracker of tables: global reads need all commits", "tracker", tracker, "error", err)
 		}
 		if failures > 0 && failures%len(f.Trackers) == 0 {
 			f.asked.Store(false)

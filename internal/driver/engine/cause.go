@@ -33,7 +33,7 @@ var fixedCauses = map[string]offload.Cause{
 	reasonNamed:         {Remedy: "leave out helios.Node or helios.OnNode"},
 	reasonTarget:        {Remedy: "remove target_session_attrs from the connection string"},
 	reasonHint:          {Text: "a hint asks for the primary", Remedy: "remove the hint; with consistency=global, a replica shows the same commits"},
-	reasonWritingTx:     {Text: "its transaction may write, or is serializable", Remedy: "read outside the transaction, or begin it with " + readOnlyOptions},
+	reasonWritingTx:     {Text: "its transaction may write, or is serializable", Remedy: "read before the transaction, unless the read needs its changes or locks; if it only reads, begin it with " + readOnlyOptions},
 	reasonRefused:       {Text: "a replica has refused or cancelled it", Remedy: "see the error in the log of the replica"},
 	reasonRefusedOnce:   {Remedy: "see the error in the log of the replica"},
 	reasonStrong:        {Text: "its consistency level is strong", Remedy: "use consistency=global, or set catch_up"},
@@ -123,14 +123,11 @@ func (c *chooser) whyBehind(q *query) (cause offload.Cause) {
 	case LevelSession, LevelStrong:
 		cause = c.ledger.WhyBehind(ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx})
 	}
-	var least time.Duration
-	for _, n := range r.Replicas {
-		if v := nodes.In(c.nodes.Latest(), n.Name()); v != nil && n.Lag(v) > 0 && (least == 0 || n.Lag(v) < least) {
-			least = n.Lag(v)
-		}
+	if lag := c.waiters.UsualDelay(); lag >= time.Millisecond {
+		cause.Text += fmt.Sprintf("; the replicas need about %v", lag.Round(time.Millisecond))
 	}
-	if least >= time.Millisecond {
-		cause.Text += fmt.Sprintf("; the lag is %v", least.Round(time.Millisecond))
+	if asked := q.options.CatchUp != nil || !c.config.CatchUpByDefault; asked && q.catchUp > 0 {
+		cause.Text += fmt.Sprintf("; catch_up=%v was too short", q.catchUp)
 	}
 	return cause
 }
@@ -148,7 +145,7 @@ func (c *chooser) whyBehindAllCommits(r *nodes.Routes, q *query) offload.Cause {
 			Remedy: "run helios wal track and set the key tracker, or set the key companion; or " + ledger.WaitForReplica,
 		}
 	case tables == nil:
-		return offload.Cause{Text: committed + "no tracker answers in time", Remedy: "check the address, the token and the log of the tracker"}
+		return offload.Cause{Text: committed + "no tracker helps: " + c.trackers.Trouble(), Remedy: "check that the tracker runs, and the keys tracker, companion_token_file and companion_ssl…"}
 	}
 	switch table, known := catalog.LastWritten(q.stmt, tables); {
 	case !known:

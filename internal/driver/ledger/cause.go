@@ -13,7 +13,7 @@ import (
 // Remedies for a read that waits for a write.
 const (
 	// WaitForReplica helps every such read.
-	WaitForReplica = "set catch_up above the lag of the replicas"
+	WaitForReplica = "let it wait for a replica: set catch_up above replay_lag in pg_stat_replication"
 	useSessions    = "give each user a session, or " + WaitForReplica
 )
 

@@ -54,6 +54,13 @@ const (
 	FarBehind                // no replica has the position, and none is likely to get it within catch_up
 )
 
+// UsualDelay returns how long the fastest replica has needed in the last measurements; 0 if there are too few.
+func (p *ReplayWaiters) UsualDelay() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.delay.usual
+}
+
 // Outlook returns the outlook for a position that the primary has not told yet.
 func (p *ReplayWaiters) Outlook(r *Routes, catchUp time.Duration) Outlook {
 	if !slices.ContainsFunc(r.Current, (*Node).mayAnswer) {
