@@ -124,7 +124,7 @@ func (c *chooser) whyBehind(q *query) (cause offload.Cause) {
 		cause = c.ledger.WhyBehind(ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx})
 	}
 	if lag := c.waiters.UsualDelay(); lag >= time.Millisecond {
-		cause.Text += fmt.Sprintf("; the replicas need about %v", lag.Round(time.Millisecond))
+		cause.Text += fmt.Sprintf("; the replicas need at least %v", lag.Round(time.Millisecond))
 	}
 	if asked := q.options.CatchUp != nil || !c.config.CatchUpByDefault; asked && q.catchUp > 0 {
 		cause.Text += fmt.Sprintf("; catch_up=%v was too short", q.catchUp)
