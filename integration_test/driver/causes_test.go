@@ -95,7 +95,8 @@ func causeCases(tracker, closed string) map[string]causeCase {
 			"behind", "some program has written table orders", "set catch_up",
 		},
 		"a tracker at a wrong address": {
-			habit{other: update, params: []string{"consistency=global", "tracker=" + closed}}, habit{other: update, params: tracked},
+			habit{other: update, params: []string{"consistency=global", "tracker=" + closed}},
+			habit{other: update, params: tracked},
 			"behind", "connection refused", "the keys tracker",
 		},
 		"a transaction": {
