@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
+	"github.com/heliosdb/helios/internal/wait"
 )
 
 const causesSchema = `
@@ -207,7 +208,7 @@ func TestTheListNamesEachCauseAndItsRemedyMovesTheRead(t *testing.T) {
 			}()
 			harness.Await(t, "the cause in the list, the trace and Explain", func() bool {
 				if last.Load() != nil {
-					time.Sleep(300 * time.Millisecond) // the list renews a cause once a second
+					pgtest.OK(t, wait.For(t.Context(), 300*time.Millisecond)) // saves work: the list renews a cause once a second
 				}
 				_, route = tt.before.do(t, c, db)
 				e := last.Load()
