@@ -52,7 +52,7 @@ type causeCase struct {
 
 func causeCases(tracker, closed string) map[string]causeCase {
 	const insert, update = "INSERT INTO orders VALUES (1)", "UPDATE counters SET n = n + 1"
-	global, tracked := []string{"consistency=global"}, []string{"consistency=global", "tracker=" + tracker}
+	global, tracked := []string{"consistency=global"}, []string{"consistency=global", "companion_sslmode=disable", "tracker=" + tracker}
 	waits := "catch_up=1m"
 	runs := func(from, reason, cause, ddl string) causeCase {
 		return causeCase{habit{from: from}, habit{from: from, ddl: ddl}, reason, cause, "run " + ddl}
@@ -96,7 +96,7 @@ func causeCases(tracker, closed string) map[string]causeCase {
 			"behind", "some program has written table orders", "set catch_up",
 		},
 		"a tracker at a wrong address": {
-			habit{other: update, params: []string{"consistency=global", "tracker=" + closed}},
+			habit{other: update, params: []string{"consistency=global", "companion_sslmode=disable", "tracker=" + closed}},
 			habit{other: update, params: tracked},
 			"behind", "connection refused", "the keys tracker",
 		},

@@ -224,7 +224,7 @@ func TestGlobalReadsByTableSeeEveryCommit(t *testing.T) {
 	stop := startTracker(t, c, address)
 	late := harness.StartProxy(t, address)
 	late.Delay(time.Millisecond)
-	db := open(t, c, "consistency=global", "catch_up=0", "pool_max_conns=4", "tracker="+late.Addr())
+	db := open(t, c, "consistency=global", "catch_up=0", "pool_max_conns=4", "companion_sslmode=disable", "tracker="+late.Addr())
 	pool, err := heliospgx.FromDB(db)
 	pgtest.OK(t, err)
 	reading, cancel := context.WithCancel(ctx)
@@ -288,7 +288,7 @@ func TestATrackerOfAnotherServerCostsOnlyOffload(t *testing.T) {
 			address := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
 			startTracker(t, other, address)
 			pgtest.OK(t, c.Lag(ctx, c.Nodes[1], 50*time.Millisecond))
-			db := open(t, c, "consistency=global", "tracker="+address)
+			db := open(t, c, "consistency=global", "companion_sslmode=disable", "tracker="+address)
 			for n := 1; n < 100; n++ {
 				harness.PgxExec(t, ctx, conn, "UPDATE counter SET n = $1", n)
 				if got := harness.Value[int](t, ctx, db, "SELECT n FROM counter"); got != n {
