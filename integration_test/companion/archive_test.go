@@ -283,6 +283,9 @@ func TestSwitchoversLeaveTheArchiveComplete(t *testing.T) {
 	c.add("w", true)
 	from, to := c.Nodes[0], c.Nodes[1]
 	for range 2 {
+		// A primary that stops before its first report cannot prove what it has archived, and its files count as unverified.
+		timeline := valueOn(t, from, "SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int::text")
+		c.awaitArchive("a report of the primary", func(a *wal.Archive) bool { return a.Archived.Timeline.String() == timeline })
 		c.fillSegment(from)
 		c.fillSegment(from)
 		c.awaitReplay(from, to)
