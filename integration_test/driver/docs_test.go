@@ -267,7 +267,8 @@ func TestDocsProgramsRun(t *testing.T) {
 					needDSN(t, b.text)
 					dir := t.TempDir()
 					source := filepath.Join(dir, "main.go")
-					pgtest.OK(t, os.WriteFile(source, []byte(strings.ReplaceAll(b.text, documentedDSN, c.DSN())), 0o600))
+					text := strings.NewReplacer(documentedDSN+"?", c.DSN()+"&", documentedDSN, c.DSN()).Replace(b.text)
+					pgtest.OK(t, os.WriteFile(source, []byte(text), 0o600))
 					t.Logf("%s", harness.Succeed(t, harness.BuildGo(t, filepath.Join(dir, "program"), source)))
 				})
 			case b.language == "sh" && strings.Contains(b.text, documentedDSN):

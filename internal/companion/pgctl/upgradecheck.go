@@ -45,7 +45,7 @@ type upgradeFacts struct {
 var upgradeFactsSQL = strings.ReplaceAll(`SELECT encode(convert_to(json_build_object(
  'template', to_jsonb(d), 'encoding', pg_encoding_to_char(encoding), 'installer', pg_get_userbyid(10),
  'slots', (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots s
-   WHERE slot_type = 'logical' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true')),
+   WHERE slot_type = 'logical' AND NOT temporary AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' IS DISTINCT FROM 'true')),
  'subscriptions', (SELECT string_agg(subname, ', ') FROM pg_subscription), 'hba', current_setting('hba_file'),
  'archive', ARRAY(SELECT setting FROM pg_settings WHERE setting <> ''
    AND (name = 'restore_command' OR name IN ('archive_command', 'archive_library') AND current_setting('archive_mode') <> 'off')
