@@ -109,6 +109,9 @@ func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 		if max(n.Replayed(), t.replayed) >= end.LSN {
 			return true
 		}
+		if t.dc.held.Pooled() { // the answers on other connections may come from another server, so a wait proves nothing
+			break
+		}
 		c.ledger.CompleteRecord(end.LSN)
 		// Await ends when any replica has the position. A question inside the transaction would take its snapshot.
 		reached := c.chooser.waiters.Await(ctx, r, end.LSN, wait.catchUpBy, wait.catchUp)
