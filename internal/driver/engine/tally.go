@@ -27,6 +27,9 @@ func (r *run) countRead() {
 
 // hasWritten reports whether the server has told that a statement outside a transaction has got a transaction ID.
 func (r *run) hasWritten() bool {
+	if r.committed { // its answer was lost, and r has given its connection back
+		return true
+	}
 	call := r.conn.Result()
 	return r.dc.tx == nil && call.Identify && !call.Assign && call.Identity.XID != 0
 }
