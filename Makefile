@@ -58,7 +58,7 @@ nightly: ## run all tests in their long forms, all versions, containers, package
 .PHONY: examples
 examples: ## lint the programs in examples/, and run them against a primary and a replica that is behind
 	@scripts/setup
-	@go -C examples mod download
+	@go -C examples list -deps -test ./... >/dev/null # downloads the modules; go mod download would change go.work.sum
 	@cd examples && "$$(../scripts/tools)/golangci-lint" run ./...
 	@HELIOS_PG_BIN="$$(scripts/postgres-bin)" GOPROXY=off go -C examples test -vet=off -count=1 .
 

@@ -6,16 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 // TestSimOfMachineStops stops and starts the machines of asynchronous clusters in random order, with short and
 // long gaps. No operator gives an order. Clusters with an even seed have only clean stops.
 func TestSimOfMachineStops(t *testing.T) {
-	first, clusters := uint64(1), uint64(400)
-	if testing.Short() {
-		clusters = 40
-	}
+	first, clusters := uint64(1), tier.Size[uint64](40, 400)
 	if *seed != 0 {
 		first, clusters = *seed, 1
 	}
@@ -44,7 +42,7 @@ func TestSimOfMachineStopsFindsFlaws(t *testing.T) {
 		hint uint64 // a seed that has found the flaw; the search starts there
 		want string
 	}{
-		{flawNoPosition, 85, "beyond the limit"},
+		{flawNoPosition, 249, "beyond the limit"},
 		{flawNoShutdown, 22, "after a clean stop"},
 	} {
 		t.Run(string(tt.flaw), func(t *testing.T) {

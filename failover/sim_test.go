@@ -13,11 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "how many clusters TestSim breaks; by default 1000, and 100 with -short")
+	seeds = flag.Int("seeds", 0, "how many clusters TestSim breaks; by default 4000, and 100 with -short")
 	seed  = flag.Uint64("seed", 0, "the only one to break, with its story")
 )
 
@@ -53,10 +54,7 @@ func TestSim(t *testing.T) {
 		}
 		return
 	}
-	clusters := cmp.Or(*seeds, 1000)
-	if testing.Short() {
-		clusters = cmp.Or(*seeds, 100)
-	}
+	clusters := cmp.Or(*seeds, tier.Size(100, 4000))
 	counts := map[string]int{}
 	sweep(1, clusters, flawNone, func(seed uint64, w *world) bool {
 		for what, n := range w.counts {

@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/failover/consensus"
 	"github.com/heliosdb/helios/internal/testkit/memnet"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
@@ -438,7 +439,7 @@ func TestEveryCompanionShowsTheEffectOfAnOrderWhenItIsDone(t *testing.T) {
 		"remove":      {api.Order{Remove: "n2"}, func(s *failover.State) bool { _, ok := s.Member("n2"); return !ok }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for _, at := range []string{"n1", "n2", "n3"} {
+			for _, at := range tier.Size([]string{"n3"}, []string{"n1", "n2", "n3"}) {
 				if tt.order.Remove == at {
 					continue
 				}

@@ -117,7 +117,7 @@ func TestNoOrderOfShutdownsAndStartsLosesACommit(t *testing.T) {
 			c := startCompanions(t, companions.Options{Nodes: 3})
 			k := startLedgerWriters(t, c, 1)
 			k.tolerant = true
-			for _, up := range permutations(3)[:harness.Size(1, 6)] {
+			for _, up := range permutations(3)[:tier.Size(1, 6)] {
 				t.Log("down", down, "and up", up)
 				shutDownAndStart(t, c, k, down, up, func() {})
 			}

@@ -14,21 +14,22 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
-// decodeWAL sets wal_level = logical on all nodes, standbys first.
-func decodeWAL(t testing.TB, c *companions.Cluster) {
+// startDecoding starts a cluster with wal_level = logical. The replicas copy the setting, so only one server restarts.
+func startDecoding(t testing.TB, o companions.Options) *companions.Cluster {
 	t.Helper()
-	first := primaryOf(t, c)
-	for _, n := range c.Nodes {
-		execOn(t, n, "ALTER SYSTEM SET wal_level = logical")
-		if n != first {
-			pgtest.OK(t, n.StopPostgres(pgtest.Context(t), pgctl.Fast)) // the companion starts it
-			harness.Await(t, n.Name+" to run with wal_level = logical", func() bool { return valueOn(t, n, "SELECT current_setting('wal_level')") == "logical" })
-		}
+	nodes := o.Nodes
+	o.Nodes = 1
+	c := startCompanions(t, o)
+	first := c.Nodes[0]
+	execOn(t, first, "ALTER SYSTEM SET wal_level = logical")
+	pgtest.OK(t, first.StopPostgres(pgtest.Context(t), pgctl.Fast)) // the companion starts it
+	harness.Await(t, "wal_level = logical", func() bool { return valueOn(t, first, "SELECT current_setting('wal_level')") == "logical" })
+	for len(c.Nodes) < nodes {
+		_, err := c.Add(fmt.Sprint("n", len(c.Nodes)+1), false)
+		pgtest.OK(t, err)
 	}
-	awaitBulletin(t, c, "all standbys stream", companions.Healthy(len(c.Nodes)))
-	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), "")
-	pgtest.OK(t, err)
-	awaitBulletin(t, c, "the former primary is a replica", companions.Healthy(len(c.Nodes)))
+	awaitBulletin(t, c, "all standbys stream", companions.Healthy(nodes))
+	return c
 }
 
 // A logicalSubscriber is a server that subscribes to a table of the cluster.
@@ -102,8 +103,7 @@ func TestASwitchoverBackKeepsAFailoverSlot(t *testing.T) {
 	if harness.Major < 17 {
 		t.Skip("needs PostgreSQL 17")
 	}
-	c := startCompanions(t, companions.Options{Nodes: 2})
-	decodeWAL(t, c)
+	c := startDecoding(t, companions.Options{Nodes: 2})
 	s := newSubscriber(t, c)
 	first, second := primaryOf(t, c), standbyOf(t, c)
 	pgtest.OK(t, s.node.Exec(pgtest.Context(t), "ALTER SUBSCRIPTION events DISABLE"))

@@ -38,7 +38,7 @@ type slotCluster struct {
 func startSlotCluster(t *testing.T, nodes int, flags ...string) *slotCluster {
 	t.Helper()
 	var ports []string
-	c := startCompanions(t, companions.Options{Nodes: nodes, Flags: flags, Place: func(n *companions.Node) error {
+	c := startDecoding(t, companions.Options{Nodes: nodes, Flags: flags, Place: func(n *companions.Node) error {
 		ports = append(ports, fmt.Sprint(harness.FreePort(t)))
 		n.Flags = append(n.Flags, "--logical_listen="+net.JoinHostPort("127.0.0.1", ports[len(ports)-1]))
 		return nil
@@ -46,8 +46,8 @@ func startSlotCluster(t *testing.T, nodes int, flags ...string) *slotCluster {
 	for _, n := range c.Nodes {
 		rules := filepath.Join(n.Dir, "pg_hba.conf")
 		pgtest.OK(t, pgctl.WriteFile(rules, "host all consumer 127.0.0.2/32 scram-sha-256\n"+string(must.ReadFile(t, rules))))
+		execOn(t, n, "SELECT pg_reload_conf()")
 	}
-	decodeWAL(t, c)
 	execOn(t, primaryOf(t, c), "SET password_encryption = 'scram-sha-256'; CREATE USER consumer REPLICATION PASSWORD 'secret'",
 		"CREATE TABLE events (id int PRIMARY KEY)", "GRANT SELECT ON events TO consumer", "CREATE PUBLICATION events FOR TABLE events")
 	hosts := strings.Repeat(",127.0.0.1", nodes)[1:]
@@ -132,7 +132,7 @@ func startConsumers(c *slotCluster) *consumers {
 			conn.Close(context.Background())
 		}
 	})
-	repeat(t, 8*time.Millisecond, func(ctx context.Context) {
+	repeat(t, tier.Size(25*time.Millisecond, 8*time.Millisecond), func(ctx context.Context) {
 		s.writing.Lock()
 		defer s.writing.Unlock()
 		if conn == nil || conn.IsClosed() {

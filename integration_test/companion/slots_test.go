@@ -32,8 +32,7 @@ func TestLogicalSubscribersContinueAfterAnErrorOfTheCompanion(t *testing.T) {
 	if harness.Major < 17 {
 		t.Skip("needs PostgreSQL 17")
 	}
-	c := startCompanions(t, companions.Options{Nodes: 3})
-	decodeWAL(t, c)
+	c := startDecoding(t, companions.Options{Nodes: 3})
 	primary, standby := primaryOf(t, c), standbyOf(t, c)
 	awaitFlushSlots := func(want string) {
 		t.Helper()

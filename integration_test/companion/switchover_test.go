@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -33,7 +32,7 @@ func TestASwitchoverUnderLoadCausesNoError(t *testing.T) {
 	tier.Quick(t)
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	k := startLedgerWriters(t, c, writerCount)
-	for range harness.Size(1, 3) {
+	for range tier.Size(1, 3) {
 		switchOnce(t, c, k, standbyOf(t, c))
 	}
 	k.auditExactly()

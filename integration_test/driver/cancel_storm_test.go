@@ -28,7 +28,7 @@ func TestCancelledCallsDisturbNoNode(t *testing.T) {
 	}
 	before := latencies(t, dbs[0])
 
-	calls := int64(harness.Size(350, 2500))
+	calls := int64(tier.Size(350, 2500))
 	begun := time.Now()
 	var storm sync.WaitGroup
 	for n := range 12 {

@@ -115,6 +115,12 @@ func causeCases(tracker, closed string) map[string]causeCase {
 	}
 }
 
+// causesInCI has one case for each part of the driver that names a cause.
+var causesInCI = []string{
+	"a function behind two views", "a write to the same table", "a trigger with EXECUTE", "another program, on the same table",
+	"a tracker at a wrong address", "a setting on the connection",
+}
+
 func (h *habit) read() string {
 	if h.from == "" {
 		return "SELECT pg_is_in_recovery() FROM (SELECT count(*) FROM orders) c"
@@ -191,8 +197,8 @@ func TestTheListNamesEachCauseAndItsRemedyMovesTheRead(t *testing.T) {
 	startTracker(t, c, tracker)
 	for name, tt := range causeCases(tracker, "127.0.0.1:"+strconv.Itoa(harness.FreePort(t))) {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && slices.Contains([]string{"a hint", "a strong read", "an unlogged table", "a write of another user", "a volatile function", "a transaction"}, name) {
-				t.Skip("only in the long form")
+			if !slices.Contains(causesInCI, name) {
+				tier.Nightly(t)
 			}
 			db, last := tt.before.open(t, c)
 			cluster := harness.ClusterOf(t, db)

@@ -15,12 +15,13 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/integration_test/internal/histcheck"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // checkPairs checks that no read misses the write before it, and that no statement fails.
 func checkPairs(t *testing.T, db *sql.DB) {
 	t.Helper()
-	each := harness.Size(400, 5000) / 2 / frontClients
+	each := tier.Size(200, 5000) / 2 / frontClients
 	for _, sessions := range []bool{false, true} {
 		p := newFrontPairs(db)
 		var clients sync.WaitGroup

@@ -20,7 +20,7 @@ const needsSession = `^(SET|RESET|CREATE TEMPORARY|PREPARE|EXECUTE|DEALLOCATE|DE
 // the cluster. pgx still uses its server directly.
 func TestRandomProgramsRunThroughAPooler(t *testing.T) {
 	tier.CI(t)
-	programs := uint64(harness.Size(6, 100))
+	programs := uint64(tier.Size(6, 100))
 	for i, tt := range []struct {
 		name   string
 		tier   func(testing.TB)

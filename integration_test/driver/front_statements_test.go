@@ -18,6 +18,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/fronts"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // checkStatements lets clients of two programs write and read their own tables in every way. Their
@@ -25,7 +26,7 @@ import (
 // an error. The second program has so few connections that its reads share round trips.
 func checkStatements(t *testing.T, f front) {
 	t.Helper()
-	rounds := harness.Size(2, 10)
+	rounds := tier.Size(1, 10)
 	programs := []*sql.DB{f.open(t), f.open(t, "pool_max_conns=2")}
 	ways := tableWays()
 	names := slices.Sorted(maps.Keys(ways))

@@ -16,7 +16,7 @@ import (
 // hiddenPairs returns the number of pairs of reads for each kind of read. Without the driver's check,
 // the second read was older than the first in 1 pair of 200 with asynchronous replication, and in 1
 // pair of 5 with synchronous replication.
-func hiddenPairs() int { return harness.Size(100, 1000) }
+func hiddenPairs() int { return tier.Size(100, 1000) }
 
 // A replica can show a commit before the primary does, because the primary shows a commit only
 // after the wait for synchronous standbys. Without such standbys, there is still a short time

@@ -31,7 +31,7 @@ var (
 //	go test ./integration_test/driver -run 'TestRandomPgxPrograms/seed=17$' -pgx-seed=17
 func TestRandomPgxProgramsRunAsOnPgxpool(t *testing.T) {
 	tier.CI(t)
-	programs := uint64(harness.Size(3, 100))
+	programs := uint64(tier.Size(3, 100))
 	kinds := selectPgxKinds(t, *pgxKinds)
 	w := newPgxWorlds(t)
 	failed := 0

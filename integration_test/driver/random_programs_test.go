@@ -24,7 +24,7 @@ import (
 func TestRandomProgramsRunAsOnThePrimary(t *testing.T) {
 	tier.CI(t)
 	w := newWorlds(t)
-	programs := uint64(harness.Size(15, 500))
+	programs := uint64(tier.Size(15, 500))
 	for seed := range programs {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			w.begin(t)

@@ -41,10 +41,7 @@ func workload(t *testing.T, variable string, full, short int) int {
 		pgtest.OK(t, err)
 		return n
 	}
-	if testing.Short() {
-		return short
-	}
-	return full
+	return tier.Size(short, full)
 }
 
 func TestNoReadMissesTheWriteBeforeIt(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 func TestNoCallIsExecutedTwiceWhenConnectionsAreLost(t *testing.T) {
 	tier.Quick(t)
 	const clients = 8
-	calling := int64(harness.Size(200, 5000))
+	calling := int64(tier.Size(200, 5000))
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	all := newCalls(t, c.Primary())
 	dbs, closeAll := openAllModes(t, c)

@@ -29,7 +29,7 @@ func TestNoCallIsExecutedTwiceWhenThePrimaryRestarts(t *testing.T) {
 		"fast stop":           stop(pgctl.Fast),
 		"the machine crashes": func() { pgtest.OK(t, c.Kill(primary)) },
 	} {
-		for range harness.Size(1, 2) {
+		for range tier.Size(1, 2) {
 			all.awaitDone(t, 40)
 			end()
 			if name != "a backend crashes" { // the server recovers by itself

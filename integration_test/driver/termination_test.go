@@ -46,7 +46,7 @@ func TestNoCallIsExecutedTwiceWhenBackendsAreTerminated(t *testing.T) {
 	killer := c.Primary().Conn(t)
 	all.start(t, dbs, 8)
 	did := map[string]int{}
-	for all.done.Load() < int64(harness.Size(1000, 2000)) {
+	for all.done.Load() < int64(tier.Size(1000, 2000)) {
 		all.awaitDone(t, 1+rand.Int64N(10))
 		name, signal, which := "terminated", "pg_terminate_backend", "state = 'active'"
 		switch rand.IntN(8) {
@@ -91,7 +91,7 @@ func TestAnInterruptedWaitForAStandbyIsNotASuccess(t *testing.T) {
 	t.Cleanup(func() { c.Thaw(standby) }) // runs before the cleanup that waits for the clients
 	t.Cleanup(func() { listWaits(t, c.Primary()) })
 	signals := 0
-	for range harness.Size(6, 15) {
+	for range tier.Size(6, 15) {
 		pgtest.OK(t, c.Freeze(standby))
 		frozen := all.next.Load() // the standby cannot receive the writes of calls that begin later
 		for range 3 {

@@ -323,9 +323,11 @@ func TestArgumentsAreSentAsByStdlib(t *testing.T) {
 	ctx := pgtest.Context(t)
 	d := openBoth(t, c)
 	harness.Exec(t, ctx, d.ours, specialTypes)
-	for _, a := range arguments() {
-		for _, typ := range parameterTypes {
-			d.sameArgument(t, ctx, typ, a, pgx.QueryExecModeCacheStatement)
+	for i, a := range arguments() {
+		for j, typ := range parameterTypes {
+			if (i+j)%tier.Size(3, 1) == 0 {
+				d.sameArgument(t, ctx, typ, a, pgx.QueryExecModeCacheStatement)
+			}
 		}
 		for typ := range strings.FieldsSeq(a.types) {
 			for _, mode := range execModes {

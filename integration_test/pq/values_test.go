@@ -40,12 +40,7 @@ func newChooser(t *testing.T) chooser {
 func pick[T any](r chooser, from ...T) T { return from[r.IntN(len(from))] }
 
 // rounds returns n, or more outside the short mode.
-func rounds(n int) int {
-	if testing.Short() {
-		return n
-	}
-	return 10 * n
-}
+func rounds(n int) int { return tier.Size(n, 10*n) }
 
 const uuid = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -171,11 +172,7 @@ func (m *model) checkSpool(head wal.LSN) {
 }
 
 func TestSubscribersEndOnTheNewestTimeline(t *testing.T) {
-	seeds := uint64(8)
-	if testing.Short() {
-		seeds = 3
-	}
-	for seed := range seeds {
+	for seed := range tier.Size[uint64](2, 8) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := newModel(t, seed)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A countingCodec replaces Zstandard, which is in another module, by DEFLATE.
@@ -55,6 +57,9 @@ func TestZstdNeedsASlowLinkAndACodecAtBothEnds(t *testing.T) {
 		"receiver without codec": {time.Microsecond, true, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !tt.near || !tt.far {
+				tier.Nightly(t)
+			}
 			synctest.Test(t, func(t *testing.T) {
 				n, codec := newMemNet(), new(countingCodec)
 				codecs := map[bool]Codec{true: codec}

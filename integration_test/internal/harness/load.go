@@ -14,14 +14,6 @@ const (
 	slowPause       = 20 * time.Millisecond
 )
 
-// Size returns the amount of work for the short form of a test with -short, and otherwise for the long one.
-func Size(short, long int) int {
-	if testing.Short() {
-		return short
-	}
-	return long
-}
-
 // A Pace slows down clients that make calls in a loop, unless the test waits for their calls. Otherwise
 // they take all processor time while the test waits for a timeout or a promotion. The zero value is
 // ready for concurrent use.

@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // questions records the queries for objects of the catalog.
@@ -183,8 +184,9 @@ func TestAStreamOfDDLStallsNoOtherStatement(t *testing.T) {
 		asked := watchQuestions(s, pgfake.Fault{Delay: check})
 		s.Warm(stage.Insert)
 		const each = time.Second
+		pause := tier.Size(4*time.Millisecond, time.Millisecond)
 		defer stage.Later(0, func() {
-			repeat(3*each, time.Millisecond, func() { s.Exec(s.Context(), s.DB, "DO $$BEGIN INSERT INTO log VALUES (1); END$$") })
+			repeat(3*each, pause, func() { s.Exec(s.Context(), s.DB, "DO $$BEGIN INSERT INTO log VALUES (1); END$$") })
 		})()
 		for name, use := range map[string]func(){
 			"write": func() { s.Exec(s.Context(), s.DB, stage.Insert) },
@@ -193,7 +195,7 @@ func TestAStreamOfDDLStallsNoOtherStatement(t *testing.T) {
 				inTx(s, &sql.TxOptions{ReadOnly: true}, func(ctx context.Context, tx *sql.Tx) { s.ReadNode(ctx, tx); s.ReadNode(ctx, tx) })
 			},
 		} {
-			if slowest := repeat(each, time.Millisecond, use); slowest > 8*check {
+			if slowest := repeat(each, pause, use); slowest > 8*check {
 				s.Errorf("the slowest %s took %v, want at most %v", name, slowest, 8*check)
 			}
 		}
@@ -234,7 +236,7 @@ func TestForgettingNamesStallsNoStatement(t *testing.T) {
 		wantRoute("while the catalog is full", "n1")
 		watchQuestions(s, pgfake.Fault{Delay: 4 * stage.Trip})
 		s.ReadNode(s.Context(), s.DB)
-		if slowest := repeat(125*time.Second, 30*time.Millisecond, func() { s.ReadNode(s.Context(), s.DB) }); slowest > 2*stage.Trip {
+		if slowest := repeat(125*time.Second, tier.Size(150*time.Millisecond, 30*time.Millisecond), func() { s.ReadNode(s.Context(), s.DB) }); slowest > 2*stage.Trip {
 			s.Errorf("the slowest read took %v, want at most %v", slowest, 2*stage.Trip)
 		}
 		wantRoute("when the names are forgotten", "n2")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // replicaShare makes n reads with pauses. It returns the share that replicas have answered, and the
@@ -43,7 +44,7 @@ func TestReadsWaitForAReplicaThatIsALittleBehind(t *testing.T) {
 				stop := s.Writing(5 * time.Millisecond)
 				defer stop()
 				s.Pass(100 * time.Millisecond)
-				share, longest := replicaShare(s, 300, 300*time.Microsecond)
+				share, longest := replicaShare(s, tier.Size(120, 300), 300*time.Microsecond)
 				t.Logf("the replica answered %.1f %% of the reads; the longest took %v", 100*share, longest)
 				if share < tt.atLeast || share > tt.atMost {
 					t.Errorf("the replica answered %.1f %% of the reads, want %.0f to %.0f %%", 100*share, 100*tt.atLeast, 100*tt.atMost)

@@ -16,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -51,7 +52,7 @@ func TestReadsSeeEarlierWritesOfTheirSession(t *testing.T) {
 		"lsn=eager", "lsn=lazy", "balance=round_robin", "balance=latency", "balance=random", "lsn=lazy&balance=round_robin&pool_max_conns=2",
 	} {
 		for _, how := range []string{"Exec", "Tx", "Conn"} {
-			if testing.Short() && how != "Exec" && params != "lsn=eager" {
+			if testing.Short() && params != "lsn=eager" && (how != "Exec" || !strings.HasPrefix(params, "lsn=")) {
 				continue
 			}
 			t.Run(params+" "+how, func(t *testing.T) {
@@ -78,7 +79,7 @@ func writeAndRead(s *stage.Stage, how string) {
 	ctx := helios.WithSession(s.Context(), helios.NewSession())
 	conn := s.Session()
 	defer conn.Close()
-	for range 15 {
+	for range tier.Size(6, 15) {
 		before := s.Node(1).Position().LSN
 		switch how {
 		case "Exec":

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // roleQuery matches the query for the role of a server. PostgreSQL 13 does not report its role, so the
@@ -124,7 +125,7 @@ func TestFunctionRefusedByAFencedPrimaryIsRetriedAndProcedureIsNot(t *testing.T)
 // meanwhile are not aborted.
 func TestWriteToARestartedNodeIsNotAborted(t *testing.T) {
 	t.Parallel() // one of the slowest tests
-	for after := 0 * stage.Trip; after < 20*stage.Trip; after += stage.Trip / 4 {
+	for after := 0 * stage.Trip; after < 20*stage.Trip; after += tier.Size(stage.Trip, stage.Trip/4) {
 		t.Run(after.String(), func(t *testing.T) {
 			stage.Play(t, 1, "probe_timeout=200ms&probe_interval=1h", func(s *stage.Stage) {
 				s.Node(1).Inject("~^SELECT pg_catalog.pg_is_in_recovery", 0, pgfake.Fault{Delay: 150 * time.Millisecond})

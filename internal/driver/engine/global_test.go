@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 const global = "consistency=global&" + stage.Rare
@@ -120,6 +121,9 @@ func TestAGlobalReadDoesNotWaitIfNothingWasWritten(t *testing.T) {
 func TestAReplicaThatIsFarBehindCostsGlobalReadsNoWait(t *testing.T) {
 	for name, pause := range map[string]time.Duration{"steady commits": time.Millisecond, "rare commits": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {
+			if pause > time.Second {
+				tier.Nightly(t)
+			}
 			playGlobal(t, global+"&catch_up=10ms", func(s *stage.Stage) {
 				s.Node(2).FollowAfter(50 * time.Millisecond)
 				read := func() time.Duration {

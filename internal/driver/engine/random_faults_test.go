@@ -14,6 +14,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -118,11 +119,7 @@ func (r *results) check(s *stage.Stage) {
 
 func TestRandomFaultsRepeatNoWriteAndCauseNoStaleRead(t *testing.T) {
 	t.Parallel() // one of the slowest tests
-	seeds := uint64(3)
-	if testing.Short() {
-		seeds = 1
-	}
-	for seed := range seeds {
+	for seed := range tier.Size[uint64](1, 3) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			stage.Play(t, 3, "probe_timeout=200ms&pool_max_conns=4", func(st *stage.Stage) {
 				s := &faultyStage{Stage: st, random: rand.New(rand.NewPCG(seed, 1))}
@@ -146,7 +143,7 @@ func TestRandomFaultsRepeatNoWriteAndCauseNoStaleRead(t *testing.T) {
 				if len(outcomes.committed) < 100 {
 					s.Errorf("%d writes were acknowledged, want at least 100: there are too many faults", len(outcomes.committed))
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(tier.Size(10*time.Second, time.Minute))
 				for range 40 { // up to 40 faults may still be pending
 					if outcomes.write(s.Context(), st, stage.Insert) {
 						return

@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // These names reach only scripted nodes.
@@ -66,7 +67,7 @@ func TestAuroraNamesItsInstancesAndTheirLag(t *testing.T) {
 }
 
 func TestReadsSeeWritesOnAurora(t *testing.T) {
-	for _, params := range []string{"", "lsn=lazy", "track=all", "resolve=all"} {
+	for _, params := range []string{"", "lsn=lazy", "track=all", "resolve=all"}[:tier.Size(2, 4)] {
 		playAurora(t, params, true, func(s *stage.Stage, _ *instances) {
 			s.Node(2).FollowAfter(stage.Trip / 4)
 			s.Node(3).FollowAfter(300 * time.Millisecond)

@@ -32,6 +32,14 @@ func Nightly(t testing.TB) {
 	skipUnless(t, "nightly")
 }
 
+// Size returns the amount of work for the short form of a test with -short, and otherwise for the long one.
+func Size[T any](short, long T) T {
+	if testing.Short() {
+		return short
+	}
+	return long
+}
+
 func skipUnless(t testing.TB, name string) {
 	t.Helper()
 	runs, err := Runs(name)

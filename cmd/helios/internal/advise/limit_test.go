@@ -48,6 +48,9 @@ func TestALineHasALimitInEveryReader(t *testing.T) {
 		"SQL file":   {script, "SELECT 1;\n", 'x', "line 2 has more than 64 MB"},
 		"statements": {command("route"), "", 0, "line 1 has more than 64 MB"},
 	} {
+		if testing.Short() && name != "log" {
+			continue // each reads 64 MB
+		}
 		if got := tt.read(io.MultiReader(strings.NewReader(tt.start), &longLine{of: tt.of})); !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %.200q, want %q", name, got, tt.want)
 		}

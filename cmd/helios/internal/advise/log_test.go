@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
 	"github.com/heliosdb/helios/internal/testkit/must"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 func TestLogMessagesContainStatements(t *testing.T) {
@@ -61,7 +62,7 @@ func TestOnlyMessagesOfLevelLogCount(t *testing.T) {
 
 // A log is read piece by piece, and equal statements need no more memory.
 func TestLogsAreStreamed(t *testing.T) {
-	const lines = 20_000
+	lines := tier.Size(2000, 20_000)
 	line := "2026-12-23 04:39:16.978 UTC [22746] LOG:  statement: DELETE FROM t WHERE a = '" + strings.Repeat("x", 100) + "'\n"
 	w := newRouteCounts()
 	must.OK(t, w.addLog(strings.NewReader(strings.Repeat(line, lines))))
