@@ -320,3 +320,18 @@ func TestReadsOfReplicasGoOnWhileThePrimaryHangs(t *testing.T) {
 		}
 	})
 }
+
+func TestAReadInAStreamOfDDLBlamesNoReplica(t *testing.T) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		s.SetLatency(200 * time.Microsecond)
+		s.Handle("DO *", pgfake.Reply{})
+		watchQuestions(s, pgfake.Fault{Delay: 5 * time.Millisecond})
+		repeat(1500*time.Millisecond, 4*time.Millisecond, func() {
+			s.Exec(s.Context(), s.DB, "DO $$BEGIN INSERT INTO log VALUES (1); END$$")
+			s.ReadNode(s.Context(), s.DB)
+		})
+		if list := s.Driver.CostliestReads(); len(list) != 1 || !strings.Contains(list[0].Cause, "catalog") {
+			s.Errorf("list = %+v, want one read whose cause is the catalog", list)
+		}
+	})
+}

@@ -22,6 +22,7 @@ const (
 	reasonWritingTx     = "a transaction that may write"
 	reasonRefused       = "a replica could not execute it"
 	reasonRefusedOnce   = "a replica has refused this text before"
+	reasonMayWrite      = "the catalog cannot rule out that it writes"
 	reasonStrong        = "consistency strong"
 	reasonReadCommitted = "consistency global, in a transaction with read committed"
 	reasonUnknown       = "the catalog does not know all its names yet"
@@ -36,6 +37,7 @@ var fixedCauses = map[string]offload.Cause{
 	reasonWritingTx:     {Text: "its transaction may write, or is serializable", Remedy: "read before the transaction, unless the read needs its changes or locks; if it only reads, begin it with " + readOnlyOptions},
 	reasonRefused:       {Text: "a replica has refused or cancelled it", Remedy: "see the error in the log of the replica"},
 	reasonRefusedOnce:   {Remedy: "see the error in the log of the replica"},
+	reasonMayWrite:      {Remedy: "run DDL and DO blocks less often, so that the driver can check the names again"},
 	reasonStrong:        {Text: "its consistency level is strong", Remedy: "use consistency=global, or set catch_up"},
 	reasonReadCommitted: {Remedy: "begin the transaction with " + readOnlyOptions},
 }

@@ -39,7 +39,7 @@ type query struct {
 	defaultLevel    bool // whether the program has not asked for the level
 
 	needsUTF8    bool // see fitsOneShot
-	treatAsWrite bool // whether a standby has refused this text before; such a statement may write
+	treatAsWrite bool // whether it may write although it looks like a read: a standby has refused it, or the catalog is in doubt
 	ownPath      bool // whether stmt holds for any search_path
 	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
 	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica

@@ -188,8 +188,10 @@ func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, off
 		return "", offload.None
 	case q.stmt.Class != router.Read:
 		return q.stmt.Reason, offload.Statement
-	case q.treatAsWrite:
+	case q.stmt.Learned():
 		return reasonRefusedOnce, offload.Statement
+	case q.treatAsWrite:
+		return reasonMayWrite, offload.Statement
 	case q.stmt.HasUnknown() && len(r.Replicas) > 0: // without replicas, names are not looked up
 		return reasonUnknown, offload.UnknownName
 	case q.level.Kind == LevelStrong:
