@@ -2,6 +2,7 @@ package companion_test
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -46,6 +47,10 @@ func TestACopyThatSharesATablespaceDoesNotJoin(t *testing.T) {
 	pgtest.OK(t, pgctl.WriteFile(filepath.Join(copied, "standby.signal"), ""))
 	pgtest.OK(t, n1.Start())
 	awaitBulletin(t, c, "n1 is back", companions.Healthy(1))
+	check := exec.CommandContext(pgtest.Context(t), heliosProgram(t), "server", "--check", "--name=n2", "--pgdata="+copied, "--state="+t.TempDir(), "--join="+n1.Companion)
+	if out, err := check.CombinedOutput(); err == nil || !strings.Contains(string(out), "has a link to "+n1.Dir+".fast") {
+		t.Errorf("helios server --check: %v, want it to name the link:\n%s", err, out)
+	}
 	n2, err := c.Add("n2", false)
 	pgtest.OK(t, err)
 	harness.Await(t, "the companion of the copy to end", func() bool {

@@ -27,6 +27,10 @@ func LookAhead(ctx context.Context, cfg Config, first bool) (Preview, error) {
 	if err != nil {
 		return p, err
 	}
+	if err := pg.Data().CheckOwnPlaces(); err != nil {
+		p.Problems = []pgctl.Problem{{What: err.Error(), Fatal: true}}
+		return p, nil
+	}
 	fo := &founder{cfg: cfg, log: cfg.Log, pg: pg}
 	p.Running, err = pg.Adopt(ctx)
 	if err != nil {
