@@ -38,6 +38,34 @@ func TestRisksOfAWorkingClusterAreFound(t *testing.T) {
 	awaitReported(t, c, n1, true, "slot_stale", "forgotten")
 }
 
+// The remedy of the finding "subscription": the publisher sends the rows again that only the old primary had.
+func TestASynchronousSubscriptionLosesNoRowInAFailover(t *testing.T) {
+	tier.Nightly(t)
+	ctx := pgtest.Context(t)
+	publisher := pgtest.New(t, pgtest.Options{Settings: map[string]string{"wal_level": "logical"}})
+	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{semisyncFlag}})
+	primary, replica, source := c.Nodes[0], c.Nodes[1], publisher.Primary()
+	const table = "CREATE TABLE feed (id int PRIMARY KEY)"
+	pgtest.OK(t, source.Exec(ctx, table+"; CREATE PUBLICATION feed FOR TABLE feed"))
+	execOn(t, primary, table, "CREATE SUBSCRIPTION feed CONNECTION '"+source.DSN()+"' PUBLICATION feed WITH (copy_data = false, synchronous_commit = on)")
+	haltNode(t, replica)
+	pgtest.OK(t, source.Exec(ctx, "INSERT INTO feed VALUES (1)"))
+	end := harness.ValueOf[string](t, ctx, source, "SELECT pg_current_wal_lsn()::text")
+	harness.Await(t, "the primary to wait with the row, or to confirm it", func() bool {
+		return queryOn[bool](t, primary, "SELECT EXISTS (SELECT FROM pg_stat_subscription JOIN pg_stat_activity USING (pid) WHERE wait_event = 'SyncRep')") ||
+			harness.ValueOf[bool](t, ctx, source, "SELECT confirmed_flush_lsn >= '"+end+"' FROM pg_replication_slots WHERE slot_name = 'feed'")
+	})
+	pgtest.OK(t, primary.Kill())
+	pgtest.OK(t, replica.Start())
+	awaitBulletin(t, c, "a new primary", companions.NewPrimary(primary.Name))
+	pgtest.OK(t, primary.Start()) // commits need a standby
+	pgtest.OK(t, source.Exec(ctx, "INSERT INTO feed VALUES (2)"))
+	harness.Await(t, "the next row", func() bool { return valueOn(t, replica, "SELECT max(id)::text FROM feed") == "2" })
+	if n := queryOn[int](t, replica, "SELECT count(*) FROM feed"); n != 2 {
+		t.Errorf("the new primary has %d rows, want 2", n)
+	}
+}
+
 func TestAFrozenWALReceiverIsReplaced(t *testing.T) {
 	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2})
