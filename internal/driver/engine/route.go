@@ -188,7 +188,7 @@ func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, off
 		return "", offload.None
 	case q.stmt.Class != router.Read:
 		return q.stmt.Reason, offload.Statement
-	case q.stmt.Learned():
+	case q.treatAsWrite && q.stmt.Learned():
 		return reasonRefusedOnce, offload.Statement
 	case q.treatAsWrite:
 		return reasonMayWrite, offload.Statement
