@@ -60,10 +60,11 @@ func (e *Engine) electedSilenceDeadline() time.Time {
 }
 
 // replays reports whether the elected node makes progress with its replay. That may take much longer than
-// promote_budget, and PostgreSQL cannot take a promotion back.
+// promote_budget, and PostgreSQL cannot take a promotion back. It also holds for a node that has just become a
+// primary, because its report may arrive before its answer.
 func (e *Engine) replays() bool {
 	p := e.peer(e.state.Primary)
-	return !p.Primary && p.replayedAt.After(e.election.electedAt) && !e.reached(p.replayedAt.Add(e.state.Settings.PromoteBudget))
+	return p.replayedAt.After(e.election.electedAt) && !e.reached(p.replayedAt.Add(e.state.Settings.PromoteBudget))
 }
 
 // awaitsReplay reports whether a failed order to promote may only have timed out during a long replay. It is then repeated.
