@@ -22,7 +22,9 @@ func (a *Agent) Promote(ctx context.Context, p failover.Promote) failover.Promot
 	began := a.clock()
 	took, err := a.promote(ctx, p)
 	if err != nil {
-		a.log.ErrorContext(ctx, "promotion failed", "epoch", p.Epoch, "error", err)
+		if ctx.Err() == nil { // during a long replay, the leader ends each request after a while, and has sent the next one
+			a.log.ErrorContext(ctx, "promotion failed", "epoch", p.Epoch, "error", err)
+		}
 		done.Err, done.Lacks = oneLine(err.Error()), errors.Is(err, errLacks)
 		return done
 	}
