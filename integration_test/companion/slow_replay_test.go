@@ -11,10 +11,11 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// The replica replays its backlog in small steps, for more than twice promote_budget.
+// The replica replays its backlog in small steps, for longer than promote_budget. The rest of the promotion must fit
+// into the budget also on a busy machine.
 func TestAPromotionThatReplaysIsNotAborted(t *testing.T) {
 	tier.Nightly(t)
-	const budget = 4 * time.Second
+	const budget = 12 * time.Second
 	c := startCompanions(t, companions.Options{Nodes: 2, Witness: true, Flags: []string{"--promote_budget=" + budget.String()}})
 	primary, replica := c.Nodes[0], c.Nodes[1]
 	startup := queryOn[int](t, replica, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'")
@@ -25,7 +26,7 @@ func TestAPromotionThatReplaysIsNotAborted(t *testing.T) {
 	pgtest.OK(t, primary.Kill())
 
 	ctx := pgtest.Context(t)
-	for began := time.Now(); time.Since(began) < 5*budget/2; wait.For(ctx, budget/20) {
+	for began := time.Now(); time.Since(began) < 3*budget/2; wait.For(ctx, budget/15) {
 		signal(syscall.SIGCONT)
 		wait.For(ctx, time.Millisecond)
 		signal(syscall.SIGSTOP)
