@@ -97,18 +97,14 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 			w.expect(line, false, "slots feed would be lost")
 		}
 		w.expect("restart --all --force", true, "in place")
-		copies := func() string {
-			return valueOn(w.t, standbyOf(w.t, c), "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'feed'")
-		}
+		replica := standbyOf(w.t, c)
+		awaitSlots(w.t, replica, "feed")
 		harness.Await(w.t, "the end of the restart that copies the slot, because it refuses an upgrade", func() bool {
-			if copies() != "1" {
-				return false
-			}
 			overview, err := operator(w.t, w.primary).Cluster(w.t.Context())
 			return err == nil && !overview.Restart.Running()
 		})
 		w.on(primaryOf(w.t, c), "SELECT pg_drop_replication_slot('feed')")
-		harness.Await(w.t, "the replica to drop its copy", func() bool { return copies() == "0" })
+		awaitSlots(w.t, replica, "")
 	})
 	w.step("a session that does not end cancels an upgrade", func(w plannedWork) {
 		w.freezeSession()

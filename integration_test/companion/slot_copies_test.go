@@ -26,10 +26,10 @@ func skipIfServersCopySlots(t *testing.T) {
 	}
 }
 
-func (c *slotCluster) awaitSlots(n *companions.Node, want string) {
-	c.t.Helper()
-	harness.Await(c.t, fmt.Sprintf("%s to have the logical slots %q", n.Name, want), func() bool {
-		return valueOn(c.t, n, "SELECT '.' || coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary") == "."+want
+func awaitSlots(t *testing.T, n *companions.Node, want string) {
+	t.Helper()
+	harness.Await(t, fmt.Sprintf("%s to have the logical slots %q", n.Name, want), func() bool {
+		return valueOn(t, n, "SELECT '.' || coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary") == "."+want
 	})
 }
 
@@ -50,7 +50,7 @@ func TestACopyThatBeginsBesideAnOpenTransactionSkipsNoCommit(t *testing.T) {
 	awaitFinding(t, c.Cluster, "slot_not_copied", second, "feed")
 	_, err = operator.Resume(ctx)
 	pgtest.OK(t, err)
-	c.awaitSlots(second, "feed")
+	awaitSlots(t, second, "feed")
 	awaitBulletin(t, c.Cluster, "the replica streams", companions.Healthy(2))
 	harness.Await(t, "the dry run to name both slots", func() bool {
 		plan, err := operator.PlanSwitchover(ctx, "")
@@ -60,9 +60,9 @@ func TestACopyThatBeginsBesideAnOpenTransactionSkipsNoCommit(t *testing.T) {
 	if got := queryOn[int](t, second, "SELECT count(*) FROM pg_logical_slot_peek_changes('feed', NULL, NULL) WHERE data ~ 'INSERT'"); got != 1 {
 		t.Errorf("the copy has %d new rows, want 1", got)
 	}
-	c.awaitSlots(first, "feed")
+	awaitSlots(t, first, "feed")
 	execOn(t, second, "SELECT pg_drop_replication_slot('feed')")
-	c.awaitSlots(first, "")
+	awaitSlots(t, first, "")
 }
 
 // The only replica confirms all commits, so it is not restarted.
@@ -75,7 +75,7 @@ func TestASwitchoverThatLosesASlotMustBeForced(t *testing.T) {
 	_, err := operator(t, c.Nodes...).ForceSwitchover(ctx, second.Name)
 	pgtest.OK(t, err)
 	awaitFinding(t, c.Cluster, "slot_dropped", second, "feed")
-	c.awaitSlots(first, "")
+	awaitSlots(t, first, "")
 }
 
 func TestConsumersGetOnlyWhatAReplicaHas(t *testing.T) {
@@ -129,5 +129,5 @@ func TestAConsumerThatIsAheadOfTheNewPrimaryLosesItsSlot(t *testing.T) {
 	}
 	awaitFinding(t, c.Cluster, "slot_dropped", next, "ahead")
 	awaitFinding(t, c.Cluster, "slot_not_gated", next, "behind")
-	c.awaitSlots(next, "behind")
+	awaitSlots(t, next, "behind")
 }
