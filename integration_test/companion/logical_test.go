@@ -29,6 +29,9 @@ func startDecoding(t testing.TB, o companions.Options) *companions.Cluster {
 		pgtest.OK(t, err)
 	}
 	awaitBulletin(t, c, "all standbys stream", companions.Healthy(nodes))
+	harness.Await(t, "writes, which semisync refuses while the primary is alone", func() bool {
+		return valueOn(t, first, "SELECT current_setting('transaction_read_only')") == "off"
+	})
 	return c
 }
 
