@@ -18,7 +18,8 @@ func For(ctx context.Context, d time.Duration) error {
 }
 
 // Until calls the function done at once and then at each interval, until it returns true or an
-// error. If ctx ends first, Until returns the cause.
+// error. If ctx ends first, Until returns the cause. The first call is made even if ctx has ended, so
+// a nil result does not mean that ctx is alive: do not use Until as the condition of a loop.
 func Until(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()

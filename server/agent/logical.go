@@ -156,7 +156,10 @@ func (l *logicalSlots) serveConsumers(ctx context.Context) {
 		return node.state == failover.ServerUp && !node.facts.Recovery && node.assignment.Primary.Name == l.cfg.Name && l.gate.primaryEpoch() == node.assignment.Epoch
 	}
 	const poll = 50 * time.Millisecond
-	for wait.Until(ctx, poll, func() (bool, error) { return leads(), nil }) == nil {
+	for wait.For(ctx, poll) == nil {
+		if !leads() {
+			continue
+		}
 		serving, stop := context.WithCancel(ctx)
 		var watching sync.WaitGroup
 		watching.Go(func() {
