@@ -312,7 +312,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 		Host: w.cfg.ListenAddresses(), Port: port, Superuser: w.cfg.Superuser,
 		Self: w.cfg.Member(), Listener: l, RelayAddr: w.cfg.Advertise, Relay: wal, NoCascade: w.cfg.NoCascade, ApplyDelay: w.cfg.ApplyDelay,
 		PeerConn: w.peer, Conninfo: w.conninfo(), RequireAuth: w.requireAuth,
-		AllowParameters: w.cfg.AllowParameters, AllowHBA: w.cfg.AllowHBA, ExcludeSlots: w.cfg.ExcludeSlots, LogicalListen: w.cfg.LogicalListen,
+		AllowParameters: w.cfg.AllowParameters, AllowHBA: w.cfg.AllowHBA, ExcludeSlots: w.cfg.ExcludeSlots, LogicalListen: w.cfg.LogicalListen, LogicalAllow: w.cfg.LogicalAllow,
 		HealthInterval: w.cfg.HealthCheckInterval, HealthTimeout: w.cfg.HealthCheckTimeout, HardStopGrace: w.cfg.HardStopGrace,
 		Fencing: string(w.cfg.Fencing), Metrics: w.metrics, Log: w.log,
 	}, nil

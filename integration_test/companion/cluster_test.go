@@ -93,7 +93,9 @@ func startCompanions(t testing.TB, o companions.Options) *companions.Cluster {
 	if o.Command == nil {
 		o.Command = companionCommand
 	}
-	o.Output = func(node string) io.Writer { return harness.Output(t, node) }
+	if o.Output == nil {
+		o.Output = func(node string) io.Writer { return harness.Output(t, node) }
+	}
 	ctx, cancel := context.WithTimeoutCause(t.Context(), harness.AwaitLimit, fmt.Errorf("the cluster was not ready within %v", harness.AwaitLimit))
 	defer cancel()
 	c, err := companions.Start(ctx, o)

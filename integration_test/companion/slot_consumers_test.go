@@ -3,6 +3,7 @@ package companion_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -32,13 +33,16 @@ import (
 type slotCluster struct {
 	*companions.Cluster
 	t        *testing.T
-	conninfo string // for consumers
+	conninfo string           // for consumers
+	log      *harness.LogText // of all companions
 }
 
 func startSlotCluster(t *testing.T, nodes int, flags ...string) *slotCluster {
 	t.Helper()
 	var ports []string
-	c := startDecoding(t, companions.Options{Nodes: nodes, Flags: flags, Place: func(n *companions.Node) error {
+	log := new(harness.LogText)
+	output := func(node string) io.Writer { return io.MultiWriter(log, harness.Output(t, node)) }
+	c := startDecoding(t, companions.Options{Nodes: nodes, Flags: flags, Output: output, Place: func(n *companions.Node) error {
 		ports = append(ports, fmt.Sprint(harness.FreePort(t)))
 		n.Flags = append(n.Flags, "--logical_listen="+net.JoinHostPort("127.0.0.1", ports[len(ports)-1]))
 		return nil
@@ -51,7 +55,7 @@ func startSlotCluster(t *testing.T, nodes int, flags ...string) *slotCluster {
 	execOn(t, primaryOf(t, c), "SET password_encryption = 'scram-sha-256'; CREATE USER consumer REPLICATION PASSWORD 'secret'",
 		"CREATE TABLE events (id int PRIMARY KEY)", "GRANT SELECT ON events TO consumer", "CREATE PUBLICATION events FOR TABLE events")
 	hosts := strings.Repeat(",127.0.0.1", nodes)[1:]
-	return &slotCluster{c, t, fmt.Sprintf("host=%s port=%s user=consumer password=secret dbname=postgres connect_timeout=5", hosts, strings.Join(ports, ","))}
+	return &slotCluster{c, t, fmt.Sprintf("host=%s port=%s user=consumer password=secret dbname=postgres connect_timeout=5", hosts, strings.Join(ports, ",")), log}
 }
 
 func (c *slotCluster) primary() *companions.Node { return primaryOf(c.t, c.Cluster) }

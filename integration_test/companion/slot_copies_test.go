@@ -6,9 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -76,35 +74,6 @@ func TestASwitchoverThatLosesASlotMustBeForced(t *testing.T) {
 	pgtest.OK(t, err)
 	awaitFinding(t, c.Cluster, "slot_dropped", second, "feed")
 	awaitSlots(t, first, "")
-}
-
-func TestConsumersGetOnlyWhatAReplicaHas(t *testing.T) {
-	tier.CI(t)
-	c, ctx := startSlotCluster(t, 2), pgtest.Context(t)
-	primary, replica := c.primary(), standbyOf(t, c.Cluster)
-	var conn *pgx.Conn
-	harness.Await(t, "the port for consumers", func() bool {
-		conn, _ = pgx.Connect(ctx, c.conninfo)
-		return conn != nil
-	})
-	defer conn.Close(ctx)
-	pgtest.OK(t, replica.FreezePostgres())
-	execOn(t, primary, "INSERT INTO events VALUES (1)")
-	answer := make(chan error, 1)
-	go func() { answer <- conn.QueryRow(ctx, "SELECT id FROM events").Scan(new(int)) }()
-	select {
-	case err := <-answer:
-		t.Fatalf("an answer has passed while the replica was frozen: %v", err)
-	case <-time.After(300 * time.Millisecond):
-	}
-	pgtest.OK(t, replica.ThawPostgres())
-	pgtest.OK(t, <-answer)
-
-	pgtest.OK(t, pgctl.WriteFile(primary.Dir+"/pg_hba.conf", "local all all trust\nhost all all 127.0.0.0/8 trust\n"))
-	if conn, err := pgx.Connect(ctx, c.conninfo); err == nil {
-		conn.Close(ctx)
-		t.Error("a client was admitted although pg_hba.conf trusts the gate's address")
-	}
 }
 
 // The consumer has connected to PostgreSQL directly, and has a commit that the replicas never got.

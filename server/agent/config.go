@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -61,6 +62,8 @@ type Config struct {
 	ExcludeSlots []string
 	// LogicalListen is the address for consumers of logical replication slots; "" for none.
 	LogicalListen string
+	// LogicalAllow are the addresses from which LogicalListen admits clients; nil for this machine only.
+	LogicalAllow []netip.Prefix
 	// SyncStandbys is the number of standbys that commits of a new cluster wait for.
 	SyncStandbys int
 	// Certificates is a directory with ca.crt, node.crt and node.key. If it is set, a server that

@@ -29,6 +29,9 @@ type logicalSlots struct {
 	checks *checks
 	keeper *logical.Keeper
 
+	port     *logical.Gate
+	portConn *sharedConn // to the local server
+
 	upstream *sharedConn   // to the primary
 	epoch    atomic.Uint64 // in which upstream was opened
 }
@@ -36,6 +39,11 @@ type logicalSlots struct {
 func newLogicalSlots(a *Agent) *logicalSlots {
 	l := &logicalSlots{cfg: a.cfg, pg: a.pg, host: a, gate: a.gate, checks: a.checks}
 	l.keeper = logical.NewKeeper(logical.Config{DataDir: a.cfg.DataDir, Exclude: a.cfg.ExcludeSlots, Major: a.pg.Major, Connect: a.pg.ConnectSafelyTo, Log: a.log})
+	l.portConn = newSharedConn(a.pg.ConnectSafely)
+	l.port = logical.NewGate(logical.GateConfig{
+		Listen: a.cfg.LogicalListen, Allow: a.cfg.LogicalAllow, Safe: l.safe, Successors: l.successors,
+		Ask: l.portConn.do, Connect: a.pg.ConnectSafely, Log: a.log,
+	})
 	l.upstream = newSharedConn(func(ctx context.Context) (*pgx.Conn, error) {
 		as := a.current().assignment
 		l.epoch.Store(uint64(as.Epoch))
@@ -149,8 +157,6 @@ func (l *logicalSlots) safe() wal.LSN {
 
 // serveConsumers keeps the port for consumers open while the server is a running primary, until ctx ends.
 func (l *logicalSlots) serveConsumers(ctx context.Context) {
-	conn := newSharedConn(l.pg.ConnectSafely)
-	gate := logical.Gate{Listen: l.cfg.LogicalListen, Safe: l.safe, Ask: conn.do, Log: l.cfg.Log}
 	leads := func() bool {
 		node := l.host.current()
 		return node.state == failover.ServerUp && !node.facts.Recovery && node.assignment.Primary.Name == l.cfg.Name && l.gate.primaryEpoch() == node.assignment.Epoch
@@ -166,12 +172,8 @@ func (l *logicalSlots) serveConsumers(ctx context.Context) {
 			defer stop()
 			wait.Until(serving, poll, func() (bool, error) { return !leads(), nil })
 		})
-		if err := gate.Serve(serving); serving.Err() == nil {
-			l.cfg.Log.ErrorContext(ctx, "logical_listen cannot be opened: consumers cannot connect", "error", err)
-			wait.For(serving, 5*time.Second)
-		}
-		stop()
+		l.port.Serve(serving)
 		watching.Wait()
-		conn.close()
+		l.portConn.close()
 	}
 }

@@ -228,6 +228,9 @@ func (k *slotKeeper) addTo(r *failover.Report) {
 		r.UncopiedSlots, r.WantsRestart = s.Uncopied, s.NeedsRestart
 		return
 	}
+	if k.cfg.LogicalListen != "" && k.cfg.State != nil {
+		r.Problems = append(r.Problems, k.logical.port.Problems()...)
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r.BoundSlots = slices.Sorted(slices.Values(slices.Concat(k.bound, s.Excluded)))

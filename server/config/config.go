@@ -3,6 +3,7 @@ package config
 import (
 	"flag"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -41,8 +42,9 @@ type Config struct {
 	AllowParameters []string // parameters of PostgreSQL that orders may set besides the harmless ones; a final * matches any rest
 	AllowHBA        bool     // true: orders may add rules to pg_hba.conf
 
-	LogicalListen string   // host:port for consumers of logical replication slots; "": none
-	ExcludeSlots  []string // logical replication slots that get no copy; a final * matches any rest
+	LogicalListen string         // host:port for consumers of logical replication slots; "": none
+	LogicalAllow  []netip.Prefix // the addresses from which LogicalListen admits clients; nil: this machine
+	ExcludeSlots  []string       // logical replication slots that get no copy; a final * matches any rest
 
 	PGBin         string        // directory of PostgreSQL's programs; "": search for them
 	Superuser     string        // role with which the companion connects to its own PostgreSQL
@@ -164,7 +166,8 @@ func (c *Config) nodeKeys() []key {
 		{"nonvoter", (*boolean)(&c.NonVoter), "give this companion no vote; its server can still be promoted", "", ScopeNode},
 		{"apply_delay", (*duration)(&c.ApplyDelay), "replay each commit this much later; the node then gets no reads, and has nocandidate and nosync", "", ScopeNode},
 		{"nocascade", (*boolean)(&c.NoCascade), "stream from the primary, not through a companion in the same zone; on the primary, for all nodes", "", ScopeNode},
-		{"logical_listen", (*text)(&c.LogicalListen), "address for consumers of logical replication slots; it is open on the primary, and passes only changes that a failover keeps", "host:port", ScopeNode},
+		{"logical_listen", (*text)(&c.LogicalListen), "address for consumers of logical replication slots; it is open on the primary, and passes only changes that a replica has", "host:port", ScopeNode},
+		{"logical_allow", (*networks)(&c.LogicalAllow), "addresses and networks from which logical_listen admits clients, in place of the addresses in pg_hba.conf; empty: only this machine", "10.0.0.7,10.1.0.0/16", ScopeNode},
 		{"exclude_slots", (*list)(&c.ExcludeSlots), "logical replication slots that need not survive a change of the primary; give all nodes the same list", "audit,tmp_*", ScopeNode},
 		{"tls", (*text)(&c.TLS), "directory with ca.crt, node.crt and node.key, created by helios cert", "/etc/helios/tls", ScopeNode},
 		{"token_file", (*text)(&c.TokenFile), "file with the token for commands through the API", "/etc/helios/token", ScopeNode},

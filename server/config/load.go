@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -280,7 +281,19 @@ func (e *Effective) warnings() []string {
 			warnings = append(warnings, fmt.Sprintf("%s: %s belongs to the cluster and is ignored with join; to change it, use helios settings set %s=%s", s.Where, s.Name, s.Name, s.Value))
 		}
 	}
-	return append(warnings, e.Config.leaseWarnings()...)
+	return slices.Concat(warnings, e.Config.leaseWarnings(), e.Config.logicalWarnings())
+}
+
+// logicalWarnings returns a warning if consumers on other machines can reach a port that refuses them.
+func (c *Config) logicalWarnings() []string {
+	host, _, err := net.SplitHostPort(c.LogicalListen)
+	if err != nil || len(c.LogicalAllow) > 0 {
+		return nil
+	}
+	if host == "localhost" || net.ParseIP(host).IsLoopback() {
+		return nil
+	}
+	return []string{"logical_listen admits only clients on this machine: list the addresses of the consumers in logical_allow"}
 }
 
 // leaseWarnings returns warnings about a lease that may expire without a failure.

@@ -46,7 +46,7 @@ func (k key) meaning(text string) (string, error) {
 	switch k.value.(type) {
 	case *cloneCommand: // it has quotes of its own, and may pass variables to a shell
 		return text, nil
-	case *list:
+	case *list, *networks:
 		separator = ","
 	}
 	if k.name == "pg_bin" {

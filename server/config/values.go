@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -29,6 +30,44 @@ func (l *list) Set(s string) error {
 		if part = strings.TrimSpace(part); part != "" {
 			*l = append(*l, part)
 		}
+	}
+	return nil
+}
+
+// networks is a comma-separated list of IP addresses and networks.
+type networks []netip.Prefix
+
+func (n *networks) String() string {
+	var parts []string
+	for _, network := range *n {
+		if network.IsSingleIP() {
+			parts = append(parts, network.Addr().String())
+		} else {
+			parts = append(parts, network.String())
+		}
+	}
+	return strings.Join(parts, ",")
+}
+
+// Set implements [flag.Value].
+func (n *networks) Set(s string) error {
+	var parts list
+	if err := parts.Set(s); err != nil {
+		return err
+	}
+	*n = nil
+	for _, part := range parts {
+		network, err := netip.ParsePrefix(part)
+		if address, failed := netip.ParseAddr(part); failed == nil {
+			network, err = address.Unmap().Prefix(address.Unmap().BitLen())
+		}
+		if err != nil {
+			return fmt.Errorf("%q is neither an IP address nor a network; write it like 10.0.0.7 or 10.1.0.0/16", part)
+		}
+		if network != network.Masked() {
+			return fmt.Errorf("%q has bits beyond its prefix; write %s for one machine, or %s for the network", part, network.Addr(), network.Masked())
+		}
+		*n = append(*n, network)
 	}
 	return nil
 }

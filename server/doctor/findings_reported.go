@@ -12,6 +12,9 @@ import (
 // consequences says why each problem that a companion reports matters, by its code.
 var consequences = map[string]string{
 	"commits_wait":           "no write is acknowledged",
+	"client_refused":         "a consumer that is refused gets no changes, and its slot retains WAL",
+	"consumers_wait":         "they get no changes and cannot log in, and their slots retain WAL",
+	"port_closed":            "consumers get no changes, and their slots retain WAL",
 	"config_file":            whyConfigFile,
 	"disk_missing":           "PostgreSQL cannot read the data there, and may not start again",
 	"disk_space":             whyDiskSpace,
@@ -45,7 +48,7 @@ var consequences = map[string]string{
 }
 
 // deliberate are the codes of the reported problems that may be intended.
-var deliberate = []string{"md5_login", "read_only_database", "subscription_async"}
+var deliberate = []string{"client_refused", "md5_login", "read_only_database", "subscription_async"}
 
 const (
 	whySubscription = "a publisher does not send confirmed rows again, so a failover may lose them for good"

@@ -44,6 +44,10 @@ const (
 	advancePauseFactor, longestAdvancePause = 10, holdFor / 3
 )
 
+func limitQueries(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, queryLimit, fmt.Errorf("no answer within %v", queryLimit))
+}
+
 // Follow compares the slots of a standby with those of the primary, advances its copies, and drops those that are of no use.
 func (k *Keeper) Follow(ctx context.Context, on Standby) error {
 	k.working.Lock()
@@ -76,7 +80,7 @@ func (k *Keeper) Follow(ctx context.Context, on Standby) error {
 
 // look reads the slots of both servers.
 func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, queryLimit, fmt.Errorf("no answer within %v", queryLimit))
+	ctx, cancel := limitQueries(ctx)
 	defer cancel()
 	if on.Primary != nil {
 		originals, err := readOriginals(ctx, on.Primary)
