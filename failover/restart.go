@@ -99,6 +99,27 @@ type RestartChange struct {
 	Primary RestartMethod `json:"primary,omitempty"`
 }
 
+// A Restarted is a completed restart of a replica. Those of a primary are transitions.
+type Restarted struct {
+	Node  string    `json:"node"`
+	Epoch Epoch     `json:"epoch"`
+	At    time.Time `json:"at"`           // when the replica was back, by the leader's clock
+	By    string    `json:"by,omitempty"` // who has ordered it
+}
+
+// recordRestarted adds the replicas that are done in next, but not in last.
+func (s *State) recordRestarted(at time.Time, last, next Restart) {
+	for _, step := range next.Steps {
+		wasDone := next.ID == last.ID && slices.ContainsFunc(last.Steps, func(old RestartStep) bool {
+			return old.Node == step.Node && old.Status == RestartDone
+		})
+		if step.Method == RestartReplica && step.Status == RestartDone && !wasDone {
+			kept := s.Restarted[max(0, len(s.Restarted)+1-HistoryLimit):]
+			s.Restarted = append(slices.Clone(kept), Restarted{Node: step.Node, Epoch: s.Epoch, At: at, By: next.By})
+		}
+	}
+}
+
 // NextStart describes what a restart of a node's PostgreSQL would change.
 type NextStart struct {
 	// Pending are the sorted names of the settings that would change, besides Limits.
@@ -138,6 +159,7 @@ func (s *State) changeRestart(at time.Time, c RestartChange) error {
 			s.Switchover.To = s.Primary
 		}
 	}
+	s.recordRestarted(at, last, next)
 	next.Steps = slices.Clone(next.Steps)
 	s.Restart = &next
 	return nil

@@ -142,6 +142,8 @@ type State struct {
 	// Restart is the last order to restart servers; nil if there was none.
 	Restart *Restart `json:"restart,omitempty"`
 
+	// Restarted has the last restarts of replicas, for operators: newest last, and at most HistoryLimit.
+	Restarted []Restarted `json:"restarted,omitempty"`
 	// Formats has the format that each member reported last. A member may be missing.
 	Formats map[string]Format `json:"formats,omitempty"`
 	// PostgresConfig has the parameters and the rules of pg_hba.conf for all servers.

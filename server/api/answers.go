@@ -45,6 +45,8 @@ type Leader struct {
 // A History is the answer to GET /v1/history.
 type History struct {
 	Transitions []Transition `json:"transitions"` // newest last
+	// Restarts are the ordered restarts of replicas, newest last.
+	Restarts []failover.Restarted `json:"restarts,omitempty"`
 }
 
 // A Transition describes how an epoch got its primary, or why it got none. Its durations

@@ -87,15 +87,18 @@ func (h *Handler) lag(w http.ResponseWriter, r *http.Request) error {
 
 // history answers GET /v1/history.
 func (h *Handler) history(w http.ResponseWriter, r *http.Request) error {
-	list := realOrigins(h.cfg.Cluster.State().Transitions())
+	state := h.cfg.Cluster.State()
+	answer := historyOf(realOrigins(state.Transitions()))
+	answer.Restarts = state.Restarted
 	if text := r.URL.Query().Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil || limit < 1 {
 			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("limit: %q is not a positive number", text)}
 		}
-		list = list[max(0, len(list)-limit):]
+		answer.Transitions = answer.Transitions[max(0, len(answer.Transitions)-limit):]
+		answer.Restarts = answer.Restarts[max(0, len(answer.Restarts)-limit):]
 	}
-	writeJSON(w, r, http.StatusOK, historyOf(list))
+	writeJSON(w, r, http.StatusOK, answer)
 	return nil
 }
 
