@@ -40,6 +40,8 @@ func (s *State) Apply(c Command) (*State, error) {
 	add(c.PostgresConfig != nil, func(n *State) error { n.PostgresConfig = *c.PostgresConfig; return nil })
 	add(c.Watermark != nil, func(n *State) error { n.Watermark = *c.Watermark; return nil })
 	add(c.Loss != nil, func(n *State) error { return n.recordLoss(*c.Loss) })
+	add(c.Slots != nil, func(n *State) error { n.Slots = *c.Slots; return nil })
+	add(c.DismissSlot != "", func(n *State) error { return n.dismissSlot(c.DismissSlot) })
 	if len(applied) != 1 {
 		return nil, fmt.Errorf("failover: a command must make exactly one change, not %d", len(applied))
 	}
@@ -285,6 +287,7 @@ func (s *State) ready(r Ready) error {
 	lost := Loss{Node: s.Ruler(), From: wal.Position{Timeline: s.Timeline, LSN: r.SwitchLSN}, Bytes: r.SwitchLSN.Behind(r.Written)}
 	if newTimeline {
 		s.Timeline, s.SwitchLSN = r.Timeline, r.SwitchLSN
+		s.inheritSlots(lost.Node)
 	}
 	s.resetWatermark(newTimeline)
 	s.Phase, s.Switchover, s.Until = PhaseReady, nil, wal.Position{}

@@ -36,6 +36,9 @@ type Command struct {
 
 	Watermark *Watermark `json:"watermark,omitempty"` // replaces State.Watermark
 	Loss      *Loss      `json:"loss,omitempty"`      // replaces Transition.Loss
+
+	Slots       *Slots `json:"slots,omitempty"`        // replaces State.Slots
+	DismissSlot string `json:"dismiss_slot,omitempty"` // removes the losses of the slot with this name
 }
 
 // Found begins epoch 1 in PhaseElected and names the first primary. This can be a new server, or

@@ -65,6 +65,8 @@ type Report struct {
 	UncopiedSlots []string `json:"uncopied_slots,omitempty"`
 	// WantsRestart means that a restart would give the standby a copy of such a slot.
 	WantsRestart bool `json:"wants_restart,omitempty"`
+	// Slots is what the log is to know about logical slots.
+	Slots SlotReport `json:"slots,omitzero"`
 	// AwaitsArchive is true while the node's promotion waits for the WAL archive. The node limits that wait itself.
 	AwaitsArchive bool `json:"awaits_archive,omitempty"`
 	// Saved is the WAL that the node has saved before it was rewound or cloned, until an operator removes it.

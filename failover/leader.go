@@ -190,6 +190,7 @@ func (e *Engine) decide() {
 	e.updateSyncSet()
 	e.updateWatermark()
 	e.updateLosses()
+	e.updateSlots()
 	e.chooseHubs()
 	e.pushAssignments()
 	e.moveLeadership()
@@ -324,6 +325,8 @@ func commandKind(c Command) string {
 		return "watermark"
 	case c.Loss != nil:
 		return "loss"
+	case c.Slots != nil:
+		return "slots"
 	}
 	return ""
 }
@@ -345,6 +348,8 @@ func (a *proposal) resolvedBy(s *State) bool {
 		return s.Epoch != a.Epoch || s.Watermark == *a.Watermark
 	case a.Loss != nil:
 		return s.Epoch != a.Epoch || !s.isNews(*a.Loss)
+	case a.Slots != nil:
+		return s.Epoch != a.Epoch || s.Slots.equal(*a.Slots)
 	default:
 		return s.Switchover == nil
 	}

@@ -129,6 +129,7 @@ type State struct {
 	SwitchLSN wal.LSN      `json:"switch_lsn"` // where Timeline began; 0 if it is the first
 
 	Watermark Watermark `json:"watermark,omitzero"`
+	Slots     Slots     `json:"slots,omitzero"`
 
 	Switchover *Switchover  `json:"switchover,omitempty"` // the switchover in progress
 	Cancelled  string       `json:"cancelled,omitempty"`  // why the last switchover ended before its fence
@@ -141,9 +142,9 @@ type State struct {
 	Earlier []Transition `json:"earlier,omitempty"`
 	// Restart is the last order to restart servers; nil if there was none.
 	Restart *Restart `json:"restart,omitempty"`
-
 	// Restarted has the last restarts of replicas, for operators: newest last, and at most HistoryLimit.
 	Restarted []Restarted `json:"restarted,omitempty"`
+
 	// Formats has the format that each member reported last. A member may be missing.
 	Formats map[string]Format `json:"formats,omitempty"`
 	// PostgresConfig has the parameters and the rules of pg_hba.conf for all servers.

@@ -36,6 +36,7 @@ import (
 //	commit / refuse why       the outcome of the oldest proposal
 //	auto commit / auto seal   from now on, proposals are committed and alive nodes answer seals at once
 //	found n1 / join n4 key=value / leave n4 / pause / resume / switchover [n2] / settings key=value
+//	dismiss feed                        an operator has dealt with the loss of a slot
 //	restart                             the primary is to be restarted in place
 //	forced [n2] why … / ordered n2      a failover with and without force
 func TestStories(t *testing.T) {
@@ -183,6 +184,8 @@ func (s *stage) command(line string, words []string) bool {
 		}
 	case "leave":
 		c.Leave = words[1]
+	case "dismiss":
+		c.DismissSlot = words[1]
 	case "pause", "resume":
 		on := words[0] == "pause"
 		c.Pause = &on
@@ -434,6 +437,21 @@ func (a *actor) set(word string) error {
 	number, notNumber := strconv.ParseUint(value, 10, 64)
 	position, notLSN := wal.ParseLSN("0/" + value)
 	switch key {
+	case "slots":
+		a.Slots.Epoch, a.Slots.Names = a.Epoch, strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
+		return nil
+	case "checked":
+		a.Slots.Checked = []string{value}
+		return nil
+	case "dropped":
+		a.Slots.Losses = nil
+		if value != "" {
+			a.Slots.Losses = []SlotLoss{{Slot: value, Epoch: a.Epoch, Reason: "the node says so"}}
+		}
+		return nil
+	case "started":
+		a.StartedAt = time.Unix(int64(number), 0)
+		return notNumber
 	case "lsn":
 		a.LSN, a.ReplayLSN = position, position
 		return notLSN
@@ -697,8 +715,23 @@ func describe(c Command) string {
 		return "cancel: " + c.Cancel
 	case c.Watermark != nil:
 		return fmt.Sprintf("watermark %s, shutdown %q", c.Watermark.Written, c.Watermark.Shutdown)
+	case c.Slots != nil:
+		return "slots" + slotsText(*c.Slots)
 	case c.Loss != nil:
 		return fmt.Sprintf("loss of %d bytes, in %s on %s", c.Loss.Bytes, c.Loss.Dir, c.Loss.Node)
 	}
 	return reflect.TypeOf(c).String()
+}
+
+func slotsText(s Slots) (text string) {
+	for _, slot := range s.Known {
+		text += " " + slot.Name
+		if slot.Fork != 0 {
+			text += fmt.Sprintf(" (unchecked since %s)", slot.Fork)
+		}
+	}
+	for _, l := range s.Losses {
+		text += fmt.Sprintf("; %s of %s in epoch %d: %s", l.Problem().Code, l.Slot, l.Epoch, l.Reason)
+	}
+	return text
 }

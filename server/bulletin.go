@@ -159,7 +159,7 @@ func (e *bulletinWriter) compose(s *failover.State, warnings []string, now time.
 	}
 	for _, m := range s.Members {
 		n := e.describe(s, m, now)
-		n.Problems = slices.Concat(n.Problems, lossesOf(s, m.Name, e.reports[m.Name].Report))
+		n.Problems = slices.Concat(n.Problems, lossesOf(s, m.Name, e.reports[m.Name].Report), slotLossesOf(s, m.Name))
 		b.Nodes = append(b.Nodes, n)
 	}
 	for i := range b.Nodes {

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"context"
 	"fmt"
+	"slices"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/topology"
@@ -28,4 +30,27 @@ func lossesOf(s *failover.State, node string, r failover.Report) (problems []top
 		}
 	}
 	return problems
+}
+
+// slotLossesOf returns a problem for each lost slot, if the node is the primary. It lasts until an operator dismisses it.
+func slotLossesOf(s *failover.State, node string) (problems []topology.Problem) {
+	if node != s.Primary {
+		return nil
+	}
+	for _, l := range s.Slots.Losses {
+		problems = append(problems, l.Problem())
+	}
+	return problems
+}
+
+// dismissSlot ends the findings about a lost slot.
+func (s *Server) dismissSlot(ctx context.Context, slot string) error {
+	if !hasSlotLoss(s.log.State(), slot) {
+		return refused("helios doctor lists the findings slot_dropped and slot_ahead", "no loss of a slot named %q is recorded", slot)
+	}
+	return s.propose(ctx, failover.Command{DismissSlot: slot})
+}
+
+func hasSlotLoss(s *failover.State, slot string) bool {
+	return slices.ContainsFunc(s.Slots.Losses, func(l failover.SlotLoss) bool { return l.Slot == slot })
 }

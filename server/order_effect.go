@@ -43,6 +43,8 @@ func hasEffect(before, now *failover.State, o api.Order) bool {
 		return !now.Restart.Running()
 	case o.Parameters != nil, o.HBA != nil:
 		return hasConfigEffect(now, o)
+	case o.DismissSlot != "":
+		return !hasSlotLoss(now, o.DismissSlot)
 	case o.Remove != "":
 		_, ok := now.Member(o.Remove)
 		return !ok

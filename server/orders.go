@@ -151,6 +151,8 @@ func (s *Server) order(ctx context.Context, o api.Order) error {
 		return s.peers.CallMember(ctx, m, peer.PathCancelReinit, empty{}, &empty{})
 	case o.IsUpgrade():
 		return s.upgrade(ctx, o)
+	case o.DismissSlot != "":
+		return s.dismissSlot(ctx, o.DismissSlot)
 	case o.Remove != "":
 		return s.remove(ctx, o.Remove)
 	}

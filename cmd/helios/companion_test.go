@@ -270,6 +270,7 @@ func TestOrdersReachTheCompanion(t *testing.T) {
 		"maintenance on n2":                    `POST /v1/maintenance {"node":"n2","on":true}`,
 		"maintenance off n2":                   `POST /v1/maintenance {"node":"n2","on":false}`,
 		"reinit --force n2":                    `POST /v1/reinit/force {"node":"n2"}`,
+		"dismiss feed":                         `POST /v1/dismiss {"slot":"feed"}`,
 		"reinit --cancel n2":                   `POST /v1/reinit/cancel {"node":"n2"}`,
 		"reinit n2":                            `POST /v1/reinit {"node":"n2"}`,
 		"replicas remove n2":                   `DELETE /v1/nodes/n2`,

@@ -49,7 +49,7 @@ func commands() []cli.Command {
 	return withSuggestions(slices.Concat(
 		cli.Under("Run a node", serverCommand(), configCommand(), certCommand(), leaveCommand(), demo.Command()),
 		cli.Under("Look at a cluster", statusCommand(), doctorCommand(), watchCommand(), topologyCommand(), historyCommand(), lagCommand()),
-		cli.Under("Change the primary", switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand()),
+		cli.Under("Change the primary", switchoverCommand(), promoteCommand(), failoverCommand(), pauseCommand(), resumeCommand(), dismissCommand()),
 		cli.Under("Work on nodes", maintenanceCommand(), replicasCommand(), restartCommand(), reinitCommand(), upgradeCommand()),
 		cli.Under("Configure a cluster", settingsCommand(), parametersCommand(), hbaCommand()),
 		cli.Under("Connect programs", dsnCommand(), pingCommand(), advise.Command()),

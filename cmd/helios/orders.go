@@ -239,6 +239,24 @@ If it is the primary, run helios switchover first.`,
 	})
 }
 
+// dismissCommand ends the findings about a lost slot.
+func dismissCommand() cli.Command {
+	return orderCommand(cli.Command{
+		Name:    "dismiss",
+		Args:    "SLOT",
+		Summary: "end the findings slot_dropped and slot_ahead of a logical slot",
+		About: `Run it when the consumer of the slot has the primary's data again, or is no longer needed.
+The slot itself is not changed.`,
+	}, func(_ *flag.FlagSet, c *companion) order {
+		return func(ctx context.Context, args []string) (*api.Done, error) {
+			if len(args) != 1 {
+				return nil, c.usage("want the name of one slot")
+			}
+			return c.client.Dismiss(ctx, args[0])
+		}
+	})
+}
+
 // reinitCommand replaces a replica's data by a new copy.
 func reinitCommand() cli.Command {
 	return orderCommand(cli.Command{

@@ -73,6 +73,8 @@ type Order struct {
 
 	Parameters *ParametersPatch `json:"parameters,omitempty"`
 	HBA        *HBAPatch        `json:"hba,omitempty"`
+
+	DismissSlot string `json:"dismiss_slot,omitempty"` // a logical slot whose loss an operator has dealt with
 }
 
 // Name returns the name of the order, such as "switchover".
@@ -110,6 +112,8 @@ func (o Order) Name() string {
 		return "rollback_upgrade"
 	case o.FinishUpgrade:
 		return "finish_upgrade"
+	case o.DismissSlot != "":
+		return "dismiss"
 	case o.Remove != "":
 		return "remove"
 	default:
@@ -140,4 +144,9 @@ type Maintenance struct {
 // A Target names the node of an order.
 type Target struct {
 	Node string `json:"node"`
+}
+
+// A Dismissal names a logical replication slot whose loss is no longer to be reported.
+type Dismissal struct {
+	Slot string `json:"slot"`
 }

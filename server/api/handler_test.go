@@ -111,6 +111,7 @@ func TestOrdersReachTheCluster(t *testing.T) {
 		"maintenance":     {"POST", "/v1/maintenance", `{"node": "n3", "on": true}`, api.Order{Maintenance: &api.Maintenance{Node: "n3", On: true}}},
 		"maintenance off": {"POST", "/v1/maintenance", `{"node": "n3"}`, api.Order{Maintenance: &api.Maintenance{Node: "n3"}}},
 		"forced reinit":   {"POST", "/v1/reinit/force", `{"node": "n3"}`, api.Order{Reinit: "n3", ForceReinit: true}},
+		"dismiss":         {"POST", "/v1/dismiss", `{"slot": "feed"}`, api.Order{DismissSlot: "feed"}},
 		"cancel reinit":   {"POST", "/v1/reinit/cancel", `{"node": "n3"}`, api.Order{CancelReinit: "n3"}},
 		"reinit":          {"POST", "/v1/reinit", `{"node": "n3"}`, api.Order{Reinit: "n3"}},
 		"remove":          {"DELETE", "/v1/nodes/n3", ``, api.Order{Remove: "n3"}},

@@ -23,6 +23,7 @@ func orders() []route {
 		post("/v1/reinit", withBody(func(o *Order, b Target) error { o.Reinit = b.Node; return requireNode(b.Node) })),
 		post("/v1/reinit/force", withBody(func(o *Order, b Target) error { o.Reinit, o.ForceReinit = b.Node, true; return requireNode(b.Node) })),
 		post("/v1/reinit/cancel", withBody(func(o *Order, b Target) error { o.CancelReinit = b.Node; return requireNode(b.Node) })),
+		post("/v1/dismiss", withBody(readDismissal)),
 		orderRoute(http.MethodPatch, "/v1/settings", withBody(readSettings)),
 		orderRoute(http.MethodDelete, "/v1/nodes/{name}", func(_ http.ResponseWriter, r *http.Request) (Order, error) {
 			return Order{Remove: r.PathValue("name")}, nil
@@ -57,6 +58,14 @@ func readFailover(o *Order, b Failover) error {
 		return &Error{Code: CodeBadRequest, Message: "accept_loss needs force"}
 	}
 	o.Failover = &b
+	return nil
+}
+
+func readDismissal(o *Order, b Dismissal) error {
+	if b.Slot == "" {
+		return &Error{Code: CodeBadRequest, Message: `field "slot" is missing`}
+	}
+	o.DismissSlot = b.Slot
 	return nil
 }
 

@@ -123,6 +123,11 @@ func (c *Client) ForceReinit(ctx context.Context, node string) (*api.Done, error
 	return c.post(ctx, "reinit/force", api.Target{Node: node})
 }
 
+// Dismiss ends the findings about the loss of a logical replication slot.
+func (c *Client) Dismiss(ctx context.Context, slot string) (*api.Done, error) {
+	return c.post(ctx, "dismiss", api.Dismissal{Slot: slot})
+}
+
 // CancelReinit ends the clone of a node, which keeps its old data.
 func (c *Client) CancelReinit(ctx context.Context, node string) (*api.Done, error) {
 	return c.post(ctx, "reinit/cancel", api.Target{Node: node})
