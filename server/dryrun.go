@@ -102,8 +102,9 @@ func (s *Server) switchoverSteps(ctx context.Context, to string) ([]string, erro
 	}
 	bound := slices.DeleteFunc(slices.Clone(primary.BoundSlots), func(slot string) bool { return slices.Contains(next.LogicalSlots, slot) })
 	uncopied := slices.DeleteFunc(slices.Clone(primary.LogicalSlots), func(slot string) bool {
-		return slices.Contains(next.LogicalSlots, slot) || (slices.Contains(bound, slot) && !slices.Contains(next.UncopiedSlots, slot))
+		return slices.Contains(next.LogicalSlots, slot) || slices.Contains(bound, slot)
 	})
+	uncopied = slices.Compact(slices.Sorted(slices.Values(append(uncopied, next.UncopiedSlots...))))
 	if len(uncopied) > 0 {
 		steps = slices.Insert(steps, 1, fmt.Sprintf("wait for copies of the replication slots %s on %s, and cancel the switchover without them, unless it is forced", strings.Join(uncopied, ", "), to))
 	}

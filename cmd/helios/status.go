@@ -151,7 +151,7 @@ func writeStatus(w io.Writer, o *api.Overview, seen map[string]api.Health, findi
 	return t.Write(w)
 }
 
-// slotLines says for each logical replication slot whether it would survive a failover.
+// slotLines says for each logical replication slot whether it would survive a failover, and what holds back the vacuum.
 func slotLines(o *api.Overview) (lines []string) {
 	primary, _ := reported(o.Bulletin, o.Primary)
 	for _, slot := range primary.Slots {
@@ -160,6 +160,11 @@ func slotLines(o *api.Overview) (lines []string) {
 			fate = "would survive on " + strings.Join(slot.Copies, ", ")
 		}
 		lines = append(lines, fmt.Sprintf("slot %s: %s", slot.Name, fate))
+	}
+	for _, p := range primary.Problems {
+		if p.Code == "vacuum_held" { // a note, which the findings above leave out
+			lines = append(lines, p.What)
+		}
 	}
 	return lines
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -70,7 +71,7 @@ func (c *slotCluster) createSlot(name, plugin string) {
 }
 
 // awaitCopies waits until all nodes are healthy, and each replica would keep the slots. A checkpoint lets slots move on, which
-// PostgreSQL 17 needs for a new copy.
+// PostgreSQL 17 needs for a new copy. Older versions need a restart, which the companions would order only for an older slot.
 func (c *slotCluster) awaitCopies(slots int) {
 	c.t.Helper()
 	awaitBulletin(c.t, c.Cluster, "all nodes are healthy", companions.Healthy(len(c.Nodes)))
@@ -83,8 +84,28 @@ func (c *slotCluster) awaitCopies(slots int) {
 		if err != nil || !healthy(b) {
 			return false
 		}
+		for _, n := range b.Nodes {
+			if slices.ContainsFunc(n.Problems, func(p topology.Problem) bool { return strings.Contains(p.Fix, "needs a restart") }) {
+				c.restart(n.Name)
+				return false
+			}
+		}
 		found := reportedIn(b, primary).Slots
 		return len(found) == slots && !slices.ContainsFunc(found, func(s topology.Slot) bool { return len(s.Copies) < len(c.Nodes)-1 })
+	})
+}
+
+// restart restarts a replica, unless the order is refused.
+func (c *slotCluster) restart(node string) {
+	c.t.Helper()
+	ctx, operator := pgtest.Context(c.t), operator(c.t, c.Nodes...)
+	if _, err := operator.Restart(ctx, api.Restart{Node: node, Force: true}); err != nil {
+		c.t.Log("the restart is refused:", err)
+		return
+	}
+	harness.Await(c.t, "the restart of "+node, func() bool {
+		o, err := operator.Cluster(ctx)
+		return err == nil && !o.Restart.Running()
 	})
 }
 

@@ -1,17 +1,12 @@
 package companion_test
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
-
 	"github.com/heliosdb/helios/integration_test/internal/harness"
-	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -37,8 +32,6 @@ func TestACopyThatBeginsBesideAnOpenTransactionSkipsNoCommit(t *testing.T) {
 	skipIfServersCopySlots(t)
 	c, ctx := startSlotCluster(t, 2, "--exclude_slots=tmp_*"), pgtest.Context(t)
 	first, second, operator := c.primary(), standbyOf(t, c.Cluster), operator(t, c.Nodes...)
-	_, err := operator.Pause(ctx)
-	pgtest.OK(t, err)
 	c.createSlot("feed", "test_decoding")
 	c.createSlot("tmp_1", "test_decoding")
 	for range 2 {
@@ -46,8 +39,7 @@ func TestACopyThatBeginsBesideAnOpenTransactionSkipsNoCommit(t *testing.T) {
 	}
 	execOn(t, first, "INSERT INTO events VALUES (1)")
 	awaitFinding(t, c.Cluster, "slot_not_copied", second, "feed")
-	_, err = operator.Resume(ctx)
-	pgtest.OK(t, err)
+	c.restart(second.Name)
 	awaitSlots(t, second, "feed")
 	awaitBulletin(t, c.Cluster, "the replica streams", companions.Healthy(2))
 	harness.Await(t, "the dry run to name both slots", func() bool {
@@ -61,42 +53,4 @@ func TestACopyThatBeginsBesideAnOpenTransactionSkipsNoCommit(t *testing.T) {
 	awaitSlots(t, first, "feed")
 	execOn(t, second, "SELECT pg_drop_replication_slot('feed')")
 	awaitSlots(t, first, "")
-}
-
-// The only replica confirms all commits, so it is not restarted.
-func TestASwitchoverThatLosesASlotMustBeForced(t *testing.T) {
-	tier.Nightly(t)
-	c, ctx := startSlotCluster(t, 2, "--replication_mode=semisync", "--min_replicas=1"), pgtest.Context(t)
-	first, second := c.primary(), standbyOf(t, c.Cluster)
-	execOn(t, first, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
-	refusesSwitchover(t, c.Cluster, second.Name, "would lose the replication slots feed")
-	_, err := operator(t, c.Nodes...).ForceSwitchover(ctx, second.Name)
-	pgtest.OK(t, err)
-	awaitFinding(t, c.Cluster, "slot_dropped", second, "feed")
-	awaitSlots(t, first, "")
-}
-
-// The consumer has connected to PostgreSQL directly, and has a commit that the replicas never got.
-func TestAConsumerThatIsAheadOfTheNewPrimaryLosesItsSlot(t *testing.T) {
-	tier.Nightly(t)
-	skipIfServersCopySlots(t)
-	c, ctx := startSlotCluster(t, 3), pgtest.Context(t)
-	c.createSlot("ahead", "test_decoding")
-	c.createSlot("behind", "test_decoding")
-	c.awaitCopies(2)
-	old := c.primary()
-	before := queryOn[string](t, old, "SELECT pg_current_wal_flush_lsn()::text")
-	pgtest.OK(t, old.Kill())
-	awaitBulletin(t, c.Cluster, "a new primary", companions.NewPrimary(old.Name))
-	next := c.primary()
-	for slot, start := range map[string]string{"behind": before, "ahead": "1/0"} {
-		consumer, err := pgconn.Connect(ctx, fmt.Sprintf("postgres://%s@%s/postgres?replication=database", pgctl.Superuser, next.Postgres))
-		pgtest.OK(t, err)
-		t.Cleanup(func() { consumer.Close(context.Background()) })
-		consumer.Frontend().Send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %s LOGICAL %s", slot, start)})
-		pgtest.OK(t, consumer.Frontend().Flush())
-	}
-	awaitFinding(t, c.Cluster, "slot_dropped", next, "ahead")
-	awaitFinding(t, c.Cluster, "slot_not_gated", next, "behind")
-	awaitSlots(t, next, "behind")
 }

@@ -167,5 +167,5 @@ func Withdraw(ctx context.Context, cfg Config, mayStay func(ctx context.Context)
 	if err := guard.Dismiss(ending, cfg.guardPresence()); err != nil {
 		return err
 	}
-	return pg.Withdraw(ctx)
+	return errors.Join(cfg.withdrawSlots(ctx, pg), pg.Withdraw(ctx))
 }

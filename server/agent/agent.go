@@ -101,7 +101,10 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	a.makeParts()
-	pg.BeforeStart(a.parameters.BeforeStart)
+	pg.BeforeStart(func(ctx context.Context) {
+		a.parameters.BeforeStart(ctx)
+		a.slots.beforeStart(ctx)
+	})
 	a.gate.closeBefore(promises.get().newest())
 	return a, nil
 }
@@ -133,6 +136,7 @@ func (a *Agent) makeRelay() error {
 	r.WALDir, r.WALOwner = cmp.Or(r.WALDir, filepath.Join(a.cfg.DataDir, "pg_wal")), a.cfg.Name
 	a.gate = &gate{clock: a.clock, lease: a.lease, onSettled: a.notifyLeader, onConfirmed: a.cfg.Metrics.GateConfirmed}
 	r.Gate, r.NameAt = a.gate.confirm, a.gate.nameAt
+	r.OwnerKeepsCatalog = func() bool { return a.cfg.State != nil && !a.slots.unsurveyed.Load() }
 	made, err := relay.New(r)
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/internal/logical"
 	"github.com/heliosdb/helios/topology"
@@ -38,7 +40,9 @@ type logicalSlots struct {
 
 func newLogicalSlots(a *Agent) *logicalSlots {
 	l := &logicalSlots{cfg: a.cfg, pg: a.pg, host: a, gate: a.gate, checks: a.checks}
-	l.keeper = logical.NewKeeper(logical.Config{DataDir: a.cfg.DataDir, Exclude: a.cfg.ExcludeSlots, Major: a.pg.Major, Connect: a.pg.ConnectSafelyTo, Log: a.log})
+	keeping := a.cfg.keeperConfig(a.pg)
+	keeping.ConnectPrimary = l.connectForReplication
+	l.keeper = logical.NewKeeper(keeping)
 	l.portConn = newSharedConn(a.pg.ConnectSafely)
 	l.port = logical.NewGate(logical.GateConfig{
 		Listen: a.cfg.LogicalListen, Allow: a.cfg.LogicalAllow, Safe: l.safe, Successors: l.successors,
@@ -52,6 +56,31 @@ func newLogicalSlots(a *Agent) *logicalSlots {
 	return l
 }
 
+func (c Config) keeperConfig(pg *pgctl.Instance) logical.Config {
+	return logical.Config{
+		DataDir: c.DataDir, Exclude: c.ExcludeSlots, Major: pg.Major, Connect: pg.ConnectSafelyTo, Log: c.Log, HoldName: slotOf(logical.HoldPrefix, c.Name),
+	}
+}
+
+// connectForReplication opens a replication connection to the primary's server.
+func (l *logicalSlots) connectForReplication(ctx context.Context, parameters map[string]string) (*replication.Client, error) {
+	cfg, err := l.cfg.PeerConn(l.host.current().assignment.Primary, false)
+	if err != nil {
+		return nil, err
+	}
+	cfg = cfg.Copy()
+	maps.Copy(cfg.RuntimeParams, parameters)
+	return replication.Connect(ctx, cfg)
+}
+
+// logged returns what this companion's copy of the log knows about slots.
+func (l *logicalSlots) logged() failover.Slots {
+	if l.cfg.State == nil {
+		return failover.Slots{}
+	}
+	return l.cfg.State().Slots
+}
+
 // successors returns the names of the other members that a failover may elect.
 func (l *logicalSlots) successors() (names []string) {
 	for _, m := range l.cfg.State().Members {
@@ -62,8 +91,13 @@ func (l *logicalSlots) successors() (names []string) {
 	return names
 }
 
-func (l *logicalSlots) lead(ctx context.Context, conn *pgx.Conn) error {
-	return l.keeper.Lead(ctx, conn, len(l.successors()) > 0)
+// lead surveys the slots of the primary of an epoch, as soon as this companion's copy of the log has its start.
+func (l *logicalSlots) lead(ctx context.Context, conn *pgx.Conn, epoch failover.Epoch) error {
+	s := l.cfg.State()
+	if s.Epoch != epoch || s.Phase != failover.PhaseReady {
+		return nil
+	}
+	return l.keeper.Lead(ctx, logical.Primary{Conn: conn, Epoch: epoch, Logged: s.Slots, HasReplicas: len(l.successors()) > 0})
 }
 
 // upstreamLimit is the time limit for a session of the primary.
@@ -75,7 +109,9 @@ func (l *logicalSlots) follow(ctx context.Context, own *sharedConn) error {
 	if l.epoch.Load() != uint64(node.assignment.Epoch) {
 		l.upstream.close()
 	}
+	self, _ := l.cfg.State().Member(l.cfg.Name)
 	on := logical.Standby{
+		Logged: l.logged(), Candidate: self.Candidate(),
 		Timeline: node.assignment.Timeline, Delayed: l.cfg.delay(node.facts) != "",
 		LowDisk: slices.ContainsFunc(l.checks.latest().disks.problems, func(p topology.Problem) bool { return p.Code == "disk_space" }),
 	}
@@ -106,18 +142,33 @@ func (l *logicalSlots) awaitCopies(ctx context.Context, own *sharedConn) error {
 	return wait.Until(ctx, slotSurvey/10, func() (bool, error) {
 		limited, cancel := context.WithTimeoutCause(ctx, copyLimit, fmt.Errorf("not done within %v", copyLimit))
 		defer cancel()
-		_ = l.follow(limited, own) // after an error, the last survey counts
-		s, order := l.keeper.State(), l.cfg.State().Switchover
+		uncopied, reasons := l.surveyUncopied(limited, own)
+		order := l.cfg.State().Switchover
 		switch {
-		case len(s.Uncopied) == 0:
+		case len(uncopied) == 0:
 			return true, nil
 		case time.Now().Before(by):
 			return false, nil
 		case order != nil && order.Force:
 			return true, nil
 		}
-		return false, fmt.Errorf("it would lose the replication slots %s; helios doctor says why, and --force accepts that", strings.Join(s.Uncopied, ", "))
+		return false, fmt.Errorf("it would lose the replication slots %s (%s); --force accepts that", strings.Join(uncopied, ", "), strings.Join(reasons, "; "))
 	})
+}
+
+// surveyUncopied returns the slots that the standby would lose now, and why. After an error, the last survey and the log count.
+func (l *logicalSlots) surveyUncopied(ctx context.Context, own *sharedConn) (uncopied, reasons []string) {
+	err := l.follow(ctx, own)
+	s := l.keeper.State()
+	if err == nil || len(s.Uncopied) > 0 {
+		return s.Uncopied, s.Reasons
+	}
+	for _, known := range l.logged().Known {
+		if s.Primary || !slices.Contains(s.Slots, known.Name) {
+			uncopied = append(uncopied, known.Name)
+		}
+	}
+	return uncopied, []string{"their copies cannot be checked: " + firstLine(err)}
 }
 
 // fetch returns the files for the copies that a restart of the standby can add.
@@ -138,12 +189,27 @@ func (l *logicalSlots) fetch(ctx context.Context) (files logical.Files, err erro
 	return l.keeper.Fetch(ctx, own, primary)
 }
 
+// isSwitchover reports whether an epoch has begun with a switchover whose old primary has stopped in order.
+func (l *logicalSlots) isSwitchover(epoch failover.Epoch) bool {
+	return l.cfg.State != nil && slices.ContainsFunc(l.cfg.State().History, func(t failover.Transition) bool {
+		return t.Epoch == epoch && t.Planned && (t.Lossless || t.To == "") // this copy of the log may not have the election yet
+	})
+}
+
+// beforePromotion decides which copies the standby keeps as the primary of an epoch.
+func (l *logicalSlots) beforePromotion(ctx context.Context, conn *pgx.Conn, epoch failover.Epoch) error {
+	if l.isSwitchover(epoch) { // the standby has just asked the primary, and the log may still have a slot that was dropped
+		return l.keeper.BeforePromotion(ctx, conn, nil)
+	}
+	return l.keeper.BeforePromotion(ctx, conn, l.logged().Known)
+}
+
 // promoted is called when the standby has become the primary of an epoch, whose timeline begins at fork.
 func (l *logicalSlots) promoted(ctx context.Context, epoch failover.Epoch, fork wal.LSN) {
-	if l.cfg.State != nil && slices.ContainsFunc(l.cfg.State().History, func(t failover.Transition) bool { return t.Epoch == epoch && t.Planned }) {
+	if l.isSwitchover(epoch) {
 		fork = 0
 	}
-	l.keeper.Promoted(ctx, fork)
+	l.keeper.Promoted(ctx, epoch, fork)
 }
 
 // safe returns the end of the WAL that is confirmed, and that a possible successor has. In async, commits do not wait for that.

@@ -127,7 +127,7 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.archive.BeforePromotion(ctx, conn) }); err != nil {
 		a.log.WarnContext(ctx, "could not check the WAL archive", "error", err)
 	}
-	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.logical.keeper.BeforePromotion(ctx, conn) }); err != nil {
+	if err := a.actionConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.logical.beforePromotion(ctx, conn, p.Epoch) }); err != nil {
 		a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", err)
 	}
 	a.mu.Lock()

@@ -2,24 +2,34 @@ package agent
 
 import (
 	"context"
+	"errors"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/server/internal/logical"
 )
 
-// synchronize makes a standby copy the logical slots of the primary, if there are any.
+// synchronize makes a standby copy the logical slots of the primary while there are any. Only that same process
+// can drop a copy, so it runs until the last one is gone (ReplicationSlotDrop in slot.c).
 func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary failover.Member) error {
-	there, ready, err := k.askPrimary(ctx)
-	if err != nil || (!ready && len(there) > 0) { // the primary's companion will soon create the slot for this standby
+	if err := dropStandbySlots(ctx, conn, "true"); err != nil { // from its time as the primary
 		return err
 	}
-	if len(there) == 0 {
-		if !k.synchronizesSlots() {
-			return nil
-		}
-		return k.configure(ctx, map[string]string{"sync_replication_slots": "off", "hot_standby_feedback": "off", "primary_slot_name": ""})
+	var hasCopies bool
+	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE synced)").Scan(&hasCopies); err != nil {
+		return err
+	}
+	there, ready, err := k.preparePrimary(ctx, hasCopies)
+	if err != nil || !ready {
+		return err
+	}
+	if len(there) == 0 && !hasCopies {
+		return k.stopSynchronizing(ctx)
 	}
 	// Drop the slots that this node created as the primary. The present primary has continued them,
 	// and PostgreSQL overwrites only slots that it has copied itself.
@@ -42,14 +52,142 @@ func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary fa
 	})
 }
 
-// askPrimary returns the logical slots of the primary that are to survive a failover, and whether it
-// has the slot for this standby.
-func (k *slotKeeper) askPrimary(ctx context.Context) (slots []string, ready bool, err error) {
+// preparePrimary returns the logical slots of the primary that are to survive a failover. It creates or drops the
+// slot for this standby there. ready is false while that slot is missing.
+func (k *slotKeeper) preparePrimary(ctx context.Context, hasCopies bool) (slots []string, ready bool, err error) {
+	ready = true
+	name := slotOf(standbySlotPrefix, k.cfg.Name)
 	err = k.logical.upstream.do(ctx, func(conn *pgx.Conn) (err error) {
 		if slots, err = failoverSlots(ctx, conn, ""); err != nil {
 			return err
 		}
-		return conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", slotOf(standbySlotPrefix, k.cfg.Name)).Scan(&ready)
+		switch {
+		case len(slots) > 0: // the primary's companion creates it
+			return conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)", name).Scan(&ready)
+		case hasCopies:
+			return createStandbySlot(ctx, conn, name)
+		case k.synchronizesSlots(): // primary_slot_name still names it
+			return nil
+		}
+		return dropStandbySlots(ctx, conn, "slot_name = $2", name)
 	})
 	return slots, ready, err
+}
+
+// stopSynchronizing removes the settings of synchronize from a running server.
+func (k *slotKeeper) stopSynchronizing(ctx context.Context) error {
+	if had, err := removeSyncSettings(k.pg); err != nil || !had {
+		return err
+	}
+	notify(k.wake) // primary_conninfo depends on these settings
+	return k.pg.Reload(ctx)
+}
+
+// removeSyncSettings lets the operator's values apply again. It reports whether there was anything to remove.
+func removeSyncSettings(pg *pgctl.Instance) (bool, error) {
+	settings, err := pg.Conf().Settings()
+	if err != nil || settings["sync_replication_slots"] == "" {
+		return false, err
+	}
+	if err := pg.Configure(map[string]string{"primary_slot_name": ""}); err != nil {
+		return false, err
+	}
+	for _, name := range []string{"hot_standby_feedback", "sync_replication_slots"} {
+		if _, err := pg.Conf().Unconfigure(name); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// keepStandbySlots looks after the slots on the primary that primary_slot_name names. A slot that a standby has used
+// retains WAL, so it is replaced. A standby drops its slot itself when it has no copies left.
+func (k *slotKeeper) keepStandbySlots(ctx context.Context, conn *pgx.Conn, wanted bool) error {
+	names := []string{}
+	for _, m := range k.cfg.State().Members {
+		if !m.Witness && m.Name != k.cfg.Name {
+			names = append(names, slotOf(standbySlotPrefix, m.Name))
+		}
+	}
+	err := dropStandbySlots(ctx, conn, "(restart_lsn IS NOT NULL OR slot_name <> ALL ($2))", names)
+	if err != nil || !wanted {
+		return err
+	}
+	for _, name := range names {
+		if err := createStandbySlot(ctx, conn, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// createStandbySlot creates a slot unless it exists.
+func createStandbySlot(ctx context.Context, conn *pgx.Conn, name string) error {
+	_, err := conn.Exec(ctx, `SELECT pg_create_physical_replication_slot($1) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)`, name)
+	return err
+}
+
+// dropStandbySlots drops those slots for primary_slot_name that are not in use, and that meet a condition. Its arguments begin with $2.
+func dropStandbySlots(ctx context.Context, conn *pgx.Conn, condition string, args ...any) error {
+	_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+		WHERE starts_with(slot_name::text, $1) AND NOT active AND `+condition, append([]any{standbySlotPrefix}, args...)...)
+	return err
+}
+
+// tidyAfterStart removes what logical slots have left, if the server has started without wal_level = logical.
+func (k *slotKeeper) tidyAfterStart(ctx context.Context, conn *pgx.Conn) error {
+	if k.decodes || k.pg.Major() < 17 {
+		return nil
+	}
+	return errors.Join(dropStandbySlots(ctx, conn, "true"), k.stopSynchronizing(ctx))
+}
+
+// beforeStart drops the copies of a standby whose wal_level was lowered while it was away. PostgreSQL would not
+// start with them (RestoreSlotFromDisk in slot.c).
+func (k *slotKeeper) beforeStart(ctx context.Context) {
+	if !k.cfg.isReplica() || len(k.logical.keeper.Copies()) == 0 {
+		return
+	}
+	ctx = context.WithoutCancel(ctx) // it limits only the wait for the server
+	level, err := k.pg.Conf().Configured(ctx, "wal_level")
+	if err == nil && level != "logical" {
+		_, err = removeSyncSettings(k.pg)
+		err = errors.Join(err, k.logical.keeper.DropCopyFiles(ctx))
+	}
+	if err != nil {
+		k.log.WarnContext(ctx, "a step failed and will be repeated", "step", "slots", "error", err)
+	}
+}
+
+// withdrawSlots removes what the companions have made for logical slots from a server that leaves them. Nothing would
+// advance a copy, so it would retain WAL until the disk is full.
+func (c Config) withdrawSlots(ctx context.Context, pg *pgctl.Instance) error {
+	if _, err := removeSyncSettings(pg); err != nil {
+		return err
+	}
+	keeper := logical.NewKeeper(c.keeperConfig(pg))
+	if !pg.Running() {
+		if c.isReplica() {
+			return keeper.DropCopyFiles(ctx)
+		}
+		return nil
+	}
+	hasCopies := c.isReplica() && len(keeper.Copies()) > 0
+	standbySlots, _ := filepath.Glob(filepath.Join(c.DataDir, "pg_replslot", standbySlotPrefix+"*")) // an error means none
+	if !hasCopies && len(standbySlots) == 0 {
+		return nil
+	}
+	conn, err := pg.ConnectSafely(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // nothing is left to be done
+	if err := dropStandbySlots(ctx, conn, "true"); err != nil || !hasCopies {
+		return err
+	}
+	left, err := keeper.DropCopies(ctx, conn)
+	if len(left) > 0 {
+		c.Log.WarnContext(ctx, "copies of logical replication slots stay, and retain WAL: stop PostgreSQL, and run helios leave again", "slots", strings.Join(left, ", "))
+	}
+	return err
 }

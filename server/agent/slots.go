@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,6 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/internal/logical"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
@@ -70,8 +72,12 @@ type slotKeeper struct {
 
 	logical *logicalSlots
 
-	mu    sync.Mutex
-	bound []string // the physical slots of other programs
+	// unsurveyed means that the server's wal_level is not logical. The slots of such a standby have no hold on the primary.
+	unsurveyed atomic.Bool
+
+	mu      sync.Mutex
+	bound   []string // the physical slots of other programs
+	stalled []string // the replicas for which PostgreSQL has let its subscribers wait for long
 
 	// Only the goroutine of keepSlots uses the fields below.
 	conn *sharedConn        // owns the temporary slots
@@ -87,6 +93,7 @@ type slotKeeper struct {
 
 // keepSlots looks after the slots until ctx ends.
 func (k *slotKeeper) keepSlots(ctx context.Context) {
+	defer k.logical.keeper.Close()
 	defer k.reset()
 	for ctx.Err() == nil {
 		pause := slotSurvey
@@ -94,9 +101,10 @@ func (k *slotKeeper) keepSlots(ctx context.Context) {
 		case len(k.at) > 0:
 			pause = slotAdvance
 		case k.decodes:
-			pause = slotSurvey / 10 // after a promotion, subscribers must soon wait for the standbys, and copies need their holds
+			pause = slotSurvey / 10 // after a promotion, subscribers must soon wait for the standbys, and returning consumers be checked
 		}
 		wait.For(ctx, pause)
+		k.logical.keeper.ReleaseStaleHold()
 		text := ""
 		switch err := k.step(ctx); {
 		case errors.Is(err, errNotDue):
@@ -119,6 +127,7 @@ func (k *slotKeeper) reset() {
 	k.conn.close()
 	k.logical.upstream.close()
 	k.at = nil
+	k.setStalled(nil)
 }
 
 var errNotDue = errors.New("agent: no work on slots is due")
@@ -159,11 +168,15 @@ func (k *slotKeeper) step(ctx context.Context) error {
 			if err := conn.QueryRow(ctx, "SELECT current_setting('wal_level') = 'logical'").Scan(&k.decodes); err != nil {
 				return err
 			}
+			if err := k.tidyAfterStart(ctx, conn); err != nil {
+				return err
+			}
+			k.unsurveyed.Store(!k.decodes)
 			k.started, k.next = started, time.Time{}
 		}
 		if !standby && survey {
 			err := errors.Join(keepUnread(ctx, conn, k.relay.Replicator().Position().LSN), k.findBound(ctx, conn))
-			if err = errors.Join(err, k.logical.lead(ctx, conn)); err != nil {
+			if err = errors.Join(err, k.logical.lead(ctx, conn, as.Epoch)); err != nil {
 				return err
 			}
 		}
@@ -224,6 +237,11 @@ func (k *slotKeeper) addTo(r *failover.Report) {
 		s = logical.State{}
 	}
 	r.LogicalSlots, r.Problems = s.Slots, slices.Concat(r.Problems, s.Problems)
+	r.Slots = s.Report
+	r.Slots.Losses = k.logical.keeper.Losses(k.logical.logged())
+	for _, l := range r.Slots.Losses { // a leader of an earlier release does not write them to the log
+		r.Problems = append(r.Problems, l.Problem())
+	}
 	if !r.Primary {
 		r.UncopiedSlots, r.WantsRestart = s.Uncopied, s.NeedsRestart
 		return
@@ -234,6 +252,29 @@ func (k *slotKeeper) addTo(r *failover.Report) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r.BoundSlots = slices.Sorted(slices.Values(slices.Concat(k.bound, s.Excluded)))
+	if len(k.stalled) > 0 {
+		r.Problems = append(r.Problems, topology.Problem{
+			Code: "consumers_wait", What: "the consumers of logical slots wait until these replicas have flushed the newest WAL: " + strings.Join(k.stalled, ", "),
+			Fix: "check their disks and their network, or stop them",
+		})
+	}
+}
+
+func (k *slotKeeper) setStalled(replicas []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.stalled = replicas
+}
+
+// findStalled finds the replicas in synchronized_standby_slots that have not flushed WAL for long.
+func (k *slotKeeper) findStalled() {
+	var stalled []string
+	for _, s := range k.relay.Status().Subscribers {
+		if _, awaited := k.at[s.Name]; awaited && s.Lag.Flush > logical.LongWait {
+			stalled = append(stalled, s.Name)
+		}
+	}
+	k.setStalled(slices.Compact(stalled))
 }
 
 // reserve creates, on the primary, the slots of the standbys, and names them in
@@ -244,11 +285,15 @@ func (k *slotKeeper) reserve(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
+	if err := k.keepStandbySlots(ctx, conn, len(logical) > 0); err != nil {
+		return err
+	}
 	streaming := k.flushed()
 	if len(logical) == 0 {
 		streaming = nil
-	} else if err := k.keepStandbySlots(ctx, conn); err != nil {
-		return err
+		if err := k.stopSynchronizing(ctx); err != nil { // from its time as a standby
+			return err
+		}
 	}
 	var names []string
 	at := map[string]wal.LSN{}
@@ -281,27 +326,7 @@ func (k *slotKeeper) reserve(ctx context.Context, conn *pgx.Conn) error {
 		}
 	}
 	k.at = at
-	return nil
-}
-
-// keepStandbySlots creates the slots that primary_slot_name names. A slot that a standby has used
-// retains WAL, so it is replaced.
-func (k *slotKeeper) keepStandbySlots(ctx context.Context, conn *pgx.Conn) error {
-	for _, m := range k.cfg.State().Members {
-		if m.Witness || m.Name == k.cfg.Name {
-			continue
-		}
-		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
-			WHERE slot_name = $1 AND NOT active AND restart_lsn IS NOT NULL`, slotOf(standbySlotPrefix, m.Name))
-		if err != nil {
-			return err
-		}
-		_, err = conn.Exec(ctx, `SELECT pg_create_physical_replication_slot($1)
-			WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)`, slotOf(standbySlotPrefix, m.Name))
-		if err != nil {
-			return err
-		}
-	}
+	k.findStalled()
 	return nil
 }
 

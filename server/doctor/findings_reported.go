@@ -23,6 +23,8 @@ var consequences = map[string]string{
 	"md5_login":              "a false server could learn a hash with which it can log in",
 	"read_only_database":     "writes to them fail, and drivers wait for a primary that takes them",
 	"receiver_frozen":        "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
+	"slot_ahead":             "the consumer may keep rows that the cluster does not have",
+	"vacuum_held":            "dead rows are not removed, so tables grow and queries become slower",
 	"slot_dropped":           "its consumer cannot continue, because it would miss changes",
 	"slot_not_gated":         "before a crash they can receive changes that the failover loses, and their slots are then dropped",
 	"slot_not_copied":        "a failover to it loses these slots, and a switchover to it is refused",
@@ -48,7 +50,7 @@ var consequences = map[string]string{
 }
 
 // deliberate are the codes of the reported problems that may be intended.
-var deliberate = []string{"client_refused", "md5_login", "read_only_database", "subscription_async"}
+var deliberate = []string{"client_refused", "md5_login", "read_only_database", "subscription_async", "vacuum_held"}
 
 const (
 	whySubscription = "a publisher does not send confirmed rows again, so a failover may lose them for good"

@@ -471,6 +471,9 @@ func (st *stream) handle(payload []byte) error {
 			return err
 		}
 		f.SentAt = time.Time{}
+		if keeps := st.r.cfg.OwnerKeepsCatalog; keeps != nil && s.sub.name == st.r.cfg.WALOwner && keeps() {
+			f.CatalogXmin = 0
+		}
 		s.sub.setFeedback(f)
 		return nil
 	case kindPositions:

@@ -24,3 +24,12 @@ func AddSlot(dir, name string, files map[string][]byte) error {
 	}
 	return durable.SyncDir(filepath.Dir(slot))
 }
+
+// DropSlot removes a replication slot of the stopped server in dir. PostgreSQL deletes its files at the next start.
+func DropSlot(dir, name string) error {
+	slot := filepath.Join(dir, "pg_replslot", name)
+	if err := os.Rename(slot, slot+".tmp"); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(slot))
+}

@@ -1,15 +1,20 @@
 // Package logical lets the consumers of logical replication slots continue after a change of the primary. Only package
 // agent uses it. See "Logical slots" in docs/internals/design.md.
 //
-//	slot.go     a slot, and the pure decision what a standby does with its copy
-//	keeper.go   the state of a node's slots, and its promotion
-//	standby.go  a standby advances and drops its copies
-//	files.go    a stopped standby gets the files of a new copy
-//	primary.go  the primary keeps the catalog for the copies, and checks returning consumers
-//	gate.go     a port that passes changes to consumers only when standbys have them
+//	slot.go       a slot, and the pure decision what a standby does with its copy
+//	keeper.go     the state of a node's slots
+//	standby.go    a standby advances and drops its copies
+//	hold.go       a standby makes the primary keep the catalog for them
+//	files.go      a stopped standby gets or loses the files of a copy
+//	promotion.go  a standby decides which copies it keeps as the primary
+//	primary.go    the primary lists its slots for the log
+//	returns.go    the primary checks the consumers that return after a failover
+//	vacuum.go     the primary finds what holds back VACUUM
+//	gate.go       a port that passes changes to consumers only when a replica has them
+//	rules.go      the port stays closed while pg_hba.conf trusts it
 //
-// On PostgreSQL 17 and newer, the servers copy the slots themselves. This package then only judges the copies, and drops
-// the slots of a former primary.
+// On PostgreSQL 17 and newer, the servers copy the slots themselves. This package then only judges the copies, keeps
+// the hold, and drops the slots of a former primary.
 //
 // # Invariants
 //

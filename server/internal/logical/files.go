@@ -2,6 +2,8 @@ package logical
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -29,6 +31,9 @@ func (k *Keeper) slotDir(name string) string {
 func (k *Keeper) cameFromPrimary(name string) bool {
 	return k.cfg.Major() < decodesSince || disk.HasEntry(k.slotDir(name), markFile)
 }
+
+// isCopy reports whether a slot of a standby came from a primary.
+func (k *Keeper) isCopy(s *slot) bool { return s.Synced || k.cameFromPrimary(s.Name) }
 
 func (k *Keeper) mark(name string) error {
 	if k.cameFromPrimary(name) {
@@ -76,7 +81,7 @@ func (k *Keeper) Fetch(ctx context.Context, own, primary *pgx.Conn) (Files, erro
 	k.working.Lock()
 	k.restarts.note()
 	var names []string
-	for name, why := range k.unproven {
+	for name, why := range k.unusable {
 		if why == whyRestart {
 			names = append(names, name)
 		}
@@ -149,4 +154,50 @@ func (k *Keeper) Install(ctx context.Context, f Files) error {
 		k.cfg.Log.InfoContext(ctx, "copied a logical replication slot", "slot", s.Name, "confirmed", s.Confirmed)
 	}
 	return nil
+}
+
+// databaseOffset is where a slot's state file has the OID of its database, which is 0 for a physical slot. Four
+// words and the name come before it (ReplicationSlotOnDisk in slot.c, and ReplicationSlotPersistentData in slot.h).
+const databaseOffset = 4*4 + 64
+
+// Copies returns the names of the logical slots that came from a primary. It reads only the data directory.
+func (k *Keeper) Copies() (names []string) {
+	dirs, _ := os.ReadDir(k.slotDir("")) // an error means none
+	for _, dir := range dirs {
+		state, err := os.ReadFile(filepath.Join(k.slotDir(dir.Name()), "state"))
+		if err != nil || len(state) < databaseOffset+4 || filepath.Ext(dir.Name()) != "" {
+			continue
+		}
+		if binary.NativeEndian.Uint32(state[databaseOffset:]) != 0 && k.cameFromPrimary(dir.Name()) {
+			names = append(names, dir.Name())
+		}
+	}
+	return names
+}
+
+// DropCopyFiles drops the copies of a standby that does not run.
+func (k *Keeper) DropCopyFiles(ctx context.Context) (err error) {
+	for _, name := range k.Copies() {
+		k.cfg.Log.InfoContext(ctx, "dropping the copy of a logical replication slot", "slot", name)
+		err = errors.Join(err, datadir.DropSlot(k.cfg.DataDir, name))
+	}
+	return err
+}
+
+// DropCopies drops the copies of a standby that runs. It returns those that PostgreSQL has made itself, because it refuses to
+// drop these (ReplicationSlotDrop in slot.c).
+func (k *Keeper) DropCopies(ctx context.Context, conn *pgx.Conn) (left []string, err error) {
+	slots, err := readSlots(ctx, conn)
+	for _, s := range slots {
+		switch {
+		case s.Temporary, !k.isCopy(&s):
+		case s.Synced:
+			left = append(left, s.Name)
+			err = errors.Join(err, k.mark(s.Name))
+		default:
+			k.cfg.Log.InfoContext(ctx, "dropping the copy of a logical replication slot", "slot", s.Name)
+			err = errors.Join(err, dropSlot(ctx, conn, s.Name))
+		}
+	}
+	return left, err
 }

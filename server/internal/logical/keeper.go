@@ -1,9 +1,8 @@
 package logical
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,8 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/topology"
-	"github.com/heliosdb/helios/wal"
 )
 
 // A Config describes the server of a [Keeper].
@@ -24,26 +24,33 @@ type Config struct {
 	Major   func() int
 	Connect func(ctx context.Context, database string) (*pgx.Conn, error)
 	Log     *slog.Logger
+
+	// HoldName is the name of this node's slot on the primary. It begins with HoldPrefix.
+	HoldName string
+	// ConnectPrimary opens a replication connection to the primary.
+	ConnectPrimary func(ctx context.Context, parameters map[string]string) (*replication.Client, error)
 }
 
 // A Keeper looks after the logical slots of one server. It is safe for concurrent use.
 type Keeper struct {
 	cfg Config
 
-	working   sync.Mutex        // held for each survey and promotion; it guards the fields up to mu
-	originals []slot            // of the primary, when it was last asked
-	unproven  map[string]string // why each wanted slot had no usable copy at the last survey
-	advanceAt time.Time         // no copy is advanced before
+	working   sync.Mutex           // held for each survey and promotion; it guards the fields up to mu
+	originals []slot               // of the primary, when it was last asked
+	firstSeen map[string]time.Time // of each original
+	horizon   uint32               // by that answer, the primary has all rows of the catalog from this transaction on
+	unusable  map[string]string    // why each slot had no usable copy at the last survey
+	inherited []string             // the slots that the promotion in progress keeps
+	advanceAt time.Time            // no copy is advanced before
 	restarts  restarts
-	heldAt    time.Time       // when the newer hold was made
-	olderHold int             // index in holds
-	fork      wal.LSN         // where the last failover to this server has left the old timeline
-	unchecked map[string]bool // the slots whose consumers have not returned since then
+	hold      hold
+	returns   returnChecker
+	vacuum    vacuumWatch
 
 	mu        sync.Mutex
-	state     State              // guarded by mu; without the losses
-	lost      map[string]loss    // guarded by mu
-	interrupt context.CancelFunc // guarded by mu; ends the survey of a standby; may be nil
+	state     State               // guarded by mu; without the losses
+	losses    []failover.SlotLoss // guarded by mu; those that the log does not have yet
+	interrupt context.CancelFunc  // guarded by mu; ends the survey of a standby; may be nil
 }
 
 // A State is the result of the last survey.
@@ -51,36 +58,31 @@ type State struct {
 	Primary      bool     // the server's role in it
 	Slots        []string // those that the server has as the primary, or would have
 	Uncopied     []string // of a standby: the slots of the primary that it lacks
+	Reasons      []string // why it lacks them
 	Excluded     []string // of a primary: the slots that no standby copies
-	NeedsRestart bool     // of a standby: a restart would add a copy
+	NeedsRestart bool     // of a standby: a restart would add a copy that it needs
 	Problems     []topology.Problem
+	Report       failover.SlotReport
 }
-
-// A loss is a slot whose consumer cannot continue after a promotion.
-type loss struct {
-	why string
-	at  time.Time
-}
-
-// lossShown is how long a loss is reported, unless the slot is created again.
-const lossShown = 24 * time.Hour
 
 // NewKeeper returns a keeper that knows no slot yet.
-func NewKeeper(cfg Config) *Keeper { return &Keeper{cfg: cfg, lost: map[string]loss{}} }
+func NewKeeper(cfg Config) *Keeper {
+	return &Keeper{cfg: cfg, hold: hold{name: cfg.HoldName, connect: cfg.ConnectPrimary}}
+}
 
-// State returns what is known.
+// State returns the result of the last survey.
 func (k *Keeper) State() State {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	s := k.state
-	maps.DeleteFunc(k.lost, func(_ string, l loss) bool { return time.Since(l.at) > lossShown })
-	for _, name := range slices.Sorted(maps.Keys(k.lost)) {
-		s.Problems = append(slices.Clip(s.Problems), topology.Problem{
-			Code: "slot_dropped", What: fmt.Sprintf("the replication slot %s was lost in the last change of the primary: %s", name, k.lost[name].why),
-			Fix: "create the slot again, and let its consumer copy the tables again",
-		})
-	}
-	return s
+	return k.state
+}
+
+// Losses returns the losses that this node has found, and that the log has not had yet.
+func (k *Keeper) Losses(logged failover.Slots) []failover.SlotLoss {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.losses = slices.DeleteFunc(k.losses, logged.Has)
+	return slices.Clone(k.losses)
 }
 
 // publish stores the result of a survey.
@@ -88,57 +90,38 @@ func (k *Keeper) publish(s State) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.state = s
-	maps.DeleteFunc(k.lost, func(name string, _ loss) bool { return find(k.originals, name) != nil })
+}
+
+// setOriginals stores the slots of the primary.
+func (k *Keeper) setOriginals(slots []slot) {
+	seen := map[string]time.Time{}
+	for _, s := range slots {
+		seen[s.Name] = cmp.Or(k.firstSeen[s.Name], time.Now())
+	}
+	k.originals = slots
+	k.firstSeen = seen
+	k.horizon = oldestXmin(slots)
+}
+
+// watched returns those of a primary's slots whose loss must be reported.
+func (k *Keeper) watched(slots []slot) []slot {
+	return slices.DeleteFunc(slices.Clone(slots), func(s slot) bool { return s.Temporary || matches(k.cfg.Exclude, s.Name) })
 }
 
 // wanted returns those of a primary's slots that standbys copy.
 func (k *Keeper) wanted(slots []slot) []slot {
-	return slices.DeleteFunc(slices.Clone(slots), func(s slot) bool { return !s.lasts() || matches(k.cfg.Exclude, s.Name) })
+	return slices.DeleteFunc(k.watched(slots), func(s slot) bool { return !s.lasts() })
 }
 
-// BeforePromotion drops the copies that the last answer of the primary does not prove usable. Without an answer, it keeps
-// all: an old copy can repeat changes or fail, but it skips none.
-func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn) error {
-	k.mu.Lock()
-	if k.interrupt != nil {
-		k.interrupt()
+func (k *Keeper) noteLoss(ctx context.Context, l failover.SlotLoss) {
+	if l.Possible {
+		k.cfg.Log.WarnContext(ctx, "the consumer of a logical replication slot may be ahead", "slot", l.Slot, "because", l.Reason)
+	} else {
+		k.cfg.Log.ErrorContext(ctx, "a logical replication slot is lost", "slot", l.Slot, "because", l.Reason)
 	}
-	k.mu.Unlock()
-	k.working.Lock()
-	defer k.working.Unlock()
-	if len(k.originals) == 0 {
-		return nil
-	}
-	on := Standby{Conn: conn}
-	s, failed := k.look(ctx, on)
-	if failed != nil {
-		return failed
-	}
-	k.judgeAll(on, s)
-	for name, why := range k.unproven {
-		if why != whyTaken && k.cfg.Major() < syncsSince {
-			failed = errors.Join(failed, dropSlot(ctx, conn, name))
-		}
-	}
-	return failed
-}
-
-// Promoted notes that the standby has become the primary. fork is the switch point, or 0 if it has all WAL of the old primary.
-func (k *Keeper) Promoted(ctx context.Context, fork wal.LSN) {
-	k.working.Lock()
-	defer k.working.Unlock()
-	for name := range k.unproven {
-		k.noteLoss(ctx, name, "this node had no usable copy")
-	}
-	k.originals, k.unproven, k.fork, k.unchecked = nil, nil, fork, nil
-	k.publish(State{Primary: true, Slots: k.State().Slots})
-}
-
-func (k *Keeper) noteLoss(ctx context.Context, name, why string) {
-	k.cfg.Log.ErrorContext(ctx, "a logical replication slot is lost", "slot", name, "because", why)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.lost[name] = loss{why, time.Now()}
+	k.losses = append(k.losses, l)
 }
 
 // dropSlot ends the session that uses a slot, and drops the slot if it exists.
@@ -162,6 +145,9 @@ func uncopiedProblems(reasons map[string]string) (problems []topology.Problem) {
 		byReason[reasons[name]] = append(byReason[reasons[name]], name)
 	}
 	for _, why := range slices.Sorted(maps.Keys(byReason)) {
+		if why == whyTableSync || why == whyInvalid { // no replica can have a copy
+			continue
+		}
 		problems = append(problems, topology.Problem{
 			Code: "slot_not_copied", What: "it has no usable copy of the replication slots " + strings.Join(byReason[why], ", "), Fix: why,
 		})

@@ -31,9 +31,12 @@ type slot struct {
 const slotsSQL = `
 SELECT slot_name::text, database::text, concat_ws(' ', plugin, j ->> 'two_phase'), (confirmed_flush_lsn - '0/0')::bigint,
        coalesce(restart_lsn - '0/0', 0)::bigint, coalesce(catalog_xmin::text, '0')::bigint, coalesce(active_pid, 0), temporary,
-       restart_lsn IS NULL OR wal_status = 'lost' OR j @> '{"conflicting": true}' OR j ->> 'invalidation_reason' IS NOT NULL,
+       restart_lsn IS NULL OR ` + invalidSQL + `,
        j @> '{"failover": true}', j @> '{"synced": true}'
   FROM pg_replication_slots s, to_jsonb(s) j WHERE slot_type = 'logical' AND confirmed_flush_lsn IS NOT NULL ORDER BY 1`
+
+// invalidSQL is true for a slot that PostgreSQL has invalidated. j is its row as jsonb.
+const invalidSQL = `wal_status = 'lost' OR j @> '{"conflicting": true}' OR j ->> 'invalidation_reason' IS NOT NULL`
 
 func readSlots(ctx context.Context, conn *pgx.Conn) ([]slot, error) {
 	rows, err := conn.Query(ctx, slotsSQL)
@@ -76,14 +79,29 @@ func matches(patterns []string, name string) bool {
 // precedes compares transaction IDs (TransactionIdPrecedes in transam.c).
 func precedes(a, b uint32) bool { return int32(a-b) < 0 }
 
-// oldest returns the valid slot that keeps the oldest rows of the catalog; nil if there is none.
-func oldest(slots []slot) (found *slot) {
-	for i := range slots {
-		if s := &slots[i]; !s.Invalid && (found == nil || precedes(s.Xmin, found.Xmin)) {
-			found = s
+// older returns the older of two transaction IDs. 0 stands for none.
+func older(a, b uint32) uint32 {
+	if a == 0 || (b != 0 && precedes(b, a)) {
+		return b
+	}
+	return a
+}
+
+// oldestXmin returns the oldest catalog_xmin of the valid slots; 0 if there is none.
+func oldestXmin(slots []slot) (xmin uint32) {
+	for _, s := range slots {
+		if !s.Invalid {
+			xmin = older(xmin, s.Xmin)
 		}
 	}
-	return found
+	return xmin
+}
+
+func names(slots []slot) (names []string) {
+	for _, s := range slots {
+		names = append(names, s.Name)
+	}
+	return names
 }
 
 // An action is what a standby does with a slot that came from a primary.
@@ -113,22 +131,28 @@ func decide(copied, original *slot, replayed wal.LSN) action {
 // Reasons why a standby has no usable copy. Each one is a remedy for operators.
 const (
 	whyBehind     = "the copy is behind; it is usable when the replica has caught up"
-	whyRestart    = "a new copy needs a restart of the replica, which the companions do if the cluster can spare it; otherwise run helios restart --force for it"
+	whyRestart    = "a new copy needs a restart of the replica, which the companions do when the slot is 30 s old, if the cluster can spare it; helios restart --force for the replica does it now"
 	whyWAL        = "the replica lacks older WAL of the slot: let its consumer catch up"
 	whyLevel      = "set wal_level = logical on the replica, and restart it"
 	whyRoom       = "raise max_replication_slots"
 	whyDisk       = "free space on the replica's disk"
 	whyTaken      = "drop the replica's own slot with this name"
 	whyUndeclared = "give the slot failover = true, or list it in exclude_slots"
+	whyTableSync  = "a subscriber is copying a table: wait until it has finished"
+	whyInvalid    = "the slot is invalid on the primary: drop it"
 	whyUnsynced   = "PostgreSQL completes a copy when the slot's client has confirmed new changes: let it run, or drop the slot on the primary"
 )
 
-// judge returns why a standby's slot cannot replace its original; "" if it can. copied may be nil. horizon is the
-// oldest catalog_xmin on the primary, which has removed no row of the catalog that is visible from there on.
+// judge returns why a standby's slot cannot replace its original; "" if it can. copied may be nil. The primary
+// has removed no row of the catalog that is visible from the transaction horizon on.
 //
 // A new copy of PostgreSQL's is temporary until the original has passed it (update_and_persist_local_synced_slot in slotsync.c).
 func judge(copied, original *slot, major int, horizon uint32) string {
 	switch {
+	case original.Invalid:
+		return whyInvalid
+	case !original.lasts():
+		return whyTableSync
 	case major >= syncsSince && !original.Failover:
 		return whyUndeclared
 	case major >= syncsSince && (copied == nil || !copied.Synced || !copied.lasts()):

@@ -2,8 +2,6 @@ package logical
 
 import (
 	"testing"
-
-	"github.com/heliosdb/helios/wal"
 )
 
 func TestWhatAStandbyDoesWithACopy(t *testing.T) {
@@ -45,20 +43,6 @@ func TestWhichSlotsAreCopied(t *testing.T) {
 	} {
 		if got := len(k.wanted([]slot{s})) == 1; got != want {
 			t.Errorf("%+v: copied is %t, want %t", s, got, want)
-		}
-	}
-}
-
-func TestAConsumerIsAheadIfItBeginsAfterTheFork(t *testing.T) {
-	const fork = wal.LSN(0x3000100)
-	for command, want := range map[string][2]bool{
-		`START_REPLICATION SLOT "feed" LOGICAL 0/0`:                           {false, true},
-		`START_REPLICATION SLOT feed LOGICAL 0/3000101 ("proto_version" '1')`: {false, true},
-		`START_REPLICATION SLOT "feed" LOGICAL 0/3000118 (proto_version '2')`: {true, true},
-		`IDENTIFY_SYSTEM`: {false, false},
-	} {
-		if ahead, known := isAhead(command, fork); [2]bool{ahead, known} != want {
-			t.Errorf("%s: ahead and known are %t, %t; want %v", command, ahead, known, want)
 		}
 	}
 }

@@ -11,28 +11,37 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
 
 // A Standby is what a survey needs to know about the node.
 type Standby struct {
-	Conn     *pgx.Conn // to its own server
-	Primary  *pgx.Conn // nil if the primary cannot be asked
-	Timeline wal.Timeline
-	Delayed  bool // it keeps no copies, because it is not promoted without an operator
-	LowDisk  bool // it keeps no copies, because they retain WAL
+	Conn      *pgx.Conn // to its own server
+	Primary   *pgx.Conn // nil if the primary cannot be asked
+	Timeline  wal.Timeline
+	Logged    failover.Slots
+	Candidate bool // a failover may elect it now, so it needs the copies
+	Delayed   bool // it keeps no copies, because it is not promoted without an operator
+	LowDisk   bool // it keeps no copies, because they retain WAL
 }
 
 // A survey has the facts of a standby's server.
 type survey struct {
 	own      []slot
 	Replayed wal.LSN
-	Decodes  bool // wal_level is logical
-	Free     int  // replication slots
+	Received wal.LSN
+	Decodes  bool   // wal_level is logical
+	Feedback bool   // hot_standby_feedback is on
+	Xmin     uint32 // the oldest catalog_xmin of its valid slots of all kinds; 0 for none
+	Free     int    // replication slots
 }
 
-const standbySQL = `SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, current_setting('wal_level') = 'logical',
+const standbySQL = `SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, coalesce(pg_last_wal_receive_lsn() - '0/0', 0)::bigint,
+	current_setting('wal_level') = 'logical', current_setting('hot_standby_feedback')::bool,
+	coalesce((SELECT catalog_xmin::text FROM pg_replication_slots s, to_jsonb(s) j
+	           WHERE catalog_xmin IS NOT NULL AND (` + invalidSQL + `) IS NOT TRUE ORDER BY age(catalog_xmin) DESC LIMIT 1), '0')::bigint,
 	current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots)`
 
 const (
@@ -40,8 +49,12 @@ const (
 	queryLimit = 5 * time.Second
 	// advanceLimit is that of those which do. They read all WAL from the start of the oldest open transaction.
 	advanceLimit = 10 * time.Minute
-	// After they have run, they pause for advancePauseFactor times as long, but for less than a hold lasts.
-	advancePauseFactor, longestAdvancePause = 10, holdFor / 3
+	// After they have run, they pause for advancePauseFactor times as long, but at most for longestAdvancePause.
+	advancePauseFactor  = 10
+	longestAdvancePause = 10 * time.Second
+
+	// restartAge is how long a slot must have lasted before a standby is restarted for it. whyRestart repeats it.
+	restartAge = 30 * time.Second
 )
 
 func limitQueries(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -75,7 +88,20 @@ func (k *Keeper) Follow(ctx context.Context, on Standby) error {
 		}
 	}
 	k.judgeAll(on, s)
-	return failed
+	if on.Primary == nil {
+		return failed
+	}
+	return errors.Join(failed, k.hold.set(ctx, on.Primary, k.hold.needed(s.Xmin, k.wantedXmin(on), s.Feedback)))
+}
+
+// wantedXmin returns the oldest catalog_xmin of the slots that the standby is to copy; 0 for none. The hold begins before a
+// copy exists, so that the copy is usable at once.
+func (k *Keeper) wantedXmin(on Standby) uint32 {
+	if on.Delayed || on.LowDisk || !on.Candidate {
+		return 0
+	}
+	undeclared := func(s slot) bool { return k.cfg.Major() >= syncsSince && !s.Failover }
+	return oldestXmin(slices.DeleteFunc(k.wanted(k.originals), undeclared))
 }
 
 // look reads the slots of both servers.
@@ -87,9 +113,12 @@ func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
 		if err != nil {
 			return s, err
 		}
-		k.originals = originals
+		k.setOriginals(originals)
+		if k.horizon, err = k.hold.horizon(ctx, on.Primary, originals); err != nil {
+			return s, err
+		}
 	}
-	if err = on.Conn.QueryRow(ctx, standbySQL).Scan(&s.Replayed, &s.Decodes, &s.Free); err == nil {
+	if err = on.Conn.QueryRow(ctx, standbySQL).Scan(&s.Replayed, &s.Received, &s.Decodes, &s.Feedback, &s.Xmin, &s.Free); err == nil {
 		s.own, err = readSlots(ctx, on.Conn)
 	}
 	return s, err
@@ -101,7 +130,11 @@ func (k *Keeper) tend(ctx context.Context, conn *pgx.Conn, s survey, originals [
 	mayAdvance := began.After(k.advanceAt)
 	for i := range s.own {
 		copied, original := &s.own[i], find(originals, s.own[i].Name)
-		if copied.Temporary || copied.Synced || !k.cameFromPrimary(copied.Name) {
+		if copied.Temporary || !k.isCopy(copied) {
+			continue
+		}
+		if copied.Synced {
+			failed = errors.Join(failed, k.mark(copied.Name)) // for DropCopyFiles
 			continue
 		}
 		var err error
@@ -139,14 +172,15 @@ func cannotDecode(err error) bool {
 // judgeAll publishes the result of a survey.
 func (k *Keeper) judgeAll(on Standby, s survey) {
 	var state State
-	k.unproven = map[string]string{}
-	for _, original := range k.wanted(k.originals) {
+	k.unusable = map[string]string{}
+	for _, original := range k.watched(k.originals) {
 		copied := find(s.own, original.Name)
-		why := judge(copied, &original, k.cfg.Major(), oldest(k.originals).Xmin)
+		why := judge(copied, &original, k.cfg.Major(), k.horizon)
 		switch {
+		case !original.lasts():
 		case !s.Decodes:
 			why = whyLevel
-		case copied != nil && !copied.Synced && !k.cameFromPrimary(copied.Name):
+		case copied != nil && !k.isCopy(copied):
 			why = whyTaken
 		case why != whyRestart:
 		case on.LowDisk:
@@ -157,20 +191,34 @@ func (k *Keeper) judgeAll(on Standby, s survey) {
 			why = whyWAL
 		default:
 			s.Free--
-			state.NeedsRestart = state.NeedsRestart || s.Replayed >= original.Confirmed
+			if s.Replayed >= original.Confirmed && k.hasLasted(original.Name, on.Logged) {
+				state.NeedsRestart = true
+			}
 		}
 		if why == "" {
 			state.Slots = append(state.Slots, original.Name)
-		} else {
-			k.unproven[original.Name] = why
+			continue
+		}
+		k.unusable[original.Name] = why
+		if !original.Invalid { // a switchover makes that no worse
+			state.Uncopied = append(state.Uncopied, original.Name)
 		}
 	}
-	state.Uncopied = slices.Sorted(maps.Keys(k.unproven))
-	state.NeedsRestart = state.NeedsRestart && !on.Delayed && k.restarts.isDue(on.Timeline)
-	if !on.Delayed {
-		state.Problems = uncopiedProblems(k.unproven)
+	state.Reasons = slices.Compact(slices.Sorted(maps.Values(k.unusable)))
+	needsCopies := on.Candidate && !on.Delayed
+	state.NeedsRestart = state.NeedsRestart && needsCopies && k.restarts.isDue(on.Timeline)
+	if needsCopies {
+		state.Problems = uncopiedProblems(k.unusable)
 	}
 	k.publish(state)
+}
+
+// hasLasted reports whether a slot is old enough for a restart. The log knows that also after a start of this companion.
+func (k *Keeper) hasLasted(name string, logged failover.Slots) bool {
+	if known, ok := logged.Find(name); ok && time.Since(known.Since) > restartAge {
+		return true
+	}
+	return time.Since(k.firstSeen[name]) > restartAge
 }
 
 // spareSlots stay free for clones, and for the companion's other slots.

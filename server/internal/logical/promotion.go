@@ -1,0 +1,111 @@
+package logical
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/wal"
+)
+
+// BeforePromotion drops the copies that the last answer of the primary does not prove usable. Without an answer, it keeps
+// all: an old copy can repeat changes or fail, but it skips none.
+//
+// logged are the slots that the log knows. This node may not have seen all of them.
+func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn, logged []failover.Slot) error {
+	k.mu.Lock()
+	if k.interrupt != nil {
+		k.interrupt()
+	}
+	k.mu.Unlock()
+	k.working.Lock()
+	defer k.working.Unlock()
+	if len(k.originals) == 0 && len(logged) == 0 {
+		return nil
+	}
+	on := Standby{Conn: conn}
+	s, err := k.look(ctx, on)
+	if err != nil {
+		return err
+	}
+	k.judgeAll(on, s)
+	var failed error
+	if slices.Contains(slices.Collect(maps.Values(k.unusable)), whyBehind) {
+		failed = k.catchUp(ctx, on)
+		if s, err = k.look(ctx, on); err != nil {
+			return errors.Join(failed, err)
+		}
+		k.judgeAll(on, s)
+	}
+	for name, why := range k.unusable {
+		if why != whyTaken && k.cfg.Major() < syncsSince {
+			failed = errors.Join(failed, dropSlot(ctx, conn, name))
+		}
+	}
+	k.inherited = nil
+	for _, own := range s.own {
+		if k.isCopy(&own) && own.lasts() && k.unusable[own.Name] == "" {
+			k.inherited = append(k.inherited, own.Name)
+		}
+	}
+	for _, known := range logged {
+		if k.unusable[known.Name] == "" && !slices.Contains(k.inherited, known.Name) {
+			k.unusable[known.Name] = whyRestart
+		}
+	}
+	return failed
+}
+
+// catchUpLimit is how long a promotion waits for copies that are behind.
+const catchUpLimit = 3 * time.Second
+
+// catchUp advances the copies when the standby has replayed its WAL. The promotion waits for that replay in any case.
+func (k *Keeper) catchUp(ctx context.Context, on Standby) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, catchUpLimit, fmt.Errorf("the copies have not caught up within %v", catchUpLimit))
+	defer cancel()
+	wanted := k.wanted(k.originals)
+	conn, err := k.cfg.Connect(ctx, "postgres") // the time limit must not break the session of the promotion
+	if err != nil {
+		return err
+	}
+	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is left to be done
+	on.Conn = conn
+	var s survey
+	err = wait.Until(ctx, 10*time.Millisecond, func() (done bool, err error) {
+		s, err = k.look(ctx, on)
+		isAhead := func(original slot) bool { return original.Confirmed > s.Replayed }
+		return s.Replayed >= s.Received || !slices.ContainsFunc(wanted, isAhead), err
+	})
+	if err != nil {
+		return err
+	}
+	k.advanceAt = time.Time{}
+	_, err = k.tend(ctx, conn, s, wanted)
+	return err
+}
+
+// Promoted notes that the standby has become the primary of an epoch. fork is the switch point, or 0 if it has all WAL of
+// the old primary.
+func (k *Keeper) Promoted(ctx context.Context, epoch failover.Epoch, fork wal.LSN) {
+	k.working.Lock()
+	defer k.working.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(k.unusable)) {
+		reason := "the new primary had no usable copy"
+		if tableSync.MatchString(name) {
+			reason = "a subscriber was copying a table with it"
+		}
+		k.noteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: reason})
+	}
+	k.returns = newReturnChecker(k.inherited, fork)
+	k.unusable = nil
+	k.inherited = nil
+	k.setOriginals(nil)
+	k.publish(State{Primary: true, Slots: k.State().Slots})
+}
