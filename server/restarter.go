@@ -62,9 +62,10 @@ func (r *restarter) askForOwn(ctx context.Context) error {
 		if !own.WantsRestart || state.Paused || state.Primary == self || state.Restart.Running() {
 			continue
 		}
-		// The only standby can never be spared for a failover. It is restarted unless commits need it.
-		servers := slices.DeleteFunc(slices.Clone(state.Members), func(m failover.Member) bool { return m.Witness || m.NoCandidate })
-		force := len(servers) == 2 && (state.Settings.Mode != failover.Semisync || state.Settings.MinReplicas == 0) && !own.Paused
+		// The only candidate can never be spared for a failover. It is restarted unless commits need it.
+		isOtherCandidate := func(m failover.Member) bool { return m.Candidate() && m.Name != self && m.Name != state.Primary }
+		commitsWait := state.Settings.Mode == failover.Semisync && state.Settings.MinReplicas > 0
+		force := !slices.ContainsFunc(state.Members, isOtherCandidate) && !commitsWait && !own.Paused
 		asking, cancel := context.WithTimeout(ctx, checkBudget)
 		err := r.s.Do(asking, api.Order{By: self + ", for logical slots", Restart: &api.Restart{Node: self, Force: force}})
 		cancel()
