@@ -47,7 +47,8 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"NodeNote": reflect.TypeFor[api.NodeNote](), "Difference": reflect.TypeFor[api.Difference](),
 		"Bulletin": reflect.TypeFor[topology.Bulletin](), "Confirmation": reflect.TypeFor[relay.Confirmation](),
 		"Done": reflect.TypeFor[api.Done](), "Error": reflect.TypeFor[api.Error](), "Health": reflect.TypeFor[api.Health](),
-		"History": reflect.TypeFor[api.History](), "Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),
+		"History": reflect.TypeFor[api.History](), "Restarted": reflect.TypeFor[failover.Restarted](),
+		"Lag": reflect.TypeFor[stats.Report](), "Leader": reflect.TypeFor[api.Leader](),
 		"Member": reflect.TypeFor[failover.Member](), "Overview": reflect.TypeFor[api.Overview](), "Position": reflect.TypeFor[wal.Position](),
 		"Plan":        reflect.TypeFor[api.Plan](),
 		"Loss":        reflect.TypeFor[failover.Loss](),
@@ -65,7 +66,8 @@ func TestDescribedTypesAreTheGoTypes(t *testing.T) {
 		"ParametersPatch": reflect.TypeFor[api.ParametersPatch](), "HBAPatch": reflect.TypeFor[api.HBAPatch](),
 		"Failover": reflect.TypeFor[api.Failover](), "Maintenance": reflect.TypeFor[api.Maintenance](), "Nothing": reflect.TypeFor[struct{}](),
 		"SettingsPatch": reflect.TypeFor[api.SettingsPatch](), "Switchover": reflect.TypeFor[api.Switchover](), "Target": reflect.TypeFor[api.Target](),
-		"Upgrade": reflect.TypeFor[api.Upgrade](), "Rollback": reflect.TypeFor[api.Rollback](), "Restart": reflect.TypeFor[api.Restart](),
+		"Dismissal": reflect.TypeFor[api.Dismissal](),
+		"Upgrade":   reflect.TypeFor[api.Upgrade](), "Rollback": reflect.TypeFor[api.Rollback](), "Restart": reflect.TypeFor[api.Restart](),
 	}
 	d := openAPI(t)
 	for name := range d.Components.Schemas {

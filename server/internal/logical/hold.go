@@ -134,11 +134,13 @@ var holdSession = map[string]string{
 	"application_name": "helios_catalog", "tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "4",
 }
 
-func (h *hold) open(ctx context.Context) (err error) {
-	if h.client, err = h.connect(ctx, holdSession); err != nil {
+func (h *hold) open(ctx context.Context) error {
+	client, err := h.connect(ctx, holdSession)
+	if err != nil {
 		return err
 	}
-	return h.client.CreateSlot(ctx, h.name, true, false)
+	h.client = client
+	return client.CreateSlot(ctx, h.name, true, false)
 }
 
 // send sets the catalog_xmin of the slot. It reports no flush position, so the slot retains no WAL (ProcessStandbyReplyMessage

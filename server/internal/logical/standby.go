@@ -114,7 +114,8 @@ func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
 			return s, err
 		}
 		k.setOriginals(originals)
-		if k.horizon, err = k.hold.horizon(ctx, on.Primary, originals); err != nil {
+		k.horizon, err = k.hold.horizon(ctx, on.Primary, originals)
+		if err != nil {
 			return s, err
 		}
 	}
