@@ -85,5 +85,5 @@ type Ready struct {
 	Timeline  wal.Timeline `json:"timeline"`
 	SwitchLSN wal.LSN      `json:"switch_lsn"`
 	Timing    Timing       `json:"timing"`
-	Written   wal.LSN      `json:"written,omitempty"` // how far the previous primary is known to have written
+	Written   wal.LSN      `json:"written,omitempty"` // how far the previous primary is known to have written WAL that may have commits
 }

@@ -69,6 +69,9 @@ type Report struct {
 	Slots SlotReport `json:"slots,omitzero"`
 	// AwaitsArchive is true while the node's promotion waits for the WAL archive. The node limits that wait itself.
 	AwaitsArchive bool `json:"awaits_archive,omitempty"`
+	// CommitLSN is set by a primary: up to LSN, no record of a commit or of a prepared transaction ends after it. If it
+	// is 0, any WAL up to LSN may have one.
+	CommitLSN wal.LSN `json:"commit_lsn,omitempty"`
 	// Saved is the WAL that the node has saved before it was rewound or cloned, until an operator removes it.
 	Saved []Loss `json:"saved,omitempty"`
 	// Shutdown is set when the companion is about to end. With ShutdownDone, LSN is final.

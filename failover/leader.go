@@ -31,7 +31,7 @@ type Engine struct {
 	wanted           string    // the node that an operator wants as the next primary; "" if there is none
 	conflict         string    // why the last elected node has refused its marks; "" if it has not
 	conflictAt       time.Time // when it refused them
-	writtenLSN       wal.LSN   // how far the last ready primary has reported its WAL to this leader
+	reported         extent    // the WAL that the last ready primary has reported to this leader
 
 	gate           SyncSet // the standbys whose flushes the primary's commits must wait for
 	gateNumber     uint64  // number of the first assignment with this gate
@@ -204,7 +204,7 @@ func (e *Engine) setState(s *State) {
 		e.pending = nil
 	}
 	if s.SystemID != before.SystemID || s.Timeline != before.Timeline || s.SwitchLSN != before.SwitchLSN {
-		e.writtenLSN = 0
+		e.reported = extent{}
 		for _, p := range e.peers {
 			p.shown = evidence{}
 		}

@@ -14,7 +14,7 @@ func (e *Engine) promoteElected() {
 		return
 	}
 	if r.promoted != nil {
-		ready := Ready{Epoch: s.Epoch, Timeline: r.promoted.Timeline, SwitchLSN: r.promoted.SwitchLSN, Written: e.written().LSN}
+		ready := Ready{Epoch: s.Epoch, Timeline: r.promoted.Timeline, SwitchLSN: r.promoted.SwitchLSN, Written: e.written().committed}
 		ready.Timing.Promote = e.now.Sub(r.electedAt)
 		if !r.electProposedAt.IsZero() {
 			ready.Timing.Elect = r.electedAt.Sub(r.electProposedAt)
@@ -31,7 +31,7 @@ func (e *Engine) promoteElected() {
 		r.promoteAskedAt = e.now
 		e.out = append(e.out, Promote{
 			Node: s.Primary, Epoch: s.Epoch, Until: s.Until, Fetch: s.fetchSources(), Ruler: s.Ruler(), Timeline: s.highestTimeline(),
-			Marks: e.marksFor(s.Primary), Skipped: s.skipped(), Forced: s.last().Forced, Written: e.atRisk(),
+			Marks: e.marksFor(s.Primary), Skipped: s.skipped(), Forced: s.last().Forced, Written: e.atRisk(s.Primary),
 		})
 	}
 }

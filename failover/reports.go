@@ -16,7 +16,7 @@ func (e *Engine) assignment(node string) Assignment {
 		Revision: s.PostgresConfig.Revision, Shutdown: e.recordedShutdown(node),
 	}
 	if s.Phase == PhaseFenced {
-		a.Written = e.atRisk()
+		a.Written = e.atRisk(node)
 	}
 	if s.Phase == PhaseElected || s.Phase == PhaseReady {
 		a.Primary, _ = s.Member(s.Primary)

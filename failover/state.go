@@ -77,7 +77,8 @@ type Settings struct {
 // defaultMaxLag is that of Patroni's maximum_lag_on_failover.
 const defaultMaxLag = 1 << 20
 
-// LagLimit returns how many bytes of WAL an asynchronous election may be known to lose; 0 means no limit.
+// LagLimit returns how many bytes of WAL up to the last commit an asynchronous election may be known to lose; 0 means
+// no limit.
 func (t Settings) LagLimit() uint64 {
 	if t.MaxLag == 0 && !t.NoMaxLag {
 		return defaultMaxLag

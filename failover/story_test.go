@@ -455,6 +455,9 @@ func (a *actor) set(word string) error {
 	case "lsn":
 		a.LSN, a.ReplayLSN = position, position
 		return notLSN
+	case "commit":
+		a.CommitLSN = position
+		return notLSN
 	case "replay":
 		a.ReplayLSN = position
 		return notLSN

@@ -18,6 +18,27 @@ type Watermark struct {
 	// Written is a position that the primary has reached. It is renewed only while a standby lacks more than the limit.
 	Written  wal.Position `json:"written,omitzero"`
 	Shutdown Shutdown     `json:"shutdown,omitempty"`
+	// CommitLSN is the [Report].CommitLSN of the WAL up to Written.
+	CommitLSN wal.LSN `json:"commit_lsn,omitempty"`
+}
+
+// An extent describes the WAL of a primary on its timeline.
+type extent struct {
+	flushed   wal.LSN
+	committed wal.LSN // no commit in the flushed WAL ends after it
+}
+
+// newExtent returns the extent of WAL with a [Report].CommitLSN, which may be 0.
+func newExtent(flushed, commit wal.LSN) extent {
+	return extent{flushed: flushed, committed: cmp.Or(commit, flushed)}
+}
+
+// with adds a later observation. If that covers all WAL of x, it may show that less of it is committed than x assumes.
+func (x extent) with(later extent) extent {
+	if later.flushed >= x.flushed {
+		return later
+	}
+	return extent{flushed: x.flushed, committed: max(x.committed, later.committed)}
 }
 
 // A Shutdown says how far the planned stop of a node, or of the cluster, has come. It is "" if there is none.
@@ -50,7 +71,7 @@ func (e *Engine) recordedShutdown(node string) Shutdown {
 // engine ends a shutdown.
 func (s *State) resetWatermark(newTimeline bool) {
 	if newTimeline {
-		s.Watermark.Written = wal.Position{}
+		s.Watermark.Written, s.Watermark.CommitLSN = wal.Position{}, 0
 	}
 	if s.Watermark.Shutdown == ShutdownDone {
 		s.Watermark.Shutdown = ShutdownBegun
@@ -62,26 +83,34 @@ func (e *Engine) noteWritten(r Report) {
 	s := e.state
 	ownWAL := r.Primary && r.Timeline == s.Timeline && (r.SystemID == 0 || r.SystemID == s.SystemID)
 	mayAcknowledge := s.Phase == PhaseReady || r.Shutdown == ShutdownDone
-	if r.Node == s.Ruler() && ownWAL && mayAcknowledge {
-		e.writtenLSN = max(e.writtenLSN, r.LSN)
+	if r.Node != s.Ruler() || !ownWAL || !mayAcknowledge {
+		return
 	}
+	if r.Lacks != "" { // its WAL says nothing about the commits that it has reported before
+		r.CommitLSN = 0
+	}
+	e.reported = e.reported.with(newExtent(r.LSN, r.CommitLSN))
 }
 
-// written returns the furthest position that the last ready primary is known to have reached.
-func (e *Engine) written() wal.Position {
-	at := wal.Position{Timeline: e.state.Timeline, LSN: e.writtenLSN}
-	if stored := e.state.Watermark.Written; stored.Timeline == at.Timeline {
-		at.LSN = max(at.LSN, stored.LSN)
+// written returns what is known about the WAL of the last ready primary.
+func (e *Engine) written() extent {
+	w := e.state.Watermark
+	if w.Written.Timeline != e.state.Timeline {
+		return e.reported
 	}
-	return at
+	return newExtent(w.Written.LSN, w.CommitLSN).with(e.reported)
 }
 
-// atRisk returns written() if an election may lose commits before this position. Otherwise it returns zero.
-func (e *Engine) atRisk() wal.Position {
-	if e.state.SyncSet.Need() > 0 && !e.state.last().Forced {
+// atRisk returns the end of the last ready primary's WAL if the node's promotion may lose commits in it. Otherwise it
+// returns zero.
+func (e *Engine) atRisk(node string) wal.Position {
+	s, p, written := e.state, e.peer(node), e.written()
+	keepsCommits := s.SyncSet.Need() > 0 && !s.last().Forced
+	hasCommits := p.Timeline == s.Timeline && p.LSN >= written.committed
+	if keepsCommits || hasCommits {
 		return wal.Position{}
 	}
-	return e.written()
+	return wal.Position{Timeline: s.Timeline, LSN: written.flushed}
 }
 
 // updateWatermark writes to the log what the next leader must know.
@@ -105,7 +134,8 @@ func (e *Engine) watermark() Watermark {
 		w.Shutdown = ShutdownBegun
 	}
 	if w.Shutdown == ShutdownDone || e.standbyExceedsLimit() {
-		w.Written = e.written()
+		written := e.written()
+		w.Written, w.CommitLSN = wal.Position{Timeline: s.Timeline, LSN: written.flushed}, written.committed
 	}
 	return w
 }
@@ -146,7 +176,7 @@ func (e *Engine) standbyExceedsLimit() bool {
 		if p := e.peer(m.Name); p.Timeline == s.Timeline {
 			has = max(has, p.LSN)
 		}
-		return !m.Witness && m.Name != s.Primary && has.Behind(e.writtenLSN) > limit
+		return !m.Witness && m.Name != s.Primary && has.Behind(e.reported.flushed) > limit
 	})
 }
 
@@ -156,7 +186,7 @@ func (e *Engine) shortfall(p wal.Position) string {
 	if s.last().Forced || s.SyncSet.Need() > 0 || p.Timeline != s.Timeline { // a newer timeline was begun by a node that has passed this test
 		return ""
 	}
-	lastReady, end, shutdown := s.Ruler(), e.written().LSN, e.watermark().Shutdown
+	lastReady, end, shutdown := s.Ruler(), e.written().committed, e.watermark().Shutdown
 	if shutdown == ShutdownBegun {
 		a := e.election.sealed[lastReady]
 		if a.Position.LSN == 0 || e.doubt(a) != "" {

@@ -38,6 +38,7 @@ func (p *parting) addTo(r *failover.Report) {
 	r.Shutdown = p.stage
 	if p.stage == failover.ShutdownDone {
 		r.Primary, r.Timeline, r.LSN = true, p.end.Timeline, p.end.LSN
+		r.CommitLSN = 0 // it describes the WAL up to the LSN that was replaced
 	}
 }
 

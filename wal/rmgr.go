@@ -77,6 +77,7 @@ const (
 
 	infoTransactionMask   = 0x70
 	infoCommit            = 0x00
+	infoPrepare           = 0x10
 	infoAbort             = 0x20
 	infoCommitPrepared    = 0x30
 	infoAbortPrepared     = 0x40
@@ -97,6 +98,13 @@ func (r *Record) IsShutdown() bool {
 func (r *Record) IsCommit() bool {
 	info := r.Info & infoTransactionMask
 	return r.Manager == ManagerTransaction && (info == infoCommit || info == infoCommitPrepared)
+}
+
+// IsOutcome reports whether the record is a commit, or prepares or ends a prepared transaction. A client relies on
+// these records once it has its answer. A transaction that has none of them is rolled back by a recovery.
+func (r *Record) IsOutcome() bool {
+	info := r.Info & infoTransactionMask // XLOG_XACT_OPMASK in access/xact.h
+	return r.IsCommit() || (r.Manager == ManagerTransaction && (info == infoPrepare || info == infoAbortPrepared))
 }
 
 // Operation returns the name of the operation as pg_waldump of the server's version prints

@@ -15,8 +15,10 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/server/internal/lastcommit"
 	"github.com/heliosdb/helios/server/internal/nodeconfig"
 	"github.com/heliosdb/helios/server/internal/walarchive"
+	"github.com/heliosdb/helios/wal"
 	"github.com/heliosdb/helios/wal/relay"
 )
 
@@ -47,6 +49,7 @@ type Agent struct {
 	upgrade    *upgrader
 	delayed    *delayedReceiver
 	founder    *founder
+	commits    lastcommit.Finder
 	drainer    *drainer
 
 	serverLock    chan struct{}  // holds one element while an action changes the server
@@ -185,6 +188,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	parts.Go(func() { a.reconcile(ctx) })
 	parts.Go(func() { a.instructGuard(ctx) })
 	parts.Go(func() { a.keepArchive(ctx) })
+	parts.Go(func() {
+		a.commits.Run(ctx, func() (lastcommit.Server, wal.LSN) { return a.files.flushedBy(a.Picture()) })
+	})
 	parts.Go(func() { a.checks.watchRestoreCommand(ctx) })
 	parts.Go(func() { cancel(a.upgrade.followUpgrade(ctx)) })
 	parts.Go(func() { a.delayed.standInForReceiver(ctx) })

@@ -35,7 +35,7 @@
 //   - delayedReceiver (delayedreceiver.go) receives the WAL of a delayed standby.
 //   - drainer (drain.go) lets clients finish before a planned stop.
 //   - mover (move.go) restarts a server at a new address.
-//   - archive.go and parameters.go connect the keepers of packages walarchive and nodeconfig.
+//   - archive.go, parameters.go and commits.go connect the packages walarchive, nodeconfig and lastcommit.
 //
 // # Order of locks
 //

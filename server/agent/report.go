@@ -21,6 +21,7 @@ func (a *Agent) Picture() failover.Report {
 func (a *Agent) Report() failover.Report {
 	r, f := a.makeReport(true)
 	a.addEvidence(&r, f)
+	r.CommitLSN = a.commits.Find(a.files.flushedBy(r))
 	if r.Streaming {
 		a.copier.countRejoin()
 	}

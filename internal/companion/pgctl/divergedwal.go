@@ -81,14 +81,14 @@ func (i *Instance) DivergedWAL() (all []DivergedWAL) {
 	return all
 }
 
-// commitsAfter counts the commits in the WAL of a stopped server from a position on. If a part of this WAL
-// cannot be read, the result is at least 1.
+// commitsAfter counts the commits and the records of prepared transactions in the WAL of a stopped server from a
+// position on. If a part of this WAL cannot be read, the result is at least 1.
 func (w walReader) commitsAfter(ctx context.Context, c ControlData, d LocalData, from wal.LSN) (commits int) {
 	dir := w.openWAL(c)
 	defer dir.Close() //nolint:errcheck // only read
 	c.Redo = from
 	end, err := scanRecords(ctx, dir, c, d.History, d.Position.Timeline, func(r *wal.Record) {
-		if r.IsCommit() {
+		if r.IsOutcome() {
 			commits++
 		}
 	})
