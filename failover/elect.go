@@ -73,7 +73,9 @@ func (e *Engine) nextSeal(node string) (at time.Time, wanted bool) {
 		every = max(every, min(e.now.Sub(r.fencedAt)/4, time.Second))
 	}
 	if e.sealedRecently(node) {
-		if a := r.sealed[node]; a.Err == "" && e.doubt(a) == "" && e.shortfall(a.Position) == "" { // the archive may have more
+		a := r.sealed[node]
+		mayGrow := a.Buffered.LSN != 0 || e.shortfall(a.Position) != "" // the relay or the archive may have more
+		if a.Err == "" && e.doubt(a) == "" && !mayGrow {
 			return time.Time{}, false
 		}
 		every = time.Second // the node's problem may be solved by now
@@ -213,7 +215,7 @@ func (e *Engine) electStandby() {
 	if last.Node != "" {
 		answers = append(answers, last)
 	}
-	if why := e.shortfall(s.furthest(answers).Position); why != "" {
+	if why := e.shortfall(s.reach(best.Node, answers)); why != "" {
 		e.reelectLastAfterDelay(why)
 		return
 	}

@@ -29,8 +29,9 @@ func (e *Engine) promoteElected() {
 	}
 	if e.reached(after(r.promoteAskedAt, s.Settings.PromoteBudget/4)) {
 		r.promoteAskedAt = e.now
+		until, from := s.toFetch()
 		e.out = append(e.out, Promote{
-			Node: s.Primary, Epoch: s.Epoch, Until: s.Until, Fetch: s.fetchSources(), Ruler: s.Ruler(), Timeline: s.highestTimeline(),
+			Node: s.Primary, Epoch: s.Epoch, Until: until, Fetch: from, Ruler: s.Ruler(), Timeline: s.highestTimeline(),
 			Marks: e.marksFor(s.Primary), Skipped: s.skipped(), Forced: s.last().Forced, Written: e.atRisk(s.Primary),
 		})
 	}

@@ -264,6 +264,10 @@ type Sealed struct {
 	Relayed   bool         `json:"relayed,omitempty"` // the node's companion can send other nodes all of the node's WAL
 	Err       string       `json:"error,omitempty"`   // why the node cannot be promoted although it was sealed; "" if it can
 
+	// Buffered is the end of the WAL in the node's relay, if that continues the WAL that its standby has flushed.
+	// Otherwise it is zero.
+	Buffered wal.Position `json:"buffered,omitzero"`
+
 	// Began is the switch point of Position.Timeline in the node's history file; 0 if it is not known.
 	Began wal.LSN `json:"began,omitempty"`
 	// Parent is set if no node has WAL of Position.Timeline. It is the timeline on which the node's

@@ -12,20 +12,28 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// awaitWAL waits a moment for the standby to flush all WAL of the relay. If the promotion needs more
-// WAL, awaitWAL then fetches it from the members in p.Fetch.
+// awaitWAL waits for the standby to flush all WAL of the relay. If the promotion needs more WAL, awaitWAL
+// then fetches it from the members in p.Fetch.
+//
+// Only promote_budget limits the wait for a walreceiver. A shorter limit would lose WAL and gain no time, because
+// PostgreSQL's promotion waits for the end of that process too (ShutdownWalRcv in walreceiverfuncs.c).
 func (a *Agent) awaitWAL(ctx context.Context, p failover.Promote) error {
 	return a.actionConn.do(ctx, func(conn *pgx.Conn) error {
 		f, err := readFacts(ctx, conn)
 		if err != nil {
 			return err
 		}
-		if err := a.awaitFlush(ctx, conn, &f, promoteWait); err != nil {
+		by := a.clock() + receiverWait
+		if err := a.awaitFlush(ctx, conn, &f, func() bool { return f.Receiver || a.clock() < by }); err != nil {
 			return err
 		}
 		return a.fetchWAL(ctx, conn, p, f)
 	})
 }
+
+// receiverWait is how long a promotion waits for a standby whose walreceiver does not stream. The relay's subscriber
+// may then be the stand-in of a delayed standby, which writes nothing during a promotion.
+const receiverWait = 500 * time.Millisecond
 
 // fetchWAL fetches WAL until the standby has all that the promotion needs.
 func (a *Agent) fetchWAL(ctx context.Context, conn *pgx.Conn, p failover.Promote, f facts) error {

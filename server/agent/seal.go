@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,16 +12,12 @@ import (
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
+	"github.com/heliosdb/helios/wal/relay"
 )
 
-// Time limits for the local standby to flush the WAL that the relay holds for it. That WAL is lost
-// if the standby is promoted without it. The flush usually takes no time, but a new segment must
-// first be filled with zeros, which can take 100 ms on a slow disk. The answer to a seal must
-// arrive within seal_budget; a promotion has more time.
-const (
-	sealWait    = 100 * time.Millisecond
-	promoteWait = 500 * time.Millisecond
-)
+// sealWait is how long a seal waits for the local standby to flush the WAL that the relay holds for it. The
+// answer must arrive within seal_budget. It names the rest as buffered WAL.
+const sealWait = 100 * time.Millisecond
 
 // sealBudget limits all queries to the server for a seal.
 const sealBudget = time.Second
@@ -46,6 +43,9 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 	answer.Sealed.Began = a.files.began(answer.Sealed.Position.Timeline)
 	at := a.relay.Replicator().Position()
 	answer.Sealed.Relayed = at.Timeline == answer.Sealed.Position.Timeline && at.LSN >= answer.Sealed.Position.LSN
+	if !a.promises.get().ForeignWAL {
+		answer.Sealed.Buffered = bufferedWAL(a.relay, a.current(), answer.Sealed.Position)
+	}
 	a.forgetOldPrimary(ctx)
 	return answer
 }
@@ -89,7 +89,8 @@ func (a *Agent) readPosition(ctx context.Context, s *failover.Sealed) error {
 		if f, err = a.awaitReplay(ctx, conn); err != nil || !f.Recovery {
 			return err
 		}
-		return a.awaitFlush(ctx, conn, &f, sealWait)
+		by := a.clock() + sealWait
+		return a.awaitFlush(ctx, conn, &f, func() bool { return a.clock() < by })
 	})
 	if other := a.cfg.otherCluster(f.SystemID); other != "" {
 		return errors.New(other)
@@ -148,21 +149,14 @@ func (a *Agent) awaitReplay(ctx context.Context, conn *pgx.Conn) (facts, error) 
 	}
 }
 
-// awaitFlush waits for the standby to flush the WAL that the relay holds for it, but at most for
-// the given time.
-func (a *Agent) awaitFlush(ctx context.Context, conn *pgx.Conn, f *facts, most time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, sealBudget)
-	defer cancel()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	by := a.clock() + most
+// awaitFlush waits for the standby to flush the WAL that the relay holds for it, as long as the standby streams from
+// the relay and patient returns true.
+func (a *Agent) awaitFlush(ctx context.Context, conn *pgx.Conn, f *facts, patient func() bool) error {
 	head := a.relay.Replicator().Position()
 	behind := func() bool { return head.Timeline == f.Timeline && f.LSN < head.LSN }
-	for behind() && a.streamsHere() && a.clock() < by {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil // the position read last is valid
+	for behind() && a.streamsHere() && patient() {
+		if err := wait.For(ctx, 2*time.Millisecond); err != nil {
+			return fmt.Errorf("the standby has flushed WAL up to %s, but its relay has more, up to %s: %w", f.position(), head, err)
 		}
 		flushed, replayed, err := received(ctx, conn)
 		if err != nil {
@@ -172,6 +166,21 @@ func (a *Agent) awaitFlush(ctx context.Context, conn *pgx.Conn, f *facts, most t
 		*f = a.standInState().extend(*f)
 	}
 	return nil
+}
+
+// bufferedWAL returns the value for failover.Sealed.Buffered. The standby has flushed its WAL up to the given
+// position. If that is zero, the last known one counts: the relay of a server that hangs can still serve other nodes.
+func bufferedWAL(r *relay.Relay, node nodeState, flushed wal.Position) wal.Position {
+	flushed = cmp.Or(flushed, node.facts.position())
+	status := r.Status()
+	head := wal.Position{Timeline: status.Timeline, LSN: status.Head}
+	isStandby := node.facts.Recovery && !node.process.diverged
+	sameHistory := status.System == fmt.Sprint(node.facts.SystemID) && r.Holds(flushed)
+	continues := status.Tail <= flushed.LSN && flushed.Compare(head) < 0
+	if isStandby && sameHistory && continues {
+		return head
+	}
+	return wal.Position{}
 }
 
 // streamsHere reports whether the local standby streams from this agent's relay.

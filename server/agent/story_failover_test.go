@@ -135,8 +135,8 @@ func TestAPromotionWaitsForAStandbyThatIsSlowToFlush(t *testing.T) {
 	at := n1.lsn("pg_current_wal_flush_lsn()")
 	await(t, "n2's companion has the row", func() bool { return n2.relay.Replicator().Position().LSN >= at })
 	epoch := m.fence()
-	if sealed := m.seal(n2, epoch); sealed.Position.LSN >= at {
-		t.Fatalf("n2 was sealed at %s, although it cannot have flushed %s", sealed.Position, at)
+	if sealed := m.seal(n2, epoch); sealed.Position.LSN >= at || sealed.Buffered.LSN < at {
+		t.Fatalf("n2 was sealed at %s with buffered WAL up to %s, although only its relay has %s", sealed.Position, sealed.Buffered, at)
 	}
 	m.elect(n2, async)
 	time.AfterFunc(150*time.Millisecond, func() { _ = syscall.Kill(receiver, syscall.SIGCONT) })
