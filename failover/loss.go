@@ -17,14 +17,23 @@ type Loss struct {
 	// Dir is where Node has saved the WAL when it returned, and Commits is the number of commits in it.
 	Dir     string `json:"dir,omitempty"`
 	Commits int    `json:"commits,omitempty"`
+	// Unconfirmed means that Node's commit gate is known to have confirmed none of the saved WAL. Only a commit that did
+	// not wait for the gate can then have been acknowledged.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
-// String describes the loss for operators.
+// String describes the loss for operators, as the words after "lost".
 func (l Loss) String() string {
-	if l.Dir == "" {
+	saved := fmt.Sprintf("saved in %s on %s", l.Dir, l.Node)
+	switch {
+	case l.Dir == "":
 		return fmt.Sprintf("at least %d bytes of WAL, which are on %s", l.Bytes, l.Node)
+	case l.Commits == 0:
+		return fmt.Sprintf("no commit: %d bytes of other WAL are %s", l.Bytes, saved)
+	case l.Unconfirmed:
+		return fmt.Sprintf("no confirmed commit: %d bytes of WAL with %d unconfirmed commits are %s", l.Bytes, l.Commits, saved)
 	}
-	return fmt.Sprintf("%d bytes of WAL with %d commits, saved in %s on %s", l.Bytes, l.Commits, l.Dir, l.Node)
+	return fmt.Sprintf("%d bytes of WAL with %d commits that may have been acknowledged, %s", l.Bytes, l.Commits, saved)
 }
 
 // LostBy returns the transition that has left the WAL behind. It returns nil if the history has none, or if no

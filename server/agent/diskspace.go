@@ -88,7 +88,9 @@ func (ck *checks) watchDisks(ctx context.Context) {
 		warned = err != nil
 		d := readDisks(ck.cfg.DataDir, ck.cfg.StateDir)
 		for _, s := range ck.pg.DivergedWAL() {
-			d.saved = append(d.saved, failover.Loss{Node: ck.cfg.Name, From: s.From, Bytes: s.Bytes, Dir: s.Dir, Commits: s.Commits})
+			d.saved = append(d.saved, failover.Loss{
+				Node: ck.cfg.Name, From: s.From, Bytes: s.Bytes, Dir: s.Dir, Commits: s.Commits, Unconfirmed: ck.gate.endedBy(s.From),
+			})
 		}
 		ck.change(func(c *condition) bool {
 			news := d.unusable != c.disks.unusable || !slices.Equal(d.problems, c.disks.problems) || !slices.Equal(d.saved, c.disks.saved)

@@ -137,6 +137,15 @@ func (g *gate) allowsLocked(q relay.Question) (relay.Confirmation, bool) {
 	}
 }
 
+// endedBy reports whether the gate is known to have confirmed no WAL after p on its timeline. It knows that only for the
+// last timeline on which it has confirmed WAL since the companion's start.
+func (g *gate) endedBy(p wal.Position) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	end := max(g.confirmed.Write, g.confirmed.Flush)
+	return g.timeline == p.Timeline && end != 0 && end <= p.LSN
+}
+
 // setEpoch makes the local server the primary of an epoch. The epoch 0 means that the server is not a
 // primary.
 func (g *gate) setEpoch(epoch failover.Epoch) {
