@@ -4,10 +4,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
+	"github.com/heliosdb/helios/internal/companion/restorecmd"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -30,6 +32,49 @@ func TestAPromotionSkipsATimelineInALateArchive(t *testing.T) {
 	pgtest.OK(t, n1.Kill())
 	if b := awaitBulletin(t, c.Cluster, "n1 is replaced", companions.NewPrimary("n1")); b.Timeline != 3 {
 		t.Errorf("the new primary is on timeline %s, want 3", b.Timeline)
+	}
+}
+
+// One call of restore_command is late, so PostgreSQL on the replica does not ask the archive for two minutes. The archive
+// is fast again when a restored backup writes timeline 2 to it.
+func TestAPromotionSkipsATimelineAfterOneLateCall(t *testing.T) {
+	tier.Nightly(t)
+	c := startArchiving(t, refusingCommand+"restore_command = 'test ! -f ARCHIVE/slow -o %f = FFFFFFFF.history || sleep 2.5; cp ARCHIVE/%f %p'\n")
+	n1, n2 := c.Nodes[0], c.Nodes[1]
+	pgtest.OK(t, pgctl.WriteFile(c.archived("slow"), ""))
+	harness.Await(t, "a call to be late", func() bool {
+		if pid := queryOn[int](t, n2, "SELECT coalesce((SELECT pid FROM pg_stat_wal_receiver), 0)"); pid != 0 {
+			_ = syscall.Kill(pid, syscall.SIGTERM) // PostgreSQL asks the archive when streaming ends
+		}
+		return harness.FileExists(filepath.Join(n2.Dir, restorecmd.LateFile))
+	})
+	pgtest.OK(t, os.Remove(c.archived("slow")))
+	c.awaitHealthy()
+	c.awaitReplay(n1, n2)
+	pgtest.OK(t, pgctl.WriteFile(c.archived("00000002.history"), "1\t0/1000000\tno recovery target specified\n"))
+	_, err := operator(t, c.Nodes...).Switchover(pgtest.Context(t), n2.Name)
+	pgtest.OK(t, err)
+	if b := awaitBulletin(t, c.Cluster, "n1 is replaced", companions.NewPrimary("n1")); b.Timeline != 3 {
+		t.Errorf("the new primary is on timeline %s, want 3", b.Timeline)
+	}
+}
+
+// The archive has timeline 2, and hangs when it is asked for the next one.
+func TestAPromotionSaysThatTheArchiveIsSilent(t *testing.T) {
+	tier.Nightly(t)
+	c := startArchiving(t, refusingCommand+"restore_command = 'test %f != 00000003.history || sleep 60; cp ARCHIVE/%f %p'\n")
+	n1, n2 := c.Nodes[0], c.Nodes[1]
+	c.add("w", true)
+	log := restartLogging(t, n2, nil, n2.Flags...)
+	c.awaitHealthy()
+	pgtest.OK(t, pgctl.WriteFile(c.archived("00000002.history"), "1\t0/1000000\tno recovery target specified\n"))
+	pgtest.OK(t, n1.Kill())
+	if b := awaitBulletin(t, c.Cluster, "n1 is replaced", companions.NewPrimary("n1")); b.Timeline != 3 {
+		t.Errorf("the new primary is on timeline %s, want 3", b.Timeline)
+	}
+	harness.Await(t, "the log to show the promotion", func() bool { return strings.Contains(log.String(), "the server is now the primary") })
+	if !strings.Contains(log.String(), "the WAL archive has not answered") {
+		t.Error("the log of the new primary does not say that the archive was silent")
 	}
 }
 

@@ -133,7 +133,7 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	a.mu.Lock()
 	own := max(a.facts.Timeline, p.Until.Timeline)
 	a.mu.Unlock()
-	return a.pg.WAL().SkipTimelines(own, max(p.Timeline, a.checks.archivedTimeline()), p.Skipped)
+	return a.skipTimelines(ctx, p, own)
 }
 
 // prepareStandbyStart makes a stopped server start as a standby, so that it can be promoted. A

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -42,7 +43,7 @@ func (ck *checks) watchRestoreCommand(ctx context.Context) {
 			return news
 		})
 		if command != "" && fault == "" {
-			ck.searchTimelines(ctx, restoreTrialInterval)
+			ck.searchTimelines(ctx)
 		}
 	}
 }
@@ -59,8 +60,8 @@ type archiveTrial struct {
 const slowArchive = time.Second
 
 // searchTimelines looks for newer timelines than the server's in the archive.
-func (ck *checks) searchTimelines(ctx context.Context, limit time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (ck *checks) searchTimelines(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, restoreTrialInterval)
 	defer cancel()
 	f := ck.host.current().facts
 	if f.Timeline == 0 {
@@ -92,26 +93,28 @@ func (a *Agent) archiveMayHaveMore(own, written wal.Position) bool {
 // An archiveWait is the state of a promotion that waits for the archive. It outlasts an order, because the leader
 // repeats its order. The lock of the server protects all fields but active.
 type archiveWait struct {
-	active   atomic.Bool // see failover.Report.AwaitsArchive
-	epoch    failover.Epoch
-	own      wal.Position  // the end of the standby's WAL
-	movedAt  time.Duration // when own has last changed
-	searched bool          // the archive was searched for timelines
+	active  atomic.Bool // see failover.Report.AwaitsArchive
+	epoch   failover.Epoch
+	own     wal.Position  // the end of the standby's WAL
+	movedAt time.Duration // when own has last changed
+
+	searchedIn failover.Epoch // the last epoch whose promotion has searched the archive for timelines
+	found      wal.Timeline   // the result of that search
 }
 
-// awaitArchive lets a standby that is about to be promoted take the WAL that only the archive may have, and looks for
-// the newest timeline in a slow archive. Each of them gives up after promote_budget without progress.
+// awaitArchive lets a standby that is about to be promoted take the WAL that only the archive may have. It gives up
+// after promote_budget without progress.
 func (a *Agent) awaitArchive(ctx context.Context, p failover.Promote) error {
 	if command, _ := a.pg.Conf().RestoreCommand(); command == "" || a.cfg.State == nil { // with an error in its files, it is not known
 		return nil
 	}
 	w, patience := &a.archiveWait, a.cfg.State().Settings.PromoteBudget
 	if w.epoch != p.Epoch {
-		w.epoch, w.own, w.movedAt, w.searched = p.Epoch, a.current().facts.position(), a.clock(), false
+		w.epoch, w.own, w.movedAt = p.Epoch, a.current().facts.position(), a.clock()
 	}
 	w.active.Store(true)
 	defer w.active.Store(false)
-	err := wait.Until(ctx, crashPoll, func() (done bool, err error) {
+	return wait.Until(ctx, crashPoll, func() (done bool, err error) {
 		var flushed wal.LSN
 		err = a.actionConn.do(ctx, func(conn *pgx.Conn) (err error) {
 			flushed, _, err = received(ctx, conn)
@@ -123,11 +126,62 @@ func (a *Agent) awaitArchive(ctx context.Context, p failover.Promote) error {
 		needed := a.archiveMayHaveMore(w.own, p.Written) && a.clock()-w.movedAt < patience
 		return !needed, errors.Join(err, a.pg.Conf().SetArchiveNeeded(needed))
 	})
-	if err == nil && !w.searched && a.checks.latest().archive.slow {
-		w.searched = true
-		a.checks.searchTimelines(context.WithoutCancel(ctx), patience) // the next order uses the result
+}
+
+// skipTimelines makes the promotion of a standby on timeline own choose a number that neither the cluster nor the archive
+// has used. PostgreSQL's own search is not enough: the wrapped command may not ask the archive at all.
+func (a *Agent) skipTimelines(ctx context.Context, p failover.Promote, own wal.Timeline) error {
+	w, last := &a.archiveWait, max(own, p.Timeline, a.checks.archivedTimeline())
+	if w.searchedIn != p.Epoch {
+		w.searchedIn, w.found = p.Epoch, a.newestTimeline(context.WithoutCancel(ctx), last) // the next order may use the result
 	}
-	return err
+	return a.pg.WAL().SkipTimelines(own, max(last, w.found), p.Skipped)
+}
+
+// newestTimeline returns the highest timeline in the archive, and at least from. If the archive is silent, it returns the
+// highest one that is known without it.
+func (a *Agent) newestTimeline(ctx context.Context, from wal.Timeline) wal.Timeline {
+	if command, _ := a.pg.Conf().RestoreCommand(); command == "" || a.cfg.State == nil { // with an error in its files, it is not known
+		return from
+	}
+	state, limit := a.cfg.State(), silentArchive
+	if a.checks.latest().archive.slow {
+		limit = max(limit, state.Settings.PromoteBudget)
+	}
+	a.archiveWait.active.Store(true)
+	defer a.archiveWait.active.Store(false)
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	newest, complete := a.pg.WAL().SearchTimelines(ctx, from)
+	if complete {
+		return newest.Timeline
+	}
+	known := max(newest.Timeline, a.cfg.highestReported())
+	a.log.WarnContext(ctx, "the WAL archive has not answered: the new timeline is above all known ones, but the archive may have its number",
+		"known", known, "waited", limit)
+	return known
+}
+
+// silentArchive is how long a promotion waits for the timelines in an archive that is not known to be slow.
+const silentArchive = 3 * time.Second
+
+// highestReported returns the highest timeline on which a node is, or was in an election. That may be the timeline of a
+// restored backup, or of a promotion that has failed.
+func (c Config) highestReported() (highest wal.Timeline) {
+	for _, t := range c.State().History {
+		for _, sealed := range t.Sealed {
+			highest = max(highest, sealed.Position.Timeline)
+		}
+	}
+	if c.Bulletin == nil {
+		return highest
+	}
+	for _, n := range cmp.Or(c.Bulletin(), &topology.Bulletin{}).Nodes {
+		if n.OtherSystemID == 0 {
+			highest = max(highest, n.Timeline)
+		}
+	}
+	return highest
 }
 
 // noteArchiveNeed tells restore_command whether the standby depends on it. While the primary changes, it
