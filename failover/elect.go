@@ -185,6 +185,21 @@ func (e *Engine) answersMissing() bool {
 	return n > 0
 }
 
+// awaitsSlowStandby reports whether an asynchronous election with WAL up to reach waits for a standby that reports, but
+// has not named its position. It does if it is known to lose WAL otherwise, and at most for one lease.
+func (e *Engine) awaitsSlowStandby(reach wal.Position) bool {
+	s := e.state
+	mayLose := s.SyncSet.Need() == 0 && !s.last().Forced && reach.Timeline == s.Timeline
+	if !mayLose || e.reached(e.election.searchSince.Add(s.Settings.Lease)) {
+		return false
+	}
+	return slices.ContainsFunc(e.postgresMembers(), func(m Member) bool {
+		p := e.peer(m.Name)
+		isSlow := m.Name != s.Primary && e.heardRecently(m.Name) && e.election.sealed[m.Name].Position.LSN == 0
+		return isSlow && p.Timeline == s.Timeline && reach.LSN < max(p.LSN, e.written().committed)
+	})
+}
+
 // electStandby elects the best standby once enough nodes are sealed, the others had time to answer,
 // and the last lease has surely ended.
 func (e *Engine) electStandby() {
@@ -215,8 +230,12 @@ func (e *Engine) electStandby() {
 	if last.Node != "" {
 		answers = append(answers, last)
 	}
-	if why := e.shortfall(s.reach(best.Node, answers)); why != "" {
+	reach := s.reach(best.Node, answers)
+	if why := e.shortfall(reach); why != "" {
 		e.reelectLastAfterDelay(why)
+		return
+	}
+	if e.awaitsSlowStandby(reach) {
 		return
 	}
 	e.clearWarning("no candidate")
