@@ -83,14 +83,19 @@ func TestACrashDuringABulkWriteEndsInAFailover(t *testing.T) {
 				_, _ = conn.Exec(ctx, "INSERT INTO bulk SELECT repeat('x', 1000) FROM (SELECT generate_series(1, 1e9::int)) s") // the crash ends it
 			})
 			awaitHeardOf(t, c, primary, start+wal.LSN(100+10*round)<<20)
-			pgtest.OK(t, primary.Kill())
 			killed := time.Now()
+			pgtest.OK(t, primary.Kill())
 			successor := awaitVerdict(t, c, primary)
 			if successor == "" {
 				t.Fatal("the leader waits for an operator, although no commit is lost")
 			}
 			execOn(t, c.Node(successor), "INSERT INTO bulk VALUES ('')")
 			t.Logf("FIGURES %s took a write %v after the crash", successor, time.Since(killed).Round(time.Millisecond))
+			pgtest.OK(t, primary.Start())
+			awaitBulletin(t, c, "all nodes follow "+successor, companions.Healthy(3))
+			if loss := lastLoss(t, c.Node(successor)); loss.Bytes != 0 && !strings.HasPrefix(loss.String(), "no commit") {
+				t.Errorf("the history says that the failover has lost %s, want no commit", loss)
+			}
 		})
 	}
 }
