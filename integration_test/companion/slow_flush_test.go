@@ -53,15 +53,16 @@ func TestAPromotionTakesTheCommitsInItsRelay(t *testing.T) {
 	wantBulkRows(t, c.Node(b.Primary), rows)
 }
 
-// n2 was away, and lacks more commits than max_failover_lag allows. n3 has them only in its relay, and never flushes them.
+// n2 was away, and lacks more commits than max_failover_lag allows. n3 has them only in its relay, and is no candidate.
 func TestAnElectionTakesCommitsFromTheRelayOfAnotherReplica(t *testing.T) {
 	tier.Nightly(t)
 	const rows = 4000
-	c := startBulkCluster(t, companions.Options{Nodes: 3})
-	primary, away, stalled := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+	c := startBulkCluster(t, companions.Options{Nodes: 2})
+	primary, away := c.Nodes[0], c.Nodes[1]
+	stalled, err := c.Add("n3", false, "--nocandidate")
+	pgtest.OK(t, err)
+	awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
 	defer stallReceiver(t, stalled)()
-	execOn(t, primary, "CHECKPOINT") // gives n2 more WAL than n3
-	awaitReceived(t, c, primary, away)
 	pgtest.OK(t, away.Kill())
 	commitIntoRelays(t, c, rows, primary, stalled)
 	pgtest.OK(t, primary.Kill())
