@@ -38,8 +38,7 @@ func (s *Server) clientHandler() http.Handler {
 		mux.Handle(page.Path, s.page)
 		mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Vary", "Accept")
-			// A health check would take a redirect for the answer of a primary. Java's client accepts text/html too.
-			if !strings.Contains(r.Header.Get("Accept"), "application/xhtml+xml") {
+			if !wantsPage(r) { // a health check would take a redirect for the answer of a primary
 				s.api.ServeHTTP(w, r)
 				return
 			}
@@ -52,6 +51,15 @@ func (s *Server) clientHandler() http.Handler {
 		})
 	}
 	return mux
+}
+
+// javaAccept begins the Accept header that Java's HttpURLConnection sends by default, also for a health check.
+const javaAccept = "text/html, image/gif,"
+
+// wantsPage reports whether a request comes from a browser.
+func wantsPage(r *http.Request) bool {
+	accept := r.Header.Get("Accept")
+	return strings.Contains(accept, "text/html") && !strings.HasPrefix(accept, javaAccept)
 }
 
 // silentMembers returns why the companions of members do not answer, by name.

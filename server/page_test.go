@@ -27,6 +27,8 @@ func TestOnlyABrowserIsLedFromTheRootToThePage(t *testing.T) {
 		want                 int
 	}{
 		{on, http.MethodGet, "/", browser, http.StatusFound},
+		{on, http.MethodGet, "/", "text/html", http.StatusFound},
+		{on, http.MethodGet, "/", "text/html, text/*;q=0.5, image/*", http.StatusFound},
 		{on, http.MethodGet, "/", "*/*", http.StatusServiceUnavailable}, // a probe of Kubernetes
 		{on, http.MethodGet, "/", "text/html, image/gif, */*; q=.2", http.StatusServiceUnavailable},
 		{on, http.MethodGet, "/", "", http.StatusServiceUnavailable},
