@@ -76,6 +76,15 @@ func TestParametersSetReadsLinesAsPostgresDoes(t *testing.T) {
 	}
 }
 
+func TestParametersSetWarnsOfARepeatedLine(t *testing.T) {
+	tier.Quick(t)
+	scriptedCompanion(t, func(api.ParametersPatch) string { return "" })
+	code, _, stderr := runHelios(t.Context(), "a.b = geheim\njit = on\nA.B = geheimer\n", "parameters", "set", "-")
+	if code != cli.ExitOK || !strings.Contains(stderr, "named twice, in line 1 and line 3") || strings.Contains(stderr, "geheim") {
+		t.Errorf("exit code %d, %q; want a warning that names both lines, and no value", code, stderr)
+	}
+}
+
 func TestHBAAddNamesTheRefusedLine(t *testing.T) {
 	tier.Quick(t)
 	const good, bad = "host a b all md5\n", "host a b all mdd5"

@@ -59,16 +59,20 @@ postgresql.conf, or NAME=VALUE. This keeps secrets out of the list of processes.
 }
 
 // parametersToSet returns the order for the arguments of parameters set. Of several lines for one
-// parameter the last one counts, as in postgresql.conf.
-func parametersToSet(args []argument) (api.ParametersPatch, error) {
+// parameter the last one counts, as in postgresql.conf, and the others get a warning.
+func parametersToSet(args []argument, warnings io.Writer) (api.ParametersPatch, error) {
 	patch, places := api.ParametersPatch{Set: map[string]string{}}, map[string]string{}
 	for _, arg := range args {
 		name, value, err := parameterOf(arg)
 		if err != nil {
 			return patch, fmt.Errorf("%s %w", arg.place(), err)
 		}
-		if first, twice := places[strings.ToLower(name)]; twice && arg.line == 0 {
-			return patch, fmt.Errorf("%q is named twice, in %s and %s", name, first, arg.place())
+		if first, twice := places[strings.ToLower(name)]; twice {
+			repeated := fmt.Errorf("%q is named twice, in %s and %s", name, first, arg.place())
+			if arg.line == 0 {
+				return patch, repeated
+			}
+			fmt.Fprintf(warnings, "warning: %v: the later line counts\n", repeated)
 		}
 		maps.DeleteFunc(patch.Set, func(earlier, _ string) bool { return strings.EqualFold(earlier, name) })
 		patch.Set[name], places[strings.ToLower(name)] = value, arg.place()
@@ -116,13 +120,13 @@ func parametersResetCommand() cli.Command {
 		Args:    "NAME...",
 		Summary: "remove parameters from the cluster",
 		About:   "The value in each node's postgresql.conf applies again, or else the default.",
-	}, func(args []argument) (api.ParametersPatch, error) {
+	}, func(args []argument, _ io.Writer) (api.ParametersPatch, error) {
 		return api.ParametersPatch{Reset: textsOf(args)}, nil
 	})
 }
 
 // parametersOrder returns a command that changes parameters, and prints them afterwards.
-func parametersOrder(base cli.Command, parse func([]argument) (api.ParametersPatch, error)) cli.Command {
+func parametersOrder(base cli.Command, parse func(args []argument, warnings io.Writer) (api.ParametersPatch, error)) cli.Command {
 	return companionCommand(base, func(fs *flag.FlagSet, c *companion) cli.Action {
 		dryRun := dryRunFlag(fs)
 		return func(ctx context.Context, s cli.Streams, args []string) error {
@@ -130,7 +134,7 @@ func parametersOrder(base cli.Command, parse func([]argument) (api.ParametersPat
 			if err != nil {
 				return err
 			}
-			patch, err := parse(given)
+			patch, err := parse(given, s.Err)
 			if err != nil {
 				return c.usage(err.Error())
 			}
