@@ -188,6 +188,22 @@ type testCluster struct {
 
 	hosts resolver // where the companions listen, and where Raft finds them
 	dns   resolver // where all other calls look for them
+
+	late sync.Map // by address, the time until which Raft's messages to a companion are held back
+}
+
+// A raftConn is a connection of Raft to the companion at addr.
+type raftConn struct {
+	net.Conn
+	c    *testCluster
+	addr string
+}
+
+func (r raftConn) Write(p []byte) (int, error) {
+	if until, ok := r.c.late.Load(r.addr); ok {
+		time.Sleep(time.Until(until.(time.Time)))
+	}
+	return r.Conn.Write(p)
 }
 
 type testCompanion struct {
@@ -228,7 +244,11 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	addr := name + ":7101"
 	l := NewListeners(c.net.Listen(c.hosts.resolve(addr)), nil, quiet)
 	dial := func(ctx context.Context, a string) (net.Conn, error) {
-		return c.net.DialContext(ctx, "tcp", c.hosts.resolve(a))
+		conn, err := c.net.DialContext(ctx, "tcp", c.hosts.resolve(a))
+		if err != nil {
+			return nil, err
+		}
+		return raftConn{conn, c, a}, nil
 	}
 	dir := cmp.Or(c.dirs[name], filepath.Join(c.t.TempDir(), name))
 	log, err := consensus.Open(consensus.Config{

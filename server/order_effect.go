@@ -5,11 +5,33 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/api"
 )
 
-// effectTimeout is the time limit of awaitEffect. A follower may learn two heartbeats later than
-// the leader that a log entry is committed.
+// entryTimeout is the time limit of awaitEntry.
+const entryTimeout = 30 * time.Second
+
+// awaitEntry waits until this companion's copy of the log has the entries up to an index, which the leader has committed.
+// The state alone does not tell that: an outdated one can look like the result of the order.
+func (s *Server) awaitEntry(ctx context.Context, index uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, entryTimeout)
+	defer cancel()
+	arrived := func() (bool, error) {
+		applied := s.log.Progress().Applied
+		return applied >= index || applied == 0, nil // a program's own Membership may report no progress
+	}
+	if wait.Until(ctx, 5*time.Millisecond, arrived) != nil {
+		return &api.Error{
+			Code: api.CodeTimeout, Message: "the leader has carried out the order, but " + s.cfg.Self.Name + " has not received the result",
+			Hint: "check with helios status at another companion",
+		}
+	}
+	return nil
+}
+
+// effectTimeout is the time limit of awaitEffect. Raft counts an entry as applied a moment before the state
+// shows it. With a leader of an earlier release, the wait also covers two heartbeats.
 const effectTimeout = 2 * time.Second
 
 // awaitEffect waits until this companion's copy of the log shows the effect of an order

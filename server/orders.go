@@ -64,13 +64,14 @@ func (s *Server) WAL() (relay.Status, bool) {
 // shows the result.
 func (s *Server) Do(ctx context.Context, o api.Order) error {
 	before := s.log.State()
+	var forwarded orderAnswer
 	err := s.order(ctx, o)
 	for range 3 {
 		refusal, ok := errors.AsType[*api.Error](err)
 		if !ok || refusal.Code != api.CodeNotLeader || refusal.Leader == "" {
 			break
 		}
-		err = s.forward(ctx, refusal.Leader, o)
+		forwarded, err = s.forward(ctx, refusal.Leader, o)
 	}
 	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Code == api.CodeNotLeader {
 		return &api.Error{Code: api.CodeNoLeader, Message: refusal.Message, Hint: refusal.Hint}
@@ -79,16 +80,22 @@ func (s *Server) Do(ctx context.Context, o api.Order) error {
 		leader, _ := s.log.Leader() // it has dropped the field that it does not know
 		return refused("upgrade helios on "+leader, "the order %s needs a newer release of helios on %s, which leads the cluster", o.Name(), leader)
 	}
-	if err == nil {
-		s.awaitEffect(ctx, before, o)
+	if err != nil {
+		return err
 	}
-	return err
+	if o.Remove != s.cfg.Self.Name { // a removed member gets no more entries
+		if err := s.awaitEntry(ctx, forwarded.Committed); err != nil {
+			return err
+		}
+	}
+	s.awaitEffect(ctx, before, o)
+	return nil
 }
 
 // forward sends an order to the leader. If another companion becomes the leader meanwhile, forward
 // still waits two seconds for the answer. A leader whose own node has become the primary gives the
 // leadership away before it answers. After two seconds, the former leader is probably frozen.
-func (s *Server) forward(ctx context.Context, leader string, o api.Order) error {
+func (s *Server) forward(ctx context.Context, leader string, o api.Order) (answer orderAnswer, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s.work.Go(func() {
@@ -103,11 +110,22 @@ func (s *Server) forward(ctx context.Context, leader string, o api.Order) error 
 			wait.For(ctx, 100*time.Millisecond)
 		}
 	})
-	err := s.peers.Call(ctx, leader, peer.PathOrder, o, &empty{})
+	err = s.peers.Call(ctx, leader, peer.PathOrder, o, &answer)
 	if err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
+		return answer, context.Cause(ctx)
 	}
-	return err
+	return answer, err
+}
+
+// An orderAnswer is the leader's answer to a forwarded order.
+type orderAnswer struct {
+	Committed uint64 // the log up to this index contains the order; 0 from earlier releases
+}
+
+// handleOrder carries out an order that another companion has forwarded.
+func (s *Server) handleOrder(ctx context.Context, o api.Order) (orderAnswer, error) {
+	err := s.order(ctx, o)
+	return orderAnswer{Committed: s.log.Progress().Committed}, err
 }
 
 // refused returns the error for an operator's order that is refused.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/server/api"
 )
 
@@ -76,4 +77,30 @@ func TestAForcedFailoverToAServerThatIsDownLeavesThePrimaryAlone(t *testing.T) {
 			t.Errorf("the order = %v, and the epoch has gone from %d to %d; want a refusal, and no new epoch", err, epoch, now)
 		}
 	})
+}
+
+// The log of n3 gets no entries for a while, as on a busy machine.
+func TestACompanionShowsTheSettingsThatItHasChanged(t *testing.T) {
+	usual := api.Duration(failover.DefaultSettings().StopBudget)
+	for name, tt := range map[string]struct {
+		late           time.Duration
+		unseen, wanted api.Duration // set at the leader, and then at n3
+	}{
+		"the log is very late":                 {3 * time.Second, usual, usual + 1},
+		"the outdated log has the right value": {100 * time.Millisecond, usual + 1, usual},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := readyCluster(t)
+				time.Sleep(5 * time.Second)
+				c.late.Store("n3:7101", time.Now().Add(tt.late))
+				must.OK(t, c.order("n1", api.Order{Settings: &api.SettingsPatch{StopBudget: &tt.unseen}}))
+				must.OK(t, c.order("n3", api.Order{Settings: &api.SettingsPatch{StopBudget: &tt.wanted}}))
+				got, applied := c.members["n3"].State().Settings.StopBudget, c.members["n3"].Consensus().Applied
+				if leader := c.members["n1"].Consensus().Applied; api.Duration(got) != tt.wanted || applied < leader {
+					t.Errorf("after its order, n3 has stop_budget %v and entry %d, want %v and entry %d", got, applied, time.Duration(tt.wanted), leader)
+				}
+			})
+		})
+	}
 }

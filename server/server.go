@@ -294,9 +294,7 @@ func (s *Server) handler() http.Handler {
 	peers.HandleFunc("POST "+peer.PathJoin, handleKeyed(s, s.handleJoin))
 	peers.HandleFunc("POST "+peer.PathKey, handle(s.keyFile))
 	peers.HandleFunc("POST "+pathPlan, handle(s.plan))
-	peers.HandleFunc("POST "+peer.PathOrder, handle(func(ctx context.Context, o api.Order) (empty, error) {
-		return empty{}, s.order(ctx, o)
-	}))
+	peers.HandleFunc("POST "+peer.PathOrder, handle(s.handleOrder))
 	peers.HandleFunc("POST "+pathInspect, handle(s.handleInspect))
 	peers.HandleFunc("POST "+pathRestart, handle(s.handleRestart))
 	peers.HandleFunc("POST "+peer.PathReinit, handle(s.handleReinit))
