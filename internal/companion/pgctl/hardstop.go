@@ -63,7 +63,7 @@ func removeSocketLocks(dir string) error {
 	return err
 }
 
-// replaceLockPIDs handles lock files whose process ID belongs to a process that is no postmaster: a
+// replaceLockPIDs handles lock files whose process ID belongs to a process that is no server: a
 // zombie, or a program that got the same ID. PostgreSQL would assume that the server still runs,
 // and refuse to start. So the function writes the ID of this process into the files. This process
 // starts PostgreSQL, and PostgreSQL ignores the ID of its parent (CreateLockFile in miscinit.c).
@@ -96,8 +96,8 @@ func (i *Instance) replaceLockPID(path string, ours func(postmaster.LockFile) bo
 		return nil //nolint:nilerr // missing, or the file of another user's server
 	}
 	lock, err := postmaster.ParseLockFile(content)
-	ofOurPostmaster := err == nil && lock.PID >= 0 && ours(lock)
-	if !ofOurPostmaster || syscall.Kill(lock.PID, 0) != nil {
+	pid := max(lock.PID, -lock.PID) // a server in single-user mode writes its ID with a minus sign
+	if err != nil || !ours(lock) || syscall.Kill(pid, 0) != nil {
 		return nil //nolint:nilerr // PostgreSQL ignores the file, or reports it
 	}
 	_, rest, _ := bytes.Cut(content, []byte("\n"))

@@ -32,6 +32,7 @@ type rewinder struct {
 type rewindHost interface {
 	ControlData(ctx context.Context) (ControlData, error)
 	localData(ctx context.Context) (LocalData, error)
+	cleanUp(sockets string) error
 }
 
 // source describes the server that the new replica will follow.
@@ -175,6 +176,9 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 func (rw *rewinder) recoverSingleUser(ctx context.Context, c ControlData) error {
 	if c.State.Clean() && c.Timeline == c.Reached() {
 		return nil
+	}
+	if err := rw.host.cleanUp(""); err != nil { // single-user mode checks postmaster.pid too (PostgresSingleUserMain in postgres.c)
+		return err
 	}
 	for _, signal := range []string{"standby.signal", "recovery.signal"} {
 		if err := disk.RemoveFile(filepath.Join(rw.data.Path(), signal)); err != nil && !disk.Gone(err) {
