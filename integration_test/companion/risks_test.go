@@ -66,10 +66,13 @@ func TestASynchronousSubscriptionLosesNoRowInAFailover(t *testing.T) {
 	}
 }
 
+// PostgreSQL's own timeout is off, so only the companion notices that no WAL arrives.
 func TestAFrozenWALReceiverIsReplaced(t *testing.T) {
 	tier.Nightly(t)
 	c := startCompanions(t, companions.Options{Nodes: 2})
 	primary, replica := c.Nodes[0], c.Nodes[1]
+	pgtest.OK(t, setParameters(t, operator(t, c.Nodes...), "wal_receiver_timeout=0"))
+	awaitParameter(t, "wal_receiver_timeout", "0", replica)
 	frozen := queryOn[int](t, replica, "SELECT pid FROM pg_stat_wal_receiver")
 	pgtest.OK(t, syscall.Kill(frozen, syscall.SIGSTOP))
 	execOn(t, primary, "CREATE TABLE t ()")

@@ -243,7 +243,7 @@ func (a *Agent) adopt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := a.settings.dropDelay(ctx); err != nil {
+	if err := a.settings.dropOutdated(ctx); err != nil {
 		return err
 	}
 	if !running {

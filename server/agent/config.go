@@ -196,17 +196,29 @@ const (
 // gateSetting is the setting that makes commits wait for the gate.
 const gateSetting = "synchronous_standby_names"
 
+// retrySetting is the pause before a standby connects again. On a primary it is the pause before a
+// subscription that has failed starts again (ApplyLauncherMain in launcher.c). So a primary gets
+// primaryRetry, which is PostgreSQL's default.
+const (
+	retrySetting = "wal_retrieve_retry_interval"
+	primaryRetry = "5s"
+)
+
+// formerSettings are settings that earlier releases have written. They belong to the operator, because they
+// also end subscriptions (LogicalRepApplyLoop in worker.c) and the consumers of logical slots
+// (WalSndCheckTimeOut in walsender.c). The companion has its own limits: receiverLimit and senderTimeout.
+var formerSettings = []string{"wal_receiver_timeout", "wal_sender_timeout"}
+
 // settings returns the settings of every server of the cluster. They do not depend on the role, so
-// the commit gate is in place when a standby is promoted.
+// the commit gate is in place when a standby is promoted. They apply to all other work of the server
+// too: a value that only the companion needs belongs into its own sessions.
 func (c Config) settings() map[string]string {
 	set := map[string]string{
 		"max_wal_senders":              "32",
 		"max_replication_slots":        "32",
 		"wal_keep_size":                "1GB", // instead of slots, for pg_rewind and for standbys that were away; only a default, see pgconf/walkeepsize.go
-		"wal_retrieve_retry_interval":  "500ms",
-		"wal_receiver_timeout":         "10s",
+		retrySetting:                   "500ms",
 		"wal_receiver_status_interval": "1s",
-		"wal_sender_timeout":           "30s",
 	}
 	maps.Copy(set, c.Settings)
 	if c.ApplyDelay > 0 {

@@ -146,6 +146,7 @@ func (a *Agent) watchServer(ctx context.Context) {
 	var checked, limitsRead time.Duration
 	var stall stallDetector
 	var blocked int
+	var received stallDetector
 	var turn limitsTurn
 	for {
 		select {
@@ -178,7 +179,7 @@ func (a *Agent) watchServer(ctx context.Context) {
 				checked = now
 				a.checks.checkConfig(ctx)
 				a.checks.checkReplay(ctx, &blocked)
-				a.checks.checkReceiver(ctx)
+				a.checks.checkReceiver(ctx, &received)
 				a.forgetFailure()
 			}
 		} else {

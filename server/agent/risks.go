@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -77,20 +78,31 @@ func (ck *checks) readRisks(ctx context.Context, conn *pgx.Conn) (found []topolo
 	return found, err
 }
 
-// frozenSQL returns the walreceiver if it has not run for longer than wal_receiver_timeout. A walreceiver that runs ends
-// itself after that time without a message (WalReceiverMain in walreceiver.c).
+// receiverLimit is how long a walreceiver may take none of the WAL that the relay has for it.
+const receiverLimit = 10 * time.Second
+
+// frozenSQL returns the walreceiver if it is frozen, or its connection is dead. The parameter is whether it has taken no
+// WAL for receiverLimit, in which case it must also have got no message for that time ($2). Otherwise it must have outlived
+// wal_receiver_timeout: a walreceiver that runs ends itself after that time without a message (WalReceiverMain in walreceiver.c).
 const frozenSQL = `
 SELECT coalesce((SELECT pid FROM pg_stat_wal_receiver, pg_settings
-                  WHERE name = 'wal_receiver_timeout' AND setting <> '0'
-                    AND clock_timestamp() - last_msg_receipt_time > (setting::int + 2000) * interval '1 ms'), 0)`
+                  WHERE name = 'wal_receiver_timeout' AND clock_timestamp() - last_msg_receipt_time >
+                        CASE WHEN $1 THEN $2::int ELSE nullif(setting::int8, 0) + 2000 END * interval '1 ms'), 0)`
 
 // checkReceiver ends the walreceiver of a standby if it is frozen. PostgreSQL then starts another one.
-func (ck *checks) checkReceiver(ctx context.Context) {
+func (ck *checks) checkReceiver(ctx context.Context, progress *stallDetector) {
 	var pid int
-	if ck.host.current().facts.Receiver && !ck.receiverKeepsUp() {
+	facts, now := ck.host.current().facts, ck.clock()
+	if !facts.Receiver {
+		*progress = stallDetector{}
+	}
+	stuck := progress.update(ck.relay.Replicator().Position().LSN, facts.LSN, now) && now-progress.since >= receiverLimit
+	if facts.Receiver && !ck.receiverKeepsUp() {
 		limited, cancel := context.WithTimeoutCause(ctx, ck.cfg.HealthTimeout, errSilent)
 		defer cancel()
-		_ = ck.probeConn.do(limited, func(conn *pgx.Conn) error { return conn.QueryRow(limited, frozenSQL).Scan(&pid) }) // the probe notices a failure
+		_ = ck.probeConn.do(limited, func(conn *pgx.Conn) error { // the probe notices a failure
+			return conn.QueryRow(limited, frozenSQL, stuck, receiverLimit.Milliseconds()).Scan(&pid)
+		})
 	}
 	news := false
 	ck.change(func(c *condition) bool {

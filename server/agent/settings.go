@@ -138,13 +138,21 @@ func (k *settingsKeeper) replaceMissing() error {
 	return k.pg.Configure(k.cfg.ownSettings())
 }
 
-// dropDelay removes the delay that an earlier configuration of the companion has set.
-func (k *settingsKeeper) dropDelay(ctx context.Context) error {
-	if k.cfg.ApplyDelay > 0 {
-		return nil
+// dropOutdated removes the settings that only an earlier release or configuration of the companion has set.
+func (k *settingsKeeper) dropOutdated(ctx context.Context) error {
+	wanted, dropped := k.cfg.settings(), false
+	for _, name := range append([]string{delaySetting}, formerSettings...) {
+		if _, ok := wanted[name]; ok {
+			continue
+		}
+		had, err := k.pg.Conf().Unconfigure(name)
+		if err != nil {
+			return err
+		}
+		dropped = dropped || had
 	}
-	if had, err := k.pg.Conf().Unconfigure(delaySetting); err != nil || !had || !k.pg.Running() {
-		return err
+	if !dropped || !k.pg.Running() {
+		return nil
 	}
 	return k.pg.Reload(ctx)
 }

@@ -48,8 +48,16 @@ func (src *relaySource) setSource(epoch failover.Epoch, name string, source []*p
 	return src.setRoute(epoch, route{name: name, sources: source})
 }
 
+// senderTimeout is wal_sender_timeout for the relay's sessions. The operator's value may be much longer, and the
+// walsender of a lost replica would hold back the vacuum and a shutdown for that time.
+const senderTimeout = "30s"
+
 // setRoute is setSource for any route.
 func (src *relaySource) setRoute(epoch failover.Epoch, r route) error {
+	for i, given := range r.sources {
+		r.sources[i] = given.Copy()
+		r.sources[i].RuntimeParams["wal_sender_timeout"] = senderTimeout
+	}
 	src.mu.Lock()
 	defer src.mu.Unlock()
 	if epoch < src.promises.get().newest() {

@@ -124,9 +124,12 @@ func (k *settingsKeeper) runningSettings() map[string]string {
 	return k.allSettings(unconfirmed)
 }
 
-// allSettings returns the settings of all servers, with unconfirmedSetting if it is needed.
+// allSettings returns the settings for the role of the server, with unconfirmedSetting if it is needed.
 func (k *settingsKeeper) allSettings(unconfirmed bool) map[string]string {
 	settings := k.cfg.settings()
+	if !k.cfg.isReplica() {
+		settings[retrySetting] = primaryRetry
+	}
 	switch {
 	case unconfirmed:
 		settings[unconfirmedSetting], settings[readOnlySetting] = "on", "on"

@@ -31,7 +31,7 @@ wal_level wal_buffers wal_compression wal_init_zero wal_recycle wal_skip_thresho
 commit_delay commit_siblings checkpoint_completion_target checkpoint_flush_after checkpoint_timeout checkpoint_warning
 max_wal_size min_wal_size archive_timeout recovery_prefetch wal_decode_buffer_size summarize_wal wal_summary_keep_time
 max_wal_senders max_replication_slots wal_keep_size max_slot_wal_keep_size idle_replication_slot_timeout track_commit_timestamp
-max_standby_archive_delay max_standby_streaming_delay hot_standby_feedback
+max_standby_archive_delay max_standby_streaming_delay hot_standby_feedback wal_receiver_timeout wal_sender_timeout
 max_logical_replication_workers max_sync_workers_per_subscription max_parallel_apply_workers_per_subscription
 
 enable_async_append enable_bitmapscan enable_distinct_reordering enable_eager_aggregate enable_gathermerge enable_group_by_reordering
@@ -72,8 +72,8 @@ const (
 var refusedNames = map[string]map[string]bool{
 	byCompanion: names(`
 		hot_standby wal_log_hints synchronous_standby_names default_transaction_read_only primary_conninfo primary_slot_name
-		synchronized_standby_slots sync_replication_slots wal_retrieve_retry_interval wal_receiver_timeout
-		wal_receiver_status_interval wal_sender_timeout promote_trigger_file recovery_target recovery_target_action
+		synchronized_standby_slots sync_replication_slots wal_retrieve_retry_interval
+		wal_receiver_status_interval promote_trigger_file recovery_target recovery_target_action
 		recovery_target_inclusive recovery_target_lsn recovery_target_name recovery_target_time recovery_target_timeline recovery_target_xid`),
 	byNode: names(`
 		port listen_addresses unix_socket_directories unix_socket_group unix_socket_permissions data_directory config_file hba_file
@@ -120,7 +120,7 @@ var (
 
 // floors protect the companion's sessions. It needs free connections and some temporary files, and it
 // can switch the two timeouts off only after a session has begun. It raises the other two limits to 32
-// anyway.
+// anyway. Shorter timeouts of replication would disconnect the replicas of a busy machine.
 var floors = map[string]floor{
 	"max_connections":                {least: "20", base: 20},
 	"superuser_reserved_connections": {least: "3", base: 3},
@@ -128,6 +128,8 @@ var floors = map[string]floor{
 	"max_replication_slots":          {least: "32", base: 32},
 	"idle_session_timeout":           {least: "10s", base: 10e3, off: "0", units: milliseconds},
 	"transaction_timeout":            {least: "1s", base: 1e3, off: "0", units: milliseconds},
+	"wal_receiver_timeout":           {least: "10s", base: 10e3, off: "0", units: milliseconds},
+	"wal_sender_timeout":             {least: "10s", base: 10e3, off: "0", units: milliseconds},
 	"temp_file_limit":                {least: "16MB", base: 16 << 10, off: "-1", units: kilobytes},
 }
 
