@@ -19,6 +19,7 @@ const (
 	secondRelease = "3af556a"
 	thirdRelease  = "06e119b8"
 	fourthRelease = "ac45b7de"
+	fifthRelease  = "e30f5250"
 )
 
 // releasedHelios returns the path of the helios program of a release.
@@ -66,6 +67,11 @@ func TestCompanionsFailOverDuringAnUpgradeFromTheThirdRelease(t *testing.T) {
 func TestCompanionsFailOverDuringAnUpgradeFromTheFourthRelease(t *testing.T) {
 	tier.Nightly(t)
 	failOverDuringUpgrade(t, fourthRelease)
+}
+
+func TestCompanionsFailOverDuringAnUpgradeFromTheFifthRelease(t *testing.T) {
+	tier.Nightly(t)
+	failOverDuringUpgrade(t, fifthRelease)
 }
 
 // failOverDuringUpgrade replaces the companions of a release one by one. The primary crashes while
