@@ -51,6 +51,10 @@ func TestTheLossOfASlotMustBeForcedAndStaysUntilItIsDismissed(t *testing.T) {
 	awaitSlots(t, first, "")
 
 	execOn(t, second, create)
+	awaitBulletin(t, c.Cluster, "the new slot is reported", func(b *topology.Bulletin) bool { return len(reportedIn(b, second).Slots) == 1 })
+	if !hasFinding(t, c.Cluster, "slot_dropped", second, "feed") {
+		t.Fatal("the finding has ended when the slot was created again")
+	}
 	c.restartCompanion(second, 1)
 	awaitFinding(t, c.Cluster, "slot_dropped", second, "feed")
 	if _, err := operator(t, c.Nodes...).Dismiss(ctx, "food"); err == nil {
@@ -108,7 +112,9 @@ func TestALongWaitOfTheReplayLosesNoSlot(t *testing.T) {
 	c.awaitCopies(1)
 	c.addWitness("w1")
 	execOn(t, replica, "ALTER SYSTEM SET max_standby_streaming_delay = -1", "SELECT pg_reload_conf()")
-	_, err := connectTo(t, replica).Exec(ctx, "BEGIN; SELECT FROM reported")
+	report := connectTo(t, replica)
+	defer report.Close(ctx)
+	_, err := report.Exec(ctx, "BEGIN; SELECT FROM reported")
 	pgtest.OK(t, err)
 	execOn(t, primary, "ALTER TABLE reported ADD m int")
 	for end := time.Now().Add(tier.Size(3*time.Second, 70*time.Second)); time.Now().Before(end); <-time.After(time.Second) {
@@ -119,6 +125,9 @@ func TestALongWaitOfTheReplayLosesNoSlot(t *testing.T) {
 	harness.Await(t, "the replica to have the WAL", func() bool {
 		return valueOn(t, replica, fmt.Sprintf("SELECT (pg_last_wal_receive_lsn() >= '%s')::text", written)) == "true"
 	})
+	if got := queryOn[int](t, replica, "SELECT count(*) FROM events"); got != 0 {
+		t.Fatal("the replay has not waited")
+	}
 	pgtest.OK(t, primary.Kill())
 	awaitBulletin(t, c.Cluster, "a new primary", companions.NewPrimary(primary.Name))
 	if got := queryOn[int](t, replica, "SELECT count(*) FROM pg_logical_slot_peek_changes('feed', NULL, NULL) WHERE data ~ 'events: INSERT'"); got != 1 {
