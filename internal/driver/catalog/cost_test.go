@@ -17,15 +17,15 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
-// questions records the queries for objects of the catalog.
-type questions struct {
+// queries records the queries for objects of the catalog.
+type queries struct {
 	mu   sync.Mutex
 	args []string
 }
 
-// watchQuestions records the queries from now on, and gives them the fault f. They find no changes.
-func watchQuestions(s *stage.Stage, f pgfake.Fault) *questions {
-	asked := new(questions)
+// watchQueries records the queries from now on, and gives them the fault f. They find no changes.
+func watchQueries(s *stage.Stage, f pgfake.Fault) *queries {
+	asked := new(queries)
 	s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
 		if !pgfake.IsCatalogQuery(q.SQL) || q.Describing {
 			return pgfake.Reply{}, false
@@ -43,7 +43,7 @@ func watchQuestions(s *stage.Stage, f pgfake.Fault) *questions {
 }
 
 // count returns the number of queries whose node, as in "on n1", or argument contains part.
-func (q *questions) count(part string) (n int) {
+func (q *queries) count(part string) (n int) {
 	synctest.Wait()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -85,9 +85,9 @@ func TestOnlyAReadThatMayUseAReplicaAsksTheCatalog(t *testing.T) {
 	} {
 		playTables(t, "", func(s *stage.Stage) {
 			s.Handle(hinted, pgfake.Row("n1"))
-			asked := watchQuestions(s, pgfake.Fault{})
+			asked := watchQueries(s, pgfake.Fault{})
 			if repeat(20*time.Second, 2*time.Second, func() { use(s) }); asked.count("") != 0 {
-				s.Errorf("%s: %d questions to the catalog in 20 s, want none", name, asked.count(""))
+				s.Errorf("%s: %d queries to the catalog in 20 s, want none", name, asked.count(""))
 			}
 		})
 	}
@@ -99,13 +99,13 @@ func TestOnlyNamesInUseAreChecked(t *testing.T) {
 		for i := range 200 {
 			s.Exec(s.Context(), s.DB, fmt.Sprint("SELECT i FROM other", i))
 		}
-		asked := watchQuestions(s, pgfake.Fault{Delay: 2 * stage.Trip})
+		asked := watchQueries(s, pgfake.Fault{Delay: 2 * stage.Trip})
 		s.ReadNode(s.Context(), s.DB)
 		if slowest := repeat(10*time.Second, 2*stage.Trip, func() { wantRead(s, "in steady use", "n2") }); slowest > stage.Trip {
 			s.Errorf("the slowest read took %v, want one round trip: checks begin before they are needed", slowest)
 		}
 		if all, others := asked.count(""), asked.count("other"); all < 10 || all > 16 || others != 0 {
-			s.Errorf("%d questions in 10 s, %d of them about unused tables, want 10 to 16, and none", all, others)
+			s.Errorf("%d queries in 10 s, %d of them about unused tables, want 10 to 16, and none", all, others)
 		}
 	})
 }
@@ -117,9 +117,9 @@ func TestNamesInRegularUseShareTheirChecks(t *testing.T) {
 		i := 0
 		next := func() { i++; s.Exec(s.Context(), s.DB, fmt.Sprint("SELECT i FROM other", i%20)) }
 		repeat(10*time.Second, 100*time.Millisecond, next)
-		asked := watchQuestions(s, pgfake.Fault{})
+		asked := watchQueries(s, pgfake.Fault{})
 		if repeat(10*time.Second, 100*time.Millisecond, next); asked.count("") > 20 {
-			s.Errorf("%d questions in 10 s, want at most 20", asked.count(""))
+			s.Errorf("%d queries in 10 s, want at most 20", asked.count(""))
 		}
 	})
 }
@@ -132,7 +132,7 @@ func TestObjectsAreNotReadAgainWhileNoTransactionEnds(t *testing.T) {
 		})
 		read := func() { wantRead(s, "before the change", "n2") }
 		repeat(3*time.Second, 100*time.Millisecond, read)
-		asked := watchQuestions(s, pgfake.Fault{})
+		asked := watchQueries(s, pgfake.Fault{})
 		if repeat(10*time.Second, 100*time.Millisecond, read); asked.count("") != 0 {
 			s.Errorf("the objects were read %d times with the same snapshot, want never", asked.count(""))
 		}
@@ -148,9 +148,9 @@ func TestAReplicaWithAllCommitsChecksKnownNames(t *testing.T) {
 		s.Node(2).FollowImmediately()
 		read := func() { s.CommitElsewhere(); wantRead(s, "before the change", "n2") }
 		repeat(3*time.Second, 100*time.Millisecond, read)
-		asked := watchQuestions(s, pgfake.Fault{})
+		asked := watchQueries(s, pgfake.Fault{})
 		if repeat(10*time.Second, 100*time.Millisecond, read); asked.count("on n1") != 0 || asked.count("on n2") < 10 {
-			s.Errorf("the primary has got %d questions and the replica %d, want 0 and at least 10", asked.count("on n1"), asked.count("on n2"))
+			s.Errorf("the primary has got %d queries and the replica %d, want 0 and at least 10", asked.count("on n1"), asked.count("on n2"))
 		}
 		s.Node(2).StopReplay()
 		s.CommitElsewhere()
@@ -166,7 +166,7 @@ func TestAReplicaWithAllCommitsChecksKnownNames(t *testing.T) {
 func TestAWriteDoesNotWaitForTheCatalog(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
 		s.Handle("ALTER *", pgfake.Reply{})
-		watchQuestions(s, pgfake.Fault{Delay: 500 * time.Millisecond})
+		watchQueries(s, pgfake.Fault{Delay: 500 * time.Millisecond})
 		for _, text := range []string{"UPDATE new_table SET i = 1", "UPDATE t SET i = f()", "ALTER TABLE t ADD j int", stage.Insert} {
 			begun := time.Now()
 			if s.Exec(s.Context(), s.DB, text); time.Since(begun) > 10*stage.Trip {
@@ -181,7 +181,7 @@ func TestAStreamOfDDLStallsNoOtherStatement(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		s.SetLatency(200 * time.Microsecond)
 		s.Handle("DO *", pgfake.Reply{})
-		asked := watchQuestions(s, pgfake.Fault{Delay: check})
+		asked := watchQueries(s, pgfake.Fault{Delay: check})
 		s.Warm(stage.Insert)
 		const each = time.Second
 		pause := tier.Size(4*time.Millisecond, time.Millisecond)
@@ -200,7 +200,7 @@ func TestAStreamOfDDLStallsNoOtherStatement(t *testing.T) {
 			}
 		}
 		if n := asked.count(""); n > 150 {
-			s.Errorf("%d questions in %v, want at most 150", n, 3*each)
+			s.Errorf("%d queries in %v, want at most 150", n, 3*each)
 		}
 	})
 }
@@ -208,13 +208,13 @@ func TestAStreamOfDDLStallsNoOtherStatement(t *testing.T) {
 func TestWritesOfUnknownCodeCauseFewChecks(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
 		s.Node(2).FollowImmediately()
-		asked := watchQuestions(s, pgfake.Fault{})
+		asked := watchQueries(s, pgfake.Fault{})
 		repeat(20*time.Second, stage.Trip, func() {
 			s.Exec(s.Context(), s.DB, "UPDATE absent SET i = 1")
 			s.ReadNode(s.Context(), s.DB)
 		})
 		if n := asked.count(""); n > 60 {
-			s.Errorf("%d questions in 20 s, want at most 60", n)
+			s.Errorf("%d queries in 20 s, want at most 60", n)
 		}
 	})
 }
@@ -234,7 +234,7 @@ func TestForgettingNamesStallsNoStatement(t *testing.T) {
 		}
 		s.Node(2).FollowImmediately()
 		wantRoute("while the catalog is full", "n1")
-		watchQuestions(s, pgfake.Fault{Delay: 4 * stage.Trip})
+		watchQueries(s, pgfake.Fault{Delay: 4 * stage.Trip})
 		s.ReadNode(s.Context(), s.DB)
 		if slowest := repeat(125*time.Second, tier.Size(150*time.Millisecond, 30*time.Millisecond), func() { s.ReadNode(s.Context(), s.DB) }); slowest > 2*stage.Trip {
 			s.Errorf("the slowest read took %v, want at most %v", slowest, 2*stage.Trip)
@@ -303,7 +303,7 @@ func TestAFunctionWithoutARecentCheckRunsOnThePrimary(t *testing.T) {
 		stage.Play(t, 2, "probe_interval=200ms", func(s *stage.Stage) {
 			learnPrice(s)
 			wantCall(s, "with checks", "n2")
-			watchQuestions(s, fault)
+			watchQueries(s, fault)
 			s.Pass(time.Second)
 			wantCall(s, "while the check is "+name, "n1")
 		})
@@ -314,7 +314,7 @@ func TestReadsOfReplicasGoOnWhileThePrimaryHangs(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		learnPrice(s)
 		s.Warm()
-		watchQuestions(s, pgfake.Fault{Then: pgfake.Silent})
+		watchQueries(s, pgfake.Fault{Then: pgfake.Silent})
 		if slowest := repeat(5*time.Second, stage.Trip, func() { wantRead(s, "without an answer of the catalog", "n2") }); slowest > 500*time.Millisecond {
 			s.Errorf("the slowest read took %v, want at most 500ms", slowest)
 		}
@@ -325,7 +325,7 @@ func TestAReadInAStreamOfDDLBlamesNoReplica(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		s.SetLatency(200 * time.Microsecond)
 		s.Handle("DO *", pgfake.Reply{})
-		watchQuestions(s, pgfake.Fault{Delay: 5 * time.Millisecond})
+		watchQueries(s, pgfake.Fault{Delay: 5 * time.Millisecond})
 		repeat(1500*time.Millisecond, 4*time.Millisecond, func() {
 			s.Exec(s.Context(), s.DB, "DO $$BEGIN INSERT INTO log VALUES (1); END$$")
 			s.ReadNode(s.Context(), s.DB)

@@ -231,13 +231,13 @@ func TestAFunctionNeedsAReplicaThatHasItAfterAFailover(t *testing.T) {
 
 func TestWithoutTheCatalogStatementsWithNamesRunOnThePrimary(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
-		var questions atomic.Int32
+		var queries atomic.Int32
 		s.Handle("SELECT price()", pgfake.Row(1))
 		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
 			if !pgfake.IsCatalogQuery(q.SQL) || q.Describing {
 				return pgfake.Reply{}, false
 			}
-			questions.Add(1)
+			queries.Add(1)
 			return pgfake.Reply{Fault: pgfake.Fail("42501", "permission denied for table pg_proc")}, true
 		})
 		for range 60 {
@@ -247,7 +247,7 @@ func TestWithoutTheCatalogStatementsWithNamesRunOnThePrimary(t *testing.T) {
 			}
 			s.Pass(time.Second)
 		}
-		if n := questions.Load(); n < 1 || n > 12 {
+		if n := queries.Load(); n < 1 || n > 12 {
 			s.Errorf("the driver has asked the catalog %d times in a minute, want a few", n)
 		}
 	})

@@ -179,7 +179,7 @@ func (l *link) send(ctx context.Context, items string) error {
 }
 
 // askState asks the primary for its state, and sets l.at. This takes a small part of the time of objectsSQL. The state
-// is "" if the server refuses the question.
+// is "" if the server refuses the query.
 func (l *link) askState(ctx context.Context) (state string, err error) {
 	l.at = wal.Position{}
 	prepared, err := l.conn.Prepare(ctx, stateSQL, false)

@@ -102,15 +102,15 @@ func TestTablesAreNotTrustedWithoutChecks(t *testing.T) {
 func TestAnIdleProgramDoesNotAskTheCatalog(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
 		s.Pass(3 * time.Minute)
-		var questions atomic.Int32
+		var queries atomic.Int32
 		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
 			if pgfake.IsCatalogQuery(q.SQL) {
-				questions.Add(1)
+				queries.Add(1)
 			}
 			return pgfake.Reply{}, false
 		})
-		if s.Pass(10 * time.Second); questions.Load() != 0 {
-			s.Errorf("%d questions to the catalog in ten idle seconds, want none", questions.Load())
+		if s.Pass(10 * time.Second); queries.Load() != 0 {
+			s.Errorf("%d queries to the catalog in ten idle seconds, want none", queries.Load())
 		}
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		wantRead(s, "after the pause", "n2")

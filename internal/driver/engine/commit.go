@@ -114,7 +114,7 @@ func (t *tx) commit(ctx context.Context) error {
 		call.Identify, call.Assign, call.CommitApart = true, t.notifies, true
 	}
 	call.Committed = t.wrote && dc.cluster.config.LSN == ledger.Eager
-	call.Relaxed = t.hidesSet // a deferred trigger runs after the question for the durability
+	call.Relaxed = t.hidesSet // a deferred trigger runs after the query for the durability
 	var deferredOn wal.Timeline
 	unwritten := !t.unidentified && provesNoWrite(t.identity)
 	mayDefer := call.Committed && !t.invalidates && !call.Relaxed && !unwritten
@@ -124,9 +124,9 @@ func (t *tx) commit(ctx context.Context) error {
 	call.Shown = dc.cluster.nodes.PrimarySnapshot().Requested()
 	call.Durability = t.wrote && t.setsLocal
 	call.Confirm = t.wrote && (conn.Touched() || !conn.Warns())
-	var asked ledger.Question
+	var stamp ledger.QueryStamp
 	if call.Committed {
-		asked = dc.cluster.ledger.Ask()
+		stamp = dc.cluster.ledger.Stamp()
 	}
 	watchdog := n.Watch(conn)
 	err := conn.Send(ctx)
@@ -158,7 +158,7 @@ func (t *tx) commit(ctx context.Context) error {
 		return nil
 	}
 	return dc.cluster.ledger.Acknowledged(&ledger.Write{
-		Node: n, Session: t.session, Call: call, Commit: mode, Asked: asked, DeferredOn: deferredOn, Unwritten: unwritten, Footprint: t.footprint, Stmts: t.stmts,
+		Node: n, Session: t.session, Call: call, Commit: mode, Stamp: stamp, DeferredOn: deferredOn, Unwritten: unwritten, Footprint: t.footprint, Stmts: t.stmts,
 	})
 }
 

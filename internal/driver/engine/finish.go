@@ -98,7 +98,7 @@ func (r *run) outcome(call *pool.Call) error {
 	}
 	switch {
 	case !q.writes() && r.place.unlocated != 0 && call.CommitLSN != 0:
-		return c.ledger.Located(r.place.node, q.session, call, r.place.unlocated, r.asked)
+		return c.ledger.Located(r.place.node, q.session, call, r.place.unlocated, r.stamp)
 	case !q.writes(), q.stmt.Is(router.EndsWithSession):
 		return nil
 	case q.stmt.ByCatalog && tx == nil && call.Identify && call.CommitLSN != 0:
@@ -110,7 +110,7 @@ func (r *run) outcome(call *pool.Call) error {
 		return nil // the transaction is still open
 	default:
 		return c.ledger.Acknowledged(&ledger.Write{
-			Node: r.place.node, Session: q.session, Call: call, Asked: r.asked, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint, Stmt: q.stmt,
+			Node: r.place.node, Session: q.session, Call: call, Stamp: r.stamp, DeferredOn: r.deferredOn, Footprint: q.stmt.Footprint, Stmt: q.stmt,
 			Commit: commitMode(r.conn, call, q.setsLocal()), Unwritten: tx == nil && call.Identify && provesNoWrite(call.Identity),
 		})
 	}
@@ -147,13 +147,13 @@ func (r *run) calledFunctions(call *pool.Call) error {
 		if !call.Assign {
 			r.q.stmt.Learn()
 		}
-		if err := c.ledger.Acknowledged(&ledger.Write{Node: n, Session: session, Call: call, Commit: call.Commit, Asked: r.asked}); err != nil {
+		if err := c.ledger.Acknowledged(&ledger.Write{Node: n, Session: session, Call: call, Commit: call.Commit, Stamp: r.stamp}); err != nil {
 			return err
 		}
 	}
 	switch {
 	case r.place.unlocated != 0:
-		return c.ledger.Located(n, session, call, r.place.unlocated, r.asked)
+		return c.ledger.Located(n, session, call, r.place.unlocated, r.stamp)
 	case session != c.ledger.Shared():
 		c.ledger.Read(n, 0, session, &pool.Sight{At: call.CommitLSN, Timeline: call.CommitTimeline})
 	}
@@ -287,7 +287,7 @@ func (r *run) recordPartialCommit(call *pool.Call) {
 	case c.config.LSN == ledger.Off:
 		c.ledger.LostOutside(r.place.node, q.session)
 	case r.wasNotExecuted(call):
-	case call.CommitLSN == 0 || c.ledger.Committed(r.place.node, q.session, call, r.asked) != nil:
+	case call.CommitLSN == 0 || c.ledger.Committed(r.place.node, q.session, call, r.stamp) != nil:
 		c.ledger.MayHaveWritten(r.place.node, q.session)
 	}
 }

@@ -31,7 +31,7 @@ type frame struct {
 	Locks        bool
 
 	guardsText bool // whether the text itself must begin with a check that fails on a standby
-	mayDefer   bool // whether a later question may stand in for Committed, see situation.deferred
+	mayDefer   bool // whether a later query may stand in for Committed, see situation.deferred
 }
 
 // request makes call send the queries of f.
@@ -84,7 +84,7 @@ type situation struct {
 	oneText      bool // whether pgx would send the batch as one text
 	warns        bool // whether the server certainly sends warnings on the connection
 	wantSnapshot bool // whether a session waits for a snapshot of the primary
-	deferred     bool // whether the ledger leaves the position of this write to a later question
+	deferred     bool // whether the ledger leaves the position of this write to a later query
 }
 
 func (s *situation) setsLocal() bool { return s.stmt.SetsLocal || s.hidesSet }
@@ -107,7 +107,7 @@ func (s *situation) frame() (f frame) {
 	case s.onPrimary:
 		f = s.ofWrite()
 	}
-	// In a transaction, the question for remaining advisory locks would make it fail without the permission to read pg_locks.
+	// In a transaction, the query for remaining advisory locks would make it fail without the permission to read pg_locks.
 	if s.stmt.Class == router.Session && !s.inTx && !s.inBlock && s.stmt.Is(router.MayLeaveNoLock) {
 		f.Locks, f.ApartFromEnd = true, true
 	}
@@ -165,9 +165,9 @@ func (s *situation) ofWrite() frame {
 // coversUnflushed reports whether the position that f asks for must cover commits that are not flushed.
 func (s *situation) coversUnflushed(f *frame) bool {
 	switch {
-	case s.hidesSet: // a deferred trigger runs after the question for the durability
+	case s.hidesSet: // a deferred trigger runs after the query for the durability
 		return true
-	case f.ApartFromEnd && s.stmt.SetsLocal: // the setting has ended when the question runs
+	case f.ApartFromEnd && s.stmt.SetsLocal: // the setting has ended when the query runs
 		return true
 	case s.place.unflushed && (f.ReadLSN || s.stmt.ByCatalog): // the position is also for earlier writes
 		return true

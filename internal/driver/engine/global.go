@@ -26,20 +26,20 @@ var (
 
 // An inquiry finds the position that one global read must see. The zero value has not asked yet.
 type inquiry struct {
-	ticket   ledger.Ticket // zero unless the question is under way
-	begun    int64         // nodes.Set.Elapsed before the question
+	ticket   ledger.Ticket // zero unless the query is under way
+	begun    int64         // nodes.Set.Elapsed before the query
 	timeline wal.Timeline  // on which the replica was chosen
 	own      wal.LSN       // what the session must see
 	tables   *tracker.Copy // nil if the read needs all commits
-	decoded  wal.LSN       // by that tracker, before the question
+	decoded  wal.LSN       // by that tracker, before the query
 	doubtful bool          // whether the read is sent to a replica that is not known to have enough
 	first    bool          // whether the caller needs the answer before the choice of a node
 	waited   time.Duration // for the answer and the tracker
 }
 
 // decideGlobal is for a global read whose position is not known yet. It chooses a replica if that will probably have
-// enough. The question is then asked beside the read. It returns errMustAsk if the read can afford to ask first. Otherwise it
-// returns the reason for the primary, which needs no question.
+// enough. The query is then asked beside the read. It returns errMustAsk if the read can afford to ask first. Otherwise it
+// returns the reason for the primary, which needs no query.
 func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (err error) {
 	if c.config.ReplicasOnly {
 		return fault.Unsent("", fmt.Errorf("consistency=global must ask the primary, which target_session_attrs=%s excludes", c.config.Target))
@@ -90,13 +90,13 @@ func (c *chooser) waitPays(r *nodes.Routes, q *query) bool {
 }
 
 // hasQueue reports whether the primary has a queue, or would have one with all global reads. Throughput then counts more than
-// a round trip: reads that share a question also share their way to the replica, and none is wasted.
+// a round trip: reads that share a query also share their way to the replica, and none is wasted.
 func (c *chooser) hasQueue(r *nodes.Routes) bool {
 	crowd := c.config.crowd()
 	return int(c.payoff.reads.Load()) > crowd || (r.Primary != nil && r.Primary.Running() >= crowd)
 }
 
-// prepareInquiry fills in, unless its question is under way. It returns a guess of the position that the read needs.
+// prepareInquiry fills in, unless its query is under way. It returns a guess of the position that the read needs.
 func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal.LSN) (guess wal.LSN) {
 	if in.ticket.IsZero() {
 		in.begun, in.timeline, in.tables = c.nodes.Elapsed(), r.View.Timeline, nil
@@ -117,14 +117,14 @@ func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal
 	return max(own, c.ledger.LastAnswer(r.View.Timeline))
 }
 
-// ask begins the question of in, unless it is under way.
+// ask begins the query of in, unless it is under way.
 func (c *chooser) ask(in *inquiry) {
 	if in.ticket.IsZero() {
 		in.ticket = c.ledger.AskForCommits()
 	}
 }
 
-// smallestCompany is the number of reads with one question from which they also share their round trip to the
+// smallestCompany is the number of reads with one query from which they also share their round trip to the
 // replica. The answer wakes them together, so none of them waits for the others.
 const smallestCompany = 4
 
@@ -157,7 +157,7 @@ func (c *chooser) finishInquiry(ctx context.Context, q *query, t *tries, had wal
 	in.waited += time.Duration(c.nodes.Elapsed() - begun)
 }
 
-// confirmBeside is for a read that was sent beside its question, to a replica that had replayed had. It makes p.minLSN the
+// confirmBeside is for a read that was sent beside its query, to a replica that had replayed had. It makes p.minLSN the
 // position that the read needs, and returns false if that is not known.
 func (c *chooser) confirmBeside(ctx context.Context, q *query, t *tries, p *place, had wal.LSN) bool {
 	doubtful := t.inquiry.doubtful

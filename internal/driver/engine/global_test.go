@@ -105,7 +105,7 @@ func TestAGlobalReadDoesNotWaitIfNothingWasWritten(t *testing.T) {
 	stage.Play(t, 2, global, func(s *stage.Stage) {
 		s.Warm()
 		s.ReadNode(s.Context(), s.DB)
-		s.Within(stage.Trip, "a read beside its question", func() {
+		s.Within(stage.Trip, "a read beside its query", func() {
 			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
 				s.Errorf("the read ran on %s", got)
 			}
@@ -141,7 +141,7 @@ func TestAReplicaThatIsFarBehindCostsGlobalReadsNoWait(t *testing.T) {
 					case took == quick:
 						single++
 					case took > 3*quick:
-						s.Fatalf("a read took %v, want at most a question, a proof and the read; log:\n%s", took, s.Told())
+						s.Fatalf("a read took %v, want at most a query, a proof and the read; log:\n%s", took, s.Told())
 					}
 				}
 				if pause < 50*time.Millisecond && single < 90 {
@@ -163,7 +163,7 @@ func TestAReplicaThatIsFarBehindCostsGlobalReadsNoWait(t *testing.T) {
 	}
 }
 
-func TestGlobalReadsShareAQuestionButNoOlderOne(t *testing.T) {
+func TestGlobalReadsShareAQueryButNoOlderOne(t *testing.T) {
 	stage.Play(t, 2, global+"&catch_up=1s", func(s *stage.Stage) {
 		s.Warm()
 		s.Node(2).FollowAfter(5 * stage.Trip)
@@ -181,13 +181,13 @@ func TestGlobalReadsShareAQuestionButNoOlderOne(t *testing.T) {
 			})
 		}
 		readers.Wait()
-		if got := s.Questions(); got < 2 || got > 8 {
-			s.Errorf("%d questions for 11 reads, want 2 to 8; log:\n%s", got, s.Told())
+		if got := s.PositionQueries(); got < 2 || got > 8 {
+			s.Errorf("%d queries for 11 reads, want 2 to 8; log:\n%s", got, s.Told())
 		}
 	})
 }
 
-func TestAGlobalReadDoesNotWaitForAnEarlierQuestion(t *testing.T) {
+func TestAGlobalReadDoesNotWaitForAnEarlierQuery(t *testing.T) {
 	stage.Play(t, 2, global, func(s *stage.Stage) {
 		s.Warm()
 		overlapping := func(later func()) {
@@ -216,7 +216,7 @@ func TestOnlyAnExpensiveGlobalReadWaitsForAReplicaByDefault(t *testing.T) {
 		s.CommitElsewhere()
 		s.ResetLog()
 		begun := time.Now()
-		if s.Seen(s.Context(), s.DB); time.Since(begun) != quick || s.Questions() != 0 {
+		if s.Seen(s.Context(), s.DB); time.Since(begun) != quick || s.PositionQueries() != 0 {
 			s.Errorf("a cheap read took %v; log:\n%s", time.Since(begun), s.Told())
 		}
 		for _, n := range s.Nodes() {

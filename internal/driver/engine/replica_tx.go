@@ -113,7 +113,7 @@ func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 			break
 		}
 		c.ledger.CompleteRecord(end.LSN)
-		// Await ends when any replica has the position. A question inside the transaction would take its snapshot.
+		// Await ends when any replica has the position. A query inside the transaction would take its snapshot.
 		reached := c.chooser.waiters.Await(ctx, r, end.LSN, wait.catchUpBy, wait.catchUp)
 		if n.Replayed() >= end.LSN {
 			continue

@@ -269,7 +269,7 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 	if refused.Code != fault.CodeReadOnly || !r.meantForPrimary() || readOnlyTx || t.repeated >= maxRefusals {
 		return false
 	}
-	if refused.Message == front.NotPrimary { // a question may reach another server
+	if refused.Message == front.NotPrimary { // a query may reach another server
 		n.Doubt(refused)
 		return true
 	}
@@ -284,7 +284,7 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 		return false
 	case err != nil: // the reason is unknown, but the write was refused
 		n.Blame(err)
-	case r.conn.Pooled() && t.repeated < pooledRefusals: // the question may have reached another server
+	case r.conn.Pooled() && t.repeated < pooledRefusals: // the query may have reached another server
 	default: // the server accepts writes again, or a trigger has made the transaction read-only
 		if t.readOnlyRefusals++; t.readOnlyRefusals > 1 {
 			return false
@@ -294,7 +294,7 @@ func (r *run) refusedByFormerPrimary(ctx context.Context, refused *pgconn.PgErro
 	return true
 }
 
-// refusedInRecovery reports whether err is a standby's answer to the question for the primary's position, which
+// refusedInRecovery reports whether err is a standby's answer to the position query, which
 // precedes the statement.
 func (r *run) refusedInRecovery(err error) bool {
 	refused, ok := err.(*pgconn.PgError) //nolint:errorlint // attempt returns it unwrapped

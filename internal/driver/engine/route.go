@@ -37,7 +37,7 @@ type place struct {
 	replica      bool    // whether the node was chosen as a replica
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any
-	beside       bool    // whether minLSN is only a guess, because the question of this global read is under way
+	beside       bool    // whether minLSN is only a guess, because the query of this global read is under way
 	shownBy      uint64  // while the node has this tenure, it need not have replayed the last byte of minLSN; 0 for none
 	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush

@@ -32,7 +32,7 @@ type run struct {
 	globalAt      int64                  // nodes.Set.Elapsed before a global read was sent, without its waits; 0 for other statements
 	listedFrom    time.Time              // when a read was sent to the primary; zero for other statements
 	tenure        uint64                 // of the node, before the statement was sent
-	asked         ledger.Question        // about the WAL position, sent with this call
+	stamp         ledger.QueryStamp      // about the WAL position, sent with this call
 	deferredOn    wal.Timeline           // set if this write does not ask for its WAL position: the timeline of the primary
 	touchedBefore bool                   // whether earlier statements had changed the session state on conn
 	inBlock       bool                   // whether a transaction block was open before this statement

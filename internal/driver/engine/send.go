@@ -52,7 +52,7 @@ func (r *run) chooseFrame() frame {
 	s.warns = r.conn.Warns() && !r.conn.Touched()
 	s.wantSnapshot = c.nodes.PrimarySnapshot().Requested()
 	f := s.frame()
-	// The ledger also notes the questions that cannot be deferred.
+	// The ledger also notes the queries that cannot be deferred.
 	if (f.mayDefer || f.Committed) && !c.ledger.WriteAsksPosition(q.session) && f.mayDefer {
 		r.deferredOn, s.deferred = routes.View.Timeline, true
 		f = s.frame()
@@ -131,13 +131,13 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	r.markState()
 	r.trace.sent(&r.place)
 	if f.Committed || f.ReadLSN {
-		r.asked = r.dc.cluster.ledger.Ask()
+		r.stamp = r.dc.cluster.ledger.Stamp()
 	}
 	r.tenure = r.place.node.Tenure()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
 	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
-	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the question for the durability switches warnings on
+	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the query for the durability switches warnings on
 		call.MaySilence, call.RunsCode = q.stmt.SetsLocal && q.maySilence(), q.maySetInCode()
 	}
 	switch {
@@ -194,7 +194,7 @@ func (r *run) markState() {
 
 // prepare prepares the statement on the connection, if necessary, and binds its arguments. If a
 // replica must prove its position and has not prepared the statement yet, one flush contains both
-// requests: Parse and the question for the position. prepare then removes the question from f.
+// requests: Parse and the position query. prepare then removes the query from f.
 func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	q := &r.q
 	if !q.fitsOneShot(r.conn) {

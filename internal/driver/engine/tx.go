@@ -229,16 +229,16 @@ func (t *tx) place(r *run) {
 }
 
 // asksIdentity reports whether the driver asks for the transaction ID after the statement. The
-// question takes the snapshot of the transaction. The driver therefore does not ask after reads, or
+// query takes the snapshot of the transaction. The driver therefore does not ask after reads, or
 // after the statements that applications send before the snapshot, such as LOCK and SET.
 func (t *tx) asksIdentity(q *query) bool {
 	if t.mayUseReplica || !q.writes() || t.dc.cluster.config.ResolveOff {
 		return false
 	}
 	extendedProtocol := q.stmt.Count == 1 || q.batch != nil
-	questionMayFollow := extendedProtocol && !q.stmt.TxControl && !q.stmt.Is(router.CopiesWithClient)
+	queryMayFollow := extendedProtocol && !q.stmt.TxControl && !q.stmt.Is(router.CopiesWithClient)
 	hasSnapshot := t.identity.XID != 0 || !q.stmt.Is(router.PrecedesSnapshot)
-	return questionMayFollow && hasSnapshot
+	return queryMayFollow && hasSnapshot
 }
 
 // beforeSend records what the statement may do, before it is sent.

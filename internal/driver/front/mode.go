@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// sessionTurns is the number of questions after which KeepsSessions believes in session mode.
+// sessionTurns is the number of queries after which KeepsSessions believes in session mode.
 const sessionTurns = 32
 
 // KeepsSessions finds out whether a PgBouncer that does not tell its mode is in session mode. first has got the answer
-// known, and second is another connection with the same parameters. Each question has the time limit. If err is not nil,
+// known, and second is another connection with the same parameters. Each query has the time limit. If err is not nil,
 // second has failed and the mode is not known.
 //
 // The connections ask for their backends in a random order. In transaction mode, PgBouncer takes the first idle session,
@@ -39,7 +39,7 @@ func KeepsSessions(ctx context.Context, first, second *pgconn.PgConn, known Answ
 // SplittingPooler is the description of a Pooler with Splits.
 const SplittingPooler = "Pgpool-II with load balancing"
 
-// Splits reports whether conn leads to a Pgpool-II that sends reads to standbys. Pgpool-II answers the question itself
+// Splits reports whether conn leads to a Pgpool-II that sends reads to standbys. Pgpool-II answers the query itself
 // (as version 4.3 does). For PostgreSQL it is a syntax error, which it logs.
 func Splits(ctx context.Context, conn *pgconn.PgConn, limit time.Duration) (bool, error) {
 	defer closeAfter(ctx, conn, limit)()

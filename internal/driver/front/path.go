@@ -123,7 +123,7 @@ func Ask(ctx context.Context, conn *pgconn.PgConn) (Answer, error) {
 		return Answer{}, err
 	}
 	if len(results) != 2 || len(results[1].Rows) != 1 || len(results[1].Rows[0]) != 4 {
-		return Answer{}, errors.New("unexpected answer to the question for the identity of the server")
+		return Answer{}, errors.New("unexpected answer to the query for the identity of the server")
 	}
 	row := results[1].Rows[0]
 	pid, badPID := strconv.ParseUint(string(row[0]), 10, 32)

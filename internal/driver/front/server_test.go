@@ -16,7 +16,7 @@ const (
 	loginPID = 42
 )
 
-// A server accepts a login, and answers each query like the question of front.Ask.
+// A server accepts a login, and answers each query like the query of front.Ask.
 type server struct {
 	parameters map[string]string
 	row        []string // process ID, IP address, port, start time

@@ -15,10 +15,10 @@ import (
 
 // global finds the position that reads with consistency=global must see. See "Global reads" in docs/internals/design.md.
 type global struct {
-	question nodes.SharedQuestion[commits]
-	noted    atomic.Uint64                // grows with each commit of this process that may not have waited for its flush
-	blind    atomic.Bool                  // whether the user must not read the defaults of roles and databases
-	last     atomic.Pointer[wal.Position] // the newest answer; nil before the first
+	query nodes.SharedQuery[commits]
+	noted atomic.Uint64                // grows with each commit of this process that may not have waited for its flush
+	blind atomic.Bool                  // whether the user must not read the defaults of roles and databases
+	last  atomic.Pointer[wal.Position] // the newest answer; nil before the first
 
 	mu       sync.Mutex
 	covered  uint64       // guarded by mu; the value of noted that inserted covers
@@ -37,16 +37,16 @@ func (l *Ledger) AllCommits(ctx context.Context) (end wal.Position, callers int)
 	return l.Commits(ctx, l.AskForCommits())
 }
 
-// A Ticket stands for a question that was sent after the call of [Ledger.AskForCommits].
+// A Ticket stands for a query that was sent after the call of [Ledger.AskForCommits].
 type Ticket struct{ answer *nodes.Pending[commits] }
 
-// IsZero reports whether t stands for no question.
+// IsZero reports whether t stands for no query.
 func (t Ticket) IsZero() bool { return t.answer == nil }
 
 // AskForCommits begins the work of AllCommits, and does not wait.
-func (l *Ledger) AskForCommits() Ticket { return Ticket{l.global.question.Join(l.nodes)} }
+func (l *Ledger) AskForCommits() Ticket { return Ticket{l.global.query.Join(l.nodes)} }
 
-// LastAnswer returns the position of a recent question on a timeline; 0 if there is none.
+// LastAnswer returns the position of a recent query on a timeline; 0 if there is none.
 func (l *Ledger) LastAnswer(on wal.Timeline) wal.LSN {
 	if last := l.global.last.Load(); last != nil && last.Timeline == on {
 		return last.LSN
@@ -54,10 +54,10 @@ func (l *Ledger) LastAnswer(on wal.Timeline) wal.LSN {
 	return 0
 }
 
-// Trip returns the time of a round trip to the primary; 0 before the first question.
-func (l *Ledger) Trip() time.Duration { return l.global.question.Trip() }
+// Trip returns the time of a round trip to the primary; 0 before the first query.
+func (l *Ledger) Trip() time.Duration { return l.global.query.Trip() }
 
-// Commits waits for the answer to a ticket. Concurrent calls share one question to the primary, and callers is their
+// Commits waits for the answer to a ticket. Concurrent calls share one query to the primary, and callers is their
 // number. It is 0 if there is no answer, or if the node that has answered is not the primary any more.
 func (l *Ledger) Commits(ctx context.Context, t Ticket) (end wal.Position, callers int) {
 	c, callers, err := t.answer.Await(ctx)

@@ -59,8 +59,8 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout), asking: make(chan struct{}, 1)}
 	l.pending.due = time.NewTimer(settleAfter)
 	l.pending.due.Stop()
-	l.global.question.Ask = l.askForCommits
-	l.global.question.Overlaps = true
+	l.global.query.Ask = l.askForCommits
+	l.global.query.Overlaps = true
 	if cfg.Tables {
 		l.shared.TrackTables()
 	}

@@ -14,26 +14,26 @@ import (
 )
 
 // askInterval is for writes without a session of their own. It is the shortest time between two such
-// writes that ask for their WAL position. Not every write asks, because the question costs client
+// writes that ask for their WAL position. Not every write asks, because the query costs client
 // and server about a third of a small write.
 const askInterval = time.Millisecond
 
 // pending holds the newest writes without a session of their own, as long as their WAL positions are
 // unknown. A write becomes pending if another write has asked for its position a moment
-// before. The next question covers all pending writes. They count among the unlocated
+// before. The next query covers all pending writes. They count among the unlocated
 // writes of the shared session.
 //
-// If the cluster leaves the timeline of the pending writes before the next question, it is not known whether
+// If the cluster leaves the timeline of the pending writes before the next query, it is not known whether
 // the new timeline contains these writes. One caller then gets ErrWriteLost, unless the verdict knows better. The writes stay
 // pending until the new primary has returned a position: if they exist there, later reads must see them.
 type pending struct {
-	askedAt  atomic.Int64                    // when the last question was sent, as nodes.Set.Elapsed; 0 before the first
+	askedAt  atomic.Int64                    // when the last query was sent, as nodes.Set.Elapsed; 0 before the first
 	last     atomic.Uint64                   // number of the newest pending write among the unlocated writes; 0 before the first
 	timeline atomic.Pointer[pendingTimeline] // nil before the first write
 	left     atomic.Uint32                   // timeline that the cluster has left while writes were pending; 0 if there is none; reset by lostPending
 	settling atomic.Bool                     // whether untilSettled is running
 	due      *time.Timer                     // wakes untilSettled
-	steady   atomic.Bool                     // whether the last two questions were less than steadyWithin apart, with pending writes between them
+	steady   atomic.Bool                     // whether the last two queries were less than steadyWithin apart, with pending writes between them
 	dueLate  atomic.Bool                     // whether due was set to longestPending, because the primary was busy
 }
 
@@ -46,7 +46,7 @@ type pendingTimeline struct {
 
 // asksPosition reports whether a statement asks for the position of the session's writes. In a session
 // of the application it always does, so that the session learns exactly what a failover has lost. Other
-// statements do if the last question is older than interval.
+// statements do if the last query is older than interval.
 func (l *Ledger) asksPosition(s *session.State, interval time.Duration) bool {
 	now, last := l.nodes.Elapsed(), l.pending.askedAt.Load()
 	if s == &l.shared && last != 0 && now-last < int64(interval) {
@@ -85,31 +85,31 @@ func (l *Ledger) primaryLoad() int {
 	return 0
 }
 
-// A Question asks the primary for its WAL position.
-type Question struct {
+// A QueryStamp says which writes the answer to a position query covers. A position query asks the primary for its WAL position.
+type QueryStamp struct {
 	askedAt time.Time // a time before it was sent
 	covers  uint64    // the answer covers the unlocated writes of the shared session up to this number
 
 	unconfirmed uint64 // likewise, of verdict.unconfirmed
 }
 
-// Ask returns a question that is about to be sent.
-func (l *Ledger) Ask() Question {
-	return Question{time.Now(), l.shared.Cover(), l.verdict.unconfirmed.Cover()}
+// Stamp returns the stamp of a position query that is about to be sent.
+func (l *Ledger) Stamp() QueryStamp {
+	return QueryStamp{time.Now(), l.shared.Cover(), l.verdict.unconfirmed.Cover()}
 }
 
-// coverPending records that the position of the shared session includes the writes that q covers. It does
+// coverPending records that the position of the shared session includes the writes that stamp covers. It does
 // nothing if the answer came from another timeline than the pending writes, or if it is the flush position and some of the
 // writes may be after it.
-func (l *Ledger) coverPending(q Question, on wal.Timeline, inserted bool) {
-	if t := l.pending.timeline.Load(); t != nil && t.number == on && q.covers != 0 && (inserted || !l.shared.MayBeUnflushed()) {
-		l.shared.Located(q.covers)
-		l.postponeSettling(q)
+func (l *Ledger) coverPending(stamp QueryStamp, on wal.Timeline, inserted bool) {
+	if t := l.pending.timeline.Load(); t != nil && t.number == on && stamp.covers != 0 && (inserted || !l.shared.MayBeUnflushed()) {
+		l.shared.Located(stamp.covers)
+		l.postponeSettling(stamp)
 	}
 }
 
 // addPending records a successful write that was sent to the primary of the given timeline without a
-// question.
+// query.
 func (l *Ledger) addPending(on wal.Timeline, unflushed bool, tables router.Tables) {
 	l.notePendingTimeline(l.nodes.View())
 	session.Raise(&l.pending.last, l.shared.WroteAtUnknownLSN(unflushed, tables))
@@ -204,11 +204,11 @@ func (l *Ledger) untilSettled() {
 	}
 }
 
-// postponeSettling postpones the question of untilSettled, because the answer to q has covered the older
+// postponeSettling postpones the query of untilSettled, because the answer with this stamp has covered the older
 // pending writes. So untilSettled sleeps as long as other statements ask.
-func (l *Ledger) postponeSettling(q Question) {
+func (l *Ledger) postponeSettling(stamp QueryStamp) {
 	switch {
-	case !l.pending.settling.Load() || time.Since(q.askedAt) >= longestPending: // a late answer leaves old writes pending
+	case !l.pending.settling.Load() || time.Since(stamp.askedAt) >= longestPending: // a late answer leaves old writes pending
 	case l.busy():
 		l.pending.due.Reset(longestPending)
 		l.pending.dueLate.Store(true)
@@ -234,10 +234,10 @@ const (
 	// The shorter timer costs a single writer a tenth of its throughput, even if it is always postponed.
 	longestPending = 10 * askInterval
 
-	// steadyWithin is the longest time between two questions of writes without a pause.
+	// steadyWithin is the longest time between two queries of writes without a pause.
 	steadyWithin = askInterval * 3 / 2
 
-	// settlePause is the time before the next question for the position of the pending writes if there was no
+	// settlePause is the time before the next position query of the pending writes if there was no
 	// answer. It doubles with each failure, up to longestSettlePause.
 	settlePause        = 50 * time.Millisecond
 	longestSettlePause = 2 * time.Second

@@ -34,10 +34,10 @@ func burst(s *stage.Stage, n int) {
 	}
 }
 
-func TestWritesInQuickSuccessionShareAQuestion(t *testing.T) {
+func TestWritesInQuickSuccessionShareAQuery(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		burst(s, 10)
-		if n := s.Questions(); n != 1 {
+		if n := s.PositionQueries(); n != 1 {
 			s.Errorf("ten writes asked for their position %d times, want once; log:\n%s", n, s.Told())
 		}
 		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
@@ -82,8 +82,8 @@ func TestThePositionOfMostWritesIsKnownWithinAMillisecond(t *testing.T) {
 		if median, longest := delays[50], delays[99]; median > time.Millisecond || longest > 3*time.Millisecond {
 			s.Errorf("positions were known after %v (median) and %v (maximum), want at most 1ms and 3ms", median, longest)
 		}
-		if n := s.Questions(); n > 22 {
-			s.Errorf("%d questions in 20 ms, want one in a millisecond and one at the end", n)
+		if n := s.PositionQueries(); n > 22 {
+			s.Errorf("%d queries in 20 ms, want one in a millisecond and one at the end", n)
 		}
 	})
 }
@@ -101,8 +101,8 @@ func TestManyWritersAskLessOftenAndTheirTailIsSettledAsSoon(t *testing.T) {
 			s.Pass(10 * time.Microsecond)
 		}
 		writers.Wait()
-		if n := s.Questions(); n > 13 {
-			s.Errorf("%d questions in about 20 ms, want at most one in 2 ms", n)
+		if n := s.PositionQueries(); n > 13 {
+			s.Errorf("%d queries in about 20 ms, want at most one in 2 ms", n)
 		}
 		s.Pass(settleAfter + askInterval)
 		if s.Ledger().Shared().HasUnlocated() {
@@ -142,7 +142,7 @@ func TestWritesOfASessionAlwaysAskForTheirPosition(t *testing.T) {
 		for range 3 {
 			s.Exec(ctx, s.DB, stage.Insert)
 		}
-		if n := s.Questions(); n != 3 {
+		if n := s.PositionQueries(); n != 3 {
 			s.Errorf("three writes of a session asked %d times, want 3", n)
 		}
 	})
@@ -248,7 +248,7 @@ func TestReadsSeeWritesThatWereReportedAsDoubtful(t *testing.T) {
 	})
 }
 
-// A read can use the answer to its question for the position, even if others write in the meantime.
+// A read can use the answer to its position query, even if others write in the meantime.
 func TestReadsEndWhileOthersWriteWithoutPause(t *testing.T) {
 	stage.Play(t, 2, "replica_fallback=error", func(s *stage.Stage) {
 		s.SetLatency(200 * time.Microsecond)
@@ -322,7 +322,7 @@ func TestAnAnswerOfAFormerPrimaryCoversNoWrites(t *testing.T) {
 		session := s.Ledger().Shared()
 		session.WroteAtUnknownLSN(false, router.Tables{}) // on the new primary
 		n := session.Cover()
-		if err := s.Ledger().Located(former, session, call, n, s.Ledger().Ask()); err != nil {
+		if err := s.Ledger().Located(former, session, call, n, s.Ledger().Stamp()); err != nil {
 			s.Errorf("Located = %v, want nil", err)
 		}
 		if !session.HasUnlocated() {
@@ -344,8 +344,8 @@ func TestAnIdleProgramRarelyAsksForThePositionOfItsTail(t *testing.T) {
 	})
 }
 
-// One question that hangs must not hold up all reads that need a position.
-func TestReadsDoNotWaitForAQuestionThatHangs(t *testing.T) {
+// One query that hangs must not hold up all reads that need a position.
+func TestReadsDoNotWaitForAQueryThatHangs(t *testing.T) {
 	for params, limit := range map[string]time.Duration{
 		"catch_up=10ms":          15 * time.Millisecond,
 		"replica_fallback=error": 150 * time.Millisecond,
@@ -362,7 +362,7 @@ func TestReadsDoNotWaitForAQuestionThatHangs(t *testing.T) {
 				if took := time.Since(begun); took > limit {
 					t.Errorf("a read took %v, want at most %v", took, limit)
 				}
-				s.Pass(2 * time.Second) // until the driver has cancelled the question
+				s.Pass(2 * time.Second) // until the driver has cancelled the query
 			})
 		})
 	}

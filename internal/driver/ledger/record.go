@@ -21,7 +21,7 @@ type Write struct {
 	Session    *session.State
 	Call       *pool.Call // the answer to the commit
 	Commit     pool.CommitMode
-	Asked      Question     // for the position in Call
+	Stamp      QueryStamp   // for the position in Call
 	DeferredOn wal.Timeline // the primary's timeline if WriteAsksPosition has returned false; otherwise 0
 	Unwritten  bool         // whether the transaction has got no ID, so that a failover can lose nothing of it
 	Footprint  router.Footprint
@@ -87,7 +87,7 @@ func (l *Ledger) record(w *Write, tables router.Tables) error {
 		l.tellWrite(n, seen, false, tables)
 	case w.Call.CommitLSN != 0:
 		l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
-		return l.position(n, w.Session, w.Call, 0, w.Asked, tables)
+		return l.position(n, w.Session, w.Call, 0, w.Stamp, tables)
 	case w.DeferredOn != 0:
 		l.verdict.wrote(w.Commit, session.Token{})
 		l.addPending(w.DeferredOn, unflushed, tables)
@@ -134,19 +134,19 @@ func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
 
 // Committed adds the position of a commit of unknown effect to what the session must see. It returns ErrWriteLost if the
 // commit is on a timeline that the cluster has left.
-func (l *Ledger) Committed(n *nodes.Node, s *session.State, call *pool.Call, asked Question) error {
+func (l *Ledger) Committed(n *nodes.Node, s *session.State, call *pool.Call, stamp QueryStamp) error {
 	l.ranUnknownCode(n)
-	return l.position(n, s, call, 0, asked, router.Tables{})
+	return l.position(n, s, call, 0, stamp, router.Tables{})
 }
 
 // Located is like Committed, for a read on the primary that has asked for the position, to cover older
 // writes of the session. The parameter earlier is the number of the newest of these writes.
-func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question) error {
-	return l.position(n, s, call, earlier, asked, router.Tables{Generation: 1}) // the writes have named their tables
+func (l *Ledger) Located(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, stamp QueryStamp) error {
+	return l.position(n, s, call, earlier, stamp, router.Tables{Generation: 1}) // the writes have named their tables
 }
 
 // position does the work of Committed and Located.
-func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, asked Question, tables router.Tables) error {
+func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earlier uint64, stamp QueryStamp, tables router.Tables) error {
 	view := l.nodes.View()
 	at := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 	if at.Timeline != 0 && at.Timeline < view.Timeline && view.History.Holds(at, view.Timeline) != wal.Kept {
@@ -172,7 +172,7 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		timeline = view.Timeline
 	}
 	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
-	l.verdict.answered(asked, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
+	l.verdict.answered(stamp, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
 	if earlier != 0 {
 		if s.AdvanceUnlocated(token) && s == &l.shared {
 			l.tellWrite(n, token, false, tables)
@@ -183,18 +183,18 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 	switch {
 	case earlier == 0:
 		l.tellWrite(n, token, false, tables)
-		l.coverPending(asked, timeline, call.Inserted)
+		l.coverPending(stamp, timeline, call.Inserted)
 	case timeline != view.Timeline: // a former primary does not have the writes on the new one
 		l.nodes.ProbeAll()
 	default:
 		l.notePendingTimeline(view) // before located(): the position does not cover writes on the previous timeline
 		s.Located(earlier)
 		if s == &l.shared {
-			l.postponeSettling(asked)
+			l.postponeSettling(stamp)
 		}
 	}
 	l.nodes.PrimarySnapshot().Update(call.CommitTimeline, call.Snapshot)
-	l.nodes.SamplePrimary(asked.askedAt, call.CommitLSN, call.InsertLSN)
+	l.nodes.SamplePrimary(stamp.askedAt, call.CommitLSN, call.InsertLSN)
 	return nil
 }
 

@@ -154,7 +154,7 @@ func (l *Ledger) learnPosition(ctx context.Context, s *session.State, turn time.
 		defer l.awaitTurn(ctx, turn)()
 	}
 	if s.LocatedUpTo() >= wanted {
-		return nil // the question of another caller has covered these writes
+		return nil // the query of another caller has covered these writes
 	}
 	return l.askForPosition(ctx, s)
 }
@@ -190,7 +190,7 @@ func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
 		return err
 	}
 	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
-	asked := l.Ask()
+	asked := l.Stamp()
 	count := s.Cover()
 	watchdog := n.Watch(conn)
 	call := n.NewCall(conn)

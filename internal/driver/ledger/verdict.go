@@ -52,7 +52,7 @@ func (v *verdict) wrote(mode pool.CommitMode, t session.Token) {
 }
 
 // answered records the position t, which is the answer to q.
-func (v *verdict) answered(q Question, call *pool.Call, t session.Token) {
+func (v *verdict) answered(q QueryStamp, call *pool.Call, t session.Token) {
 	if u := &v.unconfirmed; q.unconfirmed > u.LocatedUpTo() && (call.Inserted || !u.MayBeUnflushed()) {
 		u.Advance(t)
 		u.Located(q.unconfirmed)

@@ -21,7 +21,7 @@ const (
 	// quietLimit is the time without a message after which a listenConn asks whether the server is
 	// still there.
 	quietLimit = 10 * time.Second
-	// answerLimit is the time limit for the answer to that question and to LISTEN.
+	// answerLimit is the time limit for the answer to that query and to LISTEN.
 	answerLimit = 5 * time.Second
 )
 

@@ -221,7 +221,7 @@ func TestCommitThatTheNewPrimaryHasIsNotLost(t *testing.T) {
 		}{{began, nil}, {began + 1, helios.ErrWriteLost}} {
 			session := helios.NewSession()
 			call := &pool.Call{CommitTimeline: 1, CommitLSN: tt.lsn}
-			err := c.Ledger().Committed(c.NodeSet().Routes().Node("n1"), stage.StateOf(session), call, ledger.Question{})
+			err := c.Ledger().Committed(c.NodeSet().Routes().Node("n1"), stage.StateOf(session), call, ledger.QueryStamp{})
 			if !errors.Is(err, tt.want) || (err == nil) != (session.Token().LSN == tt.lsn) {
 				t.Errorf("a commit at %s on timeline 1, which ends at %s: %v, token %v", tt.lsn, began, err, session.Token())
 			}

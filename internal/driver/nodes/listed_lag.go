@@ -21,7 +21,7 @@ func (l *listedLag) or(estimate time.Duration) time.Duration {
 	return l.lag
 }
 
-// noteLags gives the nodes the lags of the listing. They stay valid if one question fails.
+// noteLags gives the nodes the lags of the listing. They stay valid if one query fails.
 func (r *roster) noteLags(view *topology.View) {
 	s := r.set
 	until := r.heardAt.Add(2*time.Duration(r.every)*s.probeInterval() + s.cfg.ProbeTimeout)

@@ -47,7 +47,7 @@ func (n *Node) pathOf(conn *pgconn.PgConn, link *probeLink, a front.Answer, role
 	return p, nil
 }
 
-// splits asks once whether the address is a proxy that splits reads from writes. PostgreSQL logs the question as an error,
+// splits asks once whether the address is a proxy that splits reads from writes. PostgreSQL logs the query as an error,
 // so it is asked only if the login has described another session than the one that has answered, and not behind PgBouncer.
 func (n *Node) splits(conn *pgconn.PgConn, p *front.Path, a front.Answer, role topology.Role) bool {
 	other := (a.PID != 0 && a.PID != conn.PID()) || (role == topology.RolePrimary && conn.ParameterStatus("in_hot_standby") == "on")

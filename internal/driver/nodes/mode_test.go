@@ -11,10 +11,10 @@ import (
 )
 
 func TestAProxyThatSplitsReadsIsNamed(t *testing.T) {
-	const question = "PGPOOL SHOW load_balance_mode"
+	const query = "PGPOOL SHOW load_balance_mode"
 	for balances, want := range map[string]string{"on": "Pgpool-II with load balancing", "off": "a pooler that does not tell its mode"} {
 		stage.PlayPrepared(t, "15.18", 1, "", func(s *stage.Stage) {
-			s.Handle(question, pgfake.Row(balances))
+			s.Handle(query, pgfake.Row(balances))
 			s.HandleFunc(func(n *pgfake.Node, sql string) (pgfake.Reply, bool) { // from another backend than that of the login
 				at := n.Position().LSN
 				return pgfake.Row(false, "00000001", at, nil, nil, nil, 16<<20, "read committed", "off", "150018", n.StartedAt().UnixMicro(), false,

@@ -15,14 +15,14 @@ func newSpare(cfg pool.Config) *pool.Pool {
 	return pool.New(pool.Config{Name: cfg.Name, Dial: cfg.Dial, DialTimeout: cfg.DialTimeout, Clean: cfg.Clean, MaxIdle: spareIdle, MaxLifetime: cfg.MaxLifetime})
 }
 
-// How long a question waits for the pool before the spare connection is made. A pool that has room is making a connection too.
+// How long a query waits for the pool before the spare connection is made. A pool that has room is making a connection too.
 const (
 	waitIfFull   = 2 * time.Millisecond
 	waitWithRoom = 200 * time.Millisecond
 )
 
-// Own takes a connection for a short question of the driver. It waits only for a moment behind statements of the application,
-// which may wait for locks. Then the question gets a spare connection. Only if the server refuses that one, it stays in the
+// Own takes a connection for a short query of the driver. It waits only for a moment behind statements of the application,
+// which may wait for locks. Then the query gets a spare connection. Only if the server refuses that one, it stays in the
 // queue. The caller must call [Node.GiveBackOwn].
 func (n *Node) Own(ctx context.Context) (*pool.Conn, error) {
 	for _, from := range [...]*pool.Pool{n.pool, n.spare} {

@@ -109,7 +109,7 @@ func (n *Node) visit(ctx context.Context, record string, plain bool) (find, erro
 	return find{trail.Path(conn, a, n.entrance.mode()), a.Started}, err
 }
 
-// connectTo makes a connection for a few questions to a record of the entrance. plain means without TLS.
+// connectTo makes a connection for a few queries to a record of the entrance. plain means without TLS.
 func (n *Node) connectTo(ctx context.Context, record string, plain bool) (*pgconn.PgConn, *front.Trail, error) {
 	config, err := n.baseConfig(ctx)
 	if err != nil {
@@ -204,7 +204,7 @@ func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timel
 	}
 }
 
-// Vouches is called with the answer of a replica to the question for its position. It reports whether the position is
+// Vouches is called with the answer of a replica to the query for its position. It reports whether the position is
 // on the cluster's timeline, and records it. Behind a pooler, a probe must have reached the same server.
 func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
 	if conn.Path() != n.path.Load() {

@@ -37,7 +37,7 @@ func NewReplayWaiters(s *Set) *ReplayWaiters {
 	return &ReplayWaiters{set: s, polled: map[*Node]chan struct{}{}}
 }
 
-// Times between two questions to a replica.
+// Times between two queries to a replica.
 const (
 	PollPause        = 500 * time.Microsecond // while reads wait
 	longestPollPause = 25 * time.Millisecond  // while only the delay is measured

@@ -55,7 +55,7 @@ func (d *replayDelay) expects(at wal.Position, now int64, catchUp time.Duration)
 
 // saw notes the position of a replica. It returns whether the measurement goes on, and how long it has taken.
 //
-// A position that the replica had at the first question says nothing: it may have been committed long ago.
+// A position that the replica had at the first query says nothing: it may have been committed long ago.
 func (d *replayDelay) saw(reached wal.LSN, now int64, readsWait bool) (age time.Duration, measuring bool) {
 	if d.target.LSN == 0 {
 		return 0, false

@@ -19,7 +19,7 @@ import (
 // A directory is a manager of the cluster that lists its servers.
 type directory struct {
 	name  string
-	every int  // time between two questions while there is a primary, in multiples of probe_interval
+	every int  // time between two queries while there is a primary, in multiples of probe_interval
 	early bool // whether it can answer before a node does
 
 	// list asks once, within a time limit of its own. errors.ErrUnsupported means that there is no such directory.
@@ -41,7 +41,7 @@ type roster struct {
 	// Only the goroutine of run uses these fields.
 	listing front.Listing
 	heardAt time.Time
-	failure error           // of the last question
+	failure error           // of the last query
 	twins   map[string]twin // by the address of the member
 	warned  bool            // whether the present problem was logged
 }

@@ -21,7 +21,7 @@ const standbyKey = "helios_standby"
 // that a failover would lose. Its start has ended all earlier connections, except those to a pooler. There
 // each probe asks, and in transaction mode each statement for the primary.
 //
-// The question costs a round trip only on a read-only server, and on PostgreSQL 13, which does not report
+// The query costs a round trip only on a read-only server, and on PostgreSQL 13, which does not report
 // default_transaction_read_only.
 func refuseUnconfirmed(config *pgconn.Config) {
 	after := config.AfterConnect

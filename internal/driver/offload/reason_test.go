@@ -16,14 +16,14 @@ func TestReadsOnThePrimaryAreCountedByReason(t *testing.T) {
 		do     func(s *stage.Stage)
 		reason string // of the one read on the primary; "" for none
 	}{
-		"on a replica":             {"", func(s *stage.Stage) { s.ReadNode(s.Context(), s.DB); s.ReadNode(helios.Node(s.Context(), "n2"), s.DB) }, ""},
-		"a read-only transaction":  {"", func(s *stage.Stage) { inTx(s, &sql.TxOptions{ReadOnly: true}) }, ""},
-		"a write and a ping":       {"", func(s *stage.Stage) { s.Exec(s.Context(), s.DB, stage.Insert); s.DB.Ping() }, ""},
-		"a hint":                   {"", func(s *stage.Stage) { s.ReadNode(helios.Primary(s.Context()), s.DB) }, "requested"},
-		"a named primary":          {"", func(s *stage.Stage) { s.ReadNode(helios.Node(s.Context(), "n1"), s.DB) }, "requested"},
-		"a strong read":            {"&consistency=strong", func(s *stage.Stage) { s.ReadNode(s.Context(), s.DB) }, "requested"},
-		"a transaction":            {"", func(s *stage.Stage) { inTx(s, nil) }, "transaction"},
-		"a question to the server": {"", func(s *stage.Stage) { s.Exec(s.Context(), s.DB, "SHOW statement_timeout") }, "statement"},
+		"on a replica":            {"", func(s *stage.Stage) { s.ReadNode(s.Context(), s.DB); s.ReadNode(helios.Node(s.Context(), "n2"), s.DB) }, ""},
+		"a read-only transaction": {"", func(s *stage.Stage) { inTx(s, &sql.TxOptions{ReadOnly: true}) }, ""},
+		"a write and a ping":      {"", func(s *stage.Stage) { s.Exec(s.Context(), s.DB, stage.Insert); s.DB.Ping() }, ""},
+		"a hint":                  {"", func(s *stage.Stage) { s.ReadNode(helios.Primary(s.Context()), s.DB) }, "requested"},
+		"a named primary":         {"", func(s *stage.Stage) { s.ReadNode(helios.Node(s.Context(), "n1"), s.DB) }, "requested"},
+		"a strong read":           {"&consistency=strong", func(s *stage.Stage) { s.ReadNode(s.Context(), s.DB) }, "requested"},
+		"a transaction":           {"", func(s *stage.Stage) { inTx(s, nil) }, "transaction"},
+		"a query to the server":   {"", func(s *stage.Stage) { s.Exec(s.Context(), s.DB, "SHOW statement_timeout") }, "statement"},
 		"state on the server": {"", func(s *stage.Stage) {
 			conn := s.Session()
 			defer s.Finish(conn)

@@ -134,7 +134,7 @@ func (c *Resolver) askPrimary(ctx context.Context, n *nodes.Node, l *Call, t *no
 		return statusUnknown, true
 	}
 	defer func() { n.GiveBack(conn, nil) }()
-	asked := c.ledger.Ask()
+	stamp := c.ledger.Stamp()
 	answer, err := queryStatus(ctx, n, conn, l)
 	call := conn.Result()
 	switch {
@@ -142,7 +142,7 @@ func (c *Resolver) askPrimary(ctx context.Context, n *nodes.Node, l *Call, t *no
 		l.AbsentFrom = &History{n, c.nodes.View().Timeline}
 		return statusAborted, false
 	case err != nil && !mayAnswerLater(err):
-		l.unresolvable = fmt.Errorf("the primary refuses the question for the outcome: %v", err) //nolint:errorlint // it is not the error of the write
+		l.unresolvable = fmt.Errorf("the primary refuses the query for the outcome: %v", err) //nolint:errorlint // it is not the error of the write
 		return statusUnknown, false
 	case err != nil:
 		return statusUnknown, true
@@ -156,7 +156,7 @@ func (c *Resolver) askPrimary(ctx context.Context, n *nodes.Node, l *Call, t *no
 	}
 	switch answer {
 	case "committed":
-		if c.ledger.Committed(n, l.Session, call, asked) != nil {
+		if c.ledger.Committed(n, l.Session, call, stamp) != nil {
 			return statusUnknown, true
 		}
 		return statusCommitted, false

@@ -24,7 +24,7 @@ type State struct {
 	// Some writes have an unknown position, for example with lsn=lazy, after a lost answer, or on a
 	// connection that the application uses directly. They are numbered from 1. As long as
 	// locatedUpTo is less than unlocated, reads run on the primary and ask for its position.
-	// The writes between two questions share a number, so that most of them change no field.
+	// The writes between two queries share a number, so that most of them change no field.
 	unlocated     atomic.Uint64 // number of the newest of these writes
 	covered       atomic.Uint64 // the highest result of Cover; later writes get the next number
 	locatedUpTo   atomic.Uint64 // number of the newest write that the position in the field seen includes
@@ -185,7 +185,7 @@ func (s *State) HasUnlocated() bool {
 }
 
 // Cover returns the number of the newest write whose position was not known. Later writes get a higher
-// number. Call it before a question for the position is sent, and pass the result to Located with the answer.
+// number. Call it before a position query is sent, and pass the result to Located with the answer.
 func (s *State) Cover() uint64 {
 	n := s.unlocated.Load()
 	Raise(&s.covered, n)

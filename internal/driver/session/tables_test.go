@@ -9,7 +9,7 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-func TestWritesBetweenTwoQuestionsShareANumber(t *testing.T) {
+func TestWritesBetweenTwoQueriesShareANumber(t *testing.T) {
 	carts, events := router.Tables{Generation: 1, OIDs: []uint32{1}}, router.Tables{Generation: 1, OIDs: []uint32{2}}
 	s := new(State)
 	s.TrackTables()
@@ -21,10 +21,10 @@ func TestWritesBetweenTwoQuestionsShareANumber(t *testing.T) {
 	s.AdvanceUnlocated(Token{Timeline: 1, LSN: 100})
 	s.Located(asked)
 	if lsn, unlocated := s.Affecting(carts); lsn != 100 || unlocated {
-		t.Errorf("the writes before the question: position %v, unlocated %t; want the answer", lsn, unlocated)
+		t.Errorf("the writes before the query: position %v, unlocated %t; want the answer", lsn, unlocated)
 	}
 	if _, unlocated := s.Affecting(events); !unlocated || !s.HasUnlocated() {
-		t.Error("the answer covers a write after the question")
+		t.Error("the answer covers a write after the query")
 	}
 }
 

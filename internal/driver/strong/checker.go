@@ -21,13 +21,13 @@ type Checker struct {
 	offloaded atomic.Int64 // number of reads that are trying to use a replica
 	restUntil atomic.Int64 // until this value of nodes.Set.Elapsed, all strong reads use the primary
 
-	mu        sync.Mutex
-	questions map[*nodes.Node]*questions // guarded by mu
+	mu      sync.Mutex
+	queries map[*nodes.Node]*queries // guarded by mu
 }
 
 // New returns a checker for nodes with pools of the given size.
 func New(set *nodes.Set, poolSize int) *Checker {
-	return &Checker{nodes: set, poolSize: poolSize, questions: map[*nodes.Node]*questions{}}
+	return &Checker{nodes: set, poolSize: poolSize, queries: map[*nodes.Node]*queries{}}
 }
 
 // If the primary had to answer a strong read that was meant for a replica, no strong read tries a
@@ -44,20 +44,20 @@ const ConnWait = 100 * time.Millisecond
 // ErrUnconfirmed means that a replica's answer to a strong read cannot be used.
 var ErrUnconfirmed = errors.New("the primary is not known to show all commits that the replica shows")
 
-// of returns the questions to n.
-func (c *Checker) of(n *nodes.Node) *questions {
+// of returns the queries to n.
+func (c *Checker) of(n *nodes.Node) *queries {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.questions[n] == nil {
+	if c.queries[n] == nil {
 		r := c.nodes.Routes()
-		maps.DeleteFunc(c.questions, func(old *nodes.Node, _ *questions) bool { return r.Node(old.Name()) != old })
-		c.questions[n] = c.newQuestions(n)
+		maps.DeleteFunc(c.queries, func(old *nodes.Node, _ *queries) bool { return r.Node(old.Name()) != old })
+		c.queries[n] = c.newQueries(n)
 	}
-	return c.questions[n]
+	return c.queries[n]
 }
 
 // WorthTrying reports whether a strong read should try a replica. Unless the read may wait for one, it
-// does so only if at most one connection to the primary is free. This connection is left for the questions.
+// does so only if at most one connection to the primary is free. This connection is left for the queries.
 func (c *Checker) WorthTrying(mayWait bool) bool {
 	r := c.nodes.Routes()
 	if r.Primary == nil || r.Guess || !r.View.Settled || len(r.Current) == 0 || c.poolSize < 2 {

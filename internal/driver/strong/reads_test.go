@@ -113,14 +113,14 @@ func TestStrongReadsUseReplicasWhenThePrimaryHasNoFreeConnection(t *testing.T) {
 }
 
 // There are more reads than connections, and the checks must still get one.
-func TestStrongReadsShareTheQuestionToThePrimary(t *testing.T) {
+func TestStrongReadsShareTheQueryToThePrimary(t *testing.T) {
 	playStrong(t, 2, stage.Rare+"&pool_max_conns=10&"+strongOnReplicas, func(s *stage.Stage) {
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		readTogether(s, 100) // makes the connections
 		s.Pass(longestStrongRest)
 		s.ResetLog()
-		if got := readTogether(s, 100); got["n2"] != 100 || s.Questions() != 2 {
-			s.Errorf("reads by node: %v, with %d questions; want all on n2, with one question for the first and one for the others", got, s.Questions())
+		if got := readTogether(s, 100); got["n2"] != 100 || s.PositionQueries() != 2 {
+			s.Errorf("reads by node: %v, with %d queries; want all on n2, with one query for the first and one for the others", got, s.PositionQueries())
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestThePrimaryAnswersAStrongReadThatCannotBeChecked(t *testing.T) {
 				if got := s.ReadNode(s.Context(), s.DB); before != "n2" || got != "n1" {
 					s.Errorf("reads before and with the fault went to %s and %s, want n2 and n1", before, got)
 				}
-				s.Pass(2 * time.Second) // until the driver has cancelled a question that hangs
+				s.Pass(2 * time.Second) // until the driver has cancelled a query that hangs
 			})
 		})
 	}

@@ -51,8 +51,8 @@ func (s *Stage) Tried(text string) int {
 	return n
 }
 
-// Questions returns the number of questions for the position of a commit.
-func (s *Stage) Questions() int {
+// PositionQueries returns the number of queries for the position of a commit.
+func (s *Stage) PositionQueries() int {
 	n := 0
 	for _, e := range s.Log() {
 		if strings.HasPrefix(e.SQL, "SELECT pg_catalog.pg_current_wal_flush_lsn()") {

@@ -8,36 +8,36 @@ import (
 	"time"
 )
 
-// A SharedQuestion asks a node once for all callers that are waiting, as a group commit flushes once for
-// all transactions. A caller never gets the answer to a question that was begun before its call.
-type SharedQuestion[A any] struct {
+// A SharedQuery asks a node once for all callers that are waiting, as a group commit flushes once for
+// all transactions. A caller never gets the answer to a query that was begun before its call.
+type SharedQuery[A any] struct {
 	Ask func(context.Context) (A, error) // its context ends after probe_timeout
-	// Overlaps lets a question begin while earlier ones are under way, if the node is far away. Ask must then be safe for
+	// Overlaps lets a query begin while earlier ones are under way, if the node is far away. Ask must then be safe for
 	// concurrent use.
 	Overlaps bool
 
 	mu      sync.Mutex
-	next    *Pending[A]   // guarded by mu; for callers whose question is not begun yet; nil if there are none
+	next    *Pending[A]   // guarded by mu; for callers whose query is not begun yet; nil if there are none
 	running int           // guarded by mu; calls of serve
 	asking  int           // guarded by mu; those of them that are in Ask
 	trip    time.Duration // guarded by mu; the shortest recent call of Ask
 }
 
-// A Pending is the result of one question, which may not have arrived.
+// A Pending is the result of one query, which may not have arrived.
 type Pending[A any] struct {
 	ready   chan struct{} // closed when value and err are set
-	callers int           // guarded by SharedQuestion.mu until the question is begun
+	callers int           // guarded by SharedQuery.mu until the query is begun
 	value   A
 	err     error
 }
 
-// Answer waits for the answer to the next question.
-func (s *SharedQuestion[A]) Answer(ctx context.Context, set *Set) (A, error) {
+// Answer waits for the answer to the next query.
+func (s *SharedQuery[A]) Answer(ctx context.Context, set *Set) (A, error) {
 	value, _, err := s.Join(set).Await(ctx)
 	return value, err
 }
 
-// Await waits for the answer. It also returns how many callers have shared the question.
+// Await waits for the answer. It also returns how many callers have shared the query.
 func (a *Pending[A]) Await(ctx context.Context) (none A, callers int, err error) {
 	select {
 	case <-a.ready:
@@ -47,14 +47,14 @@ func (a *Pending[A]) Await(ctx context.Context) (none A, callers int, err error)
 	}
 }
 
-// With Overlaps, one more question may be under way for each tripPerLane that a round trip takes, up to mostLanes.
+// With Overlaps, one more query may be under way for each tripPerLane that a round trip takes, up to mostLanes.
 const (
 	tripPerLane = 150 * time.Microsecond
 	mostLanes   = 8
 )
 
-// Join returns the answer to the next question, which begins as soon as possible.
-func (s *SharedQuestion[A]) Join(set *Set) *Pending[A] {
+// Join returns the answer to the next query, which begins as soon as possible.
+func (s *SharedQuery[A]) Join(set *Set) *Pending[A] {
 	s.mu.Lock()
 	if s.next == nil {
 		s.next = &Pending[A]{ready: make(chan struct{})}
@@ -70,20 +70,20 @@ func (s *SharedQuestion[A]) Join(set *Set) *Pending[A] {
 	}
 	s.mu.Unlock()
 	if start && !set.Go(func() { s.serve(set) }) {
-		s.serve(set) // the cluster is closed, so all questions fail at once
+		s.serve(set) // the cluster is closed, so all queries fail at once
 	}
 	return a
 }
 
-// Trip returns the shortest time that a recent question has taken; 0 before the first.
-func (s *SharedQuestion[A]) Trip() time.Duration {
+// Trip returns the shortest time that a recent query has taken; 0 before the first.
+func (s *SharedQuery[A]) Trip() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.trip
 }
 
-// serve asks one question after the other, as long as callers wait.
-func (s *SharedQuestion[A]) serve(set *Set) {
+// serve asks one query after the other, as long as callers wait.
+func (s *SharedQuery[A]) serve(set *Set) {
 	for a := s.take(); a != nil; a = s.take() {
 		begun := time.Now()
 		ctx, cancel := set.ProbeContext()
@@ -99,9 +99,9 @@ func (s *SharedQuestion[A]) serve(set *Set) {
 	}
 }
 
-// take returns the next question. If there is none, it returns nil, and serve must end.
-func (s *SharedQuestion[A]) take() *Pending[A] {
-	runtime.Gosched() // lets callers that are ready to run join this question
+// take returns the next query. If there is none, it returns nil, and serve must end.
+func (s *SharedQuery[A]) take() *Pending[A] {
+	runtime.Gosched() // lets callers that are ready to run join this query
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := s.next

@@ -12,20 +12,20 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// questions holds the questions that strong reads ask one node.
-type questions struct {
-	state     nodes.SharedQuestion[*State]    // to a primary, see askState
-	visible   nodes.SharedQuestion[time.Time] // to a replica, see awaitVisible
-	connected nodes.SharedQuestion[struct{}]  // to a replica, see connectTwice
+// queries holds the queries that strong reads ask one node.
+type queries struct {
+	state     nodes.SharedQuery[*State]    // to a primary, see askState
+	visible   nodes.SharedQuery[time.Time] // to a replica, see awaitVisible
+	connected nodes.SharedQuery[struct{}]  // to a replica, see connectTwice
 
 	// slots has an element for each strong read that may hold a connection while it waits for
 	// awaitVisible. There is one slot less than connections, because awaitVisible needs a connection too.
 	slots chan struct{}
 }
 
-// newQuestions returns the questions to n.
-func (c *Checker) newQuestions(n *nodes.Node) *questions {
-	s := &questions{slots: make(chan struct{}, max(c.poolSize-1, 0))}
+// newQueries returns the queries to n.
+func (c *Checker) newQueries(n *nodes.Node) *queries {
+	s := &queries{slots: make(chan struct{}, max(c.poolSize-1, 0))}
 	s.state.Ask = func(ctx context.Context) (*State, error) { return c.askState(ctx, n) }
 	s.visible.Ask = func(ctx context.Context) (time.Time, error) { return c.awaitVisible(ctx, n) }
 	s.connected.Ask = func(ctx context.Context) (struct{}, error) { return struct{}{}, connectTwice(ctx, n) }
@@ -81,7 +81,7 @@ func (c *Checker) askState(ctx context.Context, n *nodes.Node) (*State, error) {
 const longestHiddenPause = 10 * time.Millisecond
 
 // awaitVisible waits until the primary shows all commits that the replica n shows at the time of the call.
-// connectedAt is when the connection for the question was made. The replica has been running since then.
+// connectedAt is when the connection for the query was made. The replica has been running since then.
 func (c *Checker) awaitVisible(ctx context.Context, n *nodes.Node) (connectedAt time.Time, err error) {
 	conn, err := acquireSoon(ctx, n)
 	if err != nil {
@@ -140,7 +140,7 @@ func connectTwice(ctx context.Context, n *nodes.Node) error {
 	return err
 }
 
-// acquireSoon takes a connection for a question. It fails after ConnWait.
+// acquireSoon takes a connection for a query. It fails after ConnWait.
 func acquireSoon(ctx context.Context, n *nodes.Node) (*pool.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, ConnWait)
 	defer cancel()
@@ -149,7 +149,7 @@ func acquireSoon(ctx context.Context, n *nodes.Node) (*pool.Conn, error) {
 
 // takeSlot waits until one more strong read may take a connection to n. It returns false if ctx
 // ends or the cluster changes meanwhile.
-func (c *Checker) takeSlot(ctx context.Context, n *nodes.Node, q *questions) bool {
+func (c *Checker) takeSlot(ctx context.Context, n *nodes.Node, q *queries) bool {
 	if len(q.slots) == 0 && n.Conns().Open < 2 {
 		if _, err := q.connected.Answer(ctx, c.nodes); err != nil {
 			return false
