@@ -37,7 +37,7 @@ func (r *run) announceRead() {
 	case !call.Look:
 	case r.conn.LookAhead():
 		r.sighted = true
-		book.Read(r.place.node, r.tenure, r.q.session, &call.Sight)
+		book.Read(r.place.node, r.generation, r.q.session, &call.Sight)
 	default:
 		r.openRead = book.BeginRead(r.q.session)
 	}
@@ -94,7 +94,7 @@ func (r *run) outcome(call *pool.Call) error {
 		tx.identity = call.Identity
 	}
 	if call.Look && !r.sighted {
-		c.ledger.Read(r.place.node, r.tenure, q.session, &call.Sight)
+		c.ledger.Read(r.place.node, r.generation, q.session, &call.Sight)
 	}
 	switch {
 	case !q.writes() && r.place.unlocated != 0 && call.CommitLSN != 0:

@@ -38,7 +38,7 @@ type place struct {
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any
 	beside       bool    // whether minLSN is only a guess, because the query of this global read is under way
-	shownBy      uint64  // while the node has this tenure, it need not have replayed the last byte of minLSN; 0 for none
+	shownBy      uint64  // while the node has this generation, it need not have replayed the last byte of minLSN; 0 for none
 	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
 	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
@@ -334,13 +334,13 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 
 // pickSame chooses the replica that has shown p.minLSN to the session, and reports whether it is available.
 func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) bool {
-	need := nodes.Need{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Tenure: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
-	if need.Tenure == 0 {
+	need := nodes.Need{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Generation: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
+	if need.Generation == 0 {
 		return false
 	}
 	p.node = c.nodes.Pick(r, &need, q.seed)
 	if p.node != nil {
-		p.shownBy = need.Tenure
+		p.shownBy = need.Generation
 	}
 	return p.node != nil
 }

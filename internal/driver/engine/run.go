@@ -31,7 +31,7 @@ type run struct {
 	confirm       func(had wal.LSN) bool // see chooser.confirmBeside; nil unless place.beside is set
 	globalAt      int64                  // nodes.Set.Elapsed before a global read was sent, without its waits; 0 for other statements
 	listedFrom    time.Time              // when a read was sent to the primary; zero for other statements
-	tenure        uint64                 // of the node, before the statement was sent
+	generation    uint64                 // of the node, before the statement was sent
 	stamp         ledger.QueryStamp      // about the WAL position, sent with this call
 	deferredOn    wal.Timeline           // set if this write does not ask for its WAL position: the timeline of the primary
 	touchedBefore bool                   // whether earlier statements had changed the session state on conn
@@ -179,7 +179,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	r.conn, r.released, r.sentAt = conn, false, 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
 	conn.UseSchema(r.dc.cluster.catalog.Version())
-	if r.place.shownBy != 0 && r.place.shownBy == n.Tenure() { // after acquire, because a new connection ends the tenure
+	if r.place.shownBy != 0 && r.place.shownBy == n.Generation() { // after acquire, because a new connection ends the generation
 		r.place.minLSN--
 	}
 	if tx := r.dc.tx; tx != nil && r.place.replica && r.q.level.Kind == LevelGlobal && !tx.repeatableRead {

@@ -133,7 +133,7 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	if f.Committed || f.ReadLSN {
 		r.stamp = r.dc.cluster.ledger.Stamp()
 	}
-	r.tenure = r.place.node.Tenure()
+	r.generation = r.place.node.Generation()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
 	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()

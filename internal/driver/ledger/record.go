@@ -210,17 +210,17 @@ func isProbed(view *topology.View, n *nodes.Node, call *pool.Call) bool {
 
 // Read makes later reads of the session see what a read on n has seen. It records an upper
 // bound of the WAL that this read can have seen. If the timeline of this position is unknown, the
-// next read of the session runs on the primary and gets a position there. tenure is that of n
+// next read of the session runs on the primary and gets a position there. generation is that of n
 // before the read was sent, or 0.
-func (l *Ledger) Read(n *nodes.Node, tenure uint64, s *session.State, sight *pool.Sight) {
-	if recordRead(l.nodes.View(), n.Name(), tenure, s, sight) {
-		n.Showed(tenure, sight.Replayed)
+func (l *Ledger) Read(n *nodes.Node, generation uint64, s *session.State, sight *pool.Sight) {
+	if recordRead(l.nodes.View(), n.Name(), generation, s, sight) {
+		n.Showed(generation, sight.Replayed)
 		l.nodes.PrimarySnapshot().Request()
 	}
 }
 
 // recordRead does the work of Read. It reports whether it has recorded the snapshot of a replica.
-func recordRead(view *topology.View, node string, tenure uint64, s *session.State, sight *pool.Sight) (onReplica bool) {
+func recordRead(view *topology.View, node string, generation uint64, s *session.State, sight *pool.Sight) (onReplica bool) {
 	at := wal.Position{Timeline: sight.Timeline, LSN: sight.At}
 	v := nodes.In(view, node)
 	if sight.Recovering && v != nil && v.Role == topology.RoleReplica {
@@ -235,10 +235,10 @@ func recordRead(view *topology.View, node string, tenure uint64, s *session.Stat
 	}
 	seen := session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN}
 	if !sight.Recovering {
-		s.SawOn(seen, tenure)
+		s.SawOn(seen, generation)
 		return false
 	}
-	s.SawOnReplica(seen, tenure, v.StartedAt)
+	s.SawOnReplica(seen, generation, v.StartedAt)
 	s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
 	return true
 }

@@ -55,17 +55,17 @@ type fitness struct {
 	refusal atomic.Pointer[refusal]   // nil if there was none since the last connection
 	listed  atomic.Pointer[listedLag] // nil unless a directory has told the lag
 
-	pooled    atomic.Bool   // whether each answer may come from another server, so that no position is kept
-	lastTold  atomic.Uint64 // wal.LSN; behind a pooler: the position in the last answer, see Node.Reached
-	tenure    atomic.Uint64 // see Node.Tenure; changed under mu
-	missedAt  atomic.Int64  // Unix time in ns of the first failed proof since the last successful one; 0 if there is none
-	restUntil atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
-	restFrom  atomic.Uint64 // wal.LSN
-	provedAt  atomic.Int64  // Unix time in ns of the last successful proof
+	pooled     atomic.Bool   // whether each answer may come from another server, so that no position is kept
+	lastTold   atomic.Uint64 // wal.LSN; behind a pooler: the position in the last answer, see Node.Reached
+	generation atomic.Uint64 // see Node.Generation; changed under mu
+	missedAt   atomic.Int64  // Unix time in ns of the first failed proof since the last successful one; 0 if there is none
+	restUntil  atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
+	restFrom   atomic.Uint64 // wal.LSN
+	provedAt   atomic.Int64  // Unix time in ns of the last successful proof
 }
 
-// tenures is the source of tenures. It is shared, because a session may be used with several clusters.
-var tenures atomic.Uint64
+// generations is the source of generations. It is shared, because a session may be used with several clusters.
+var generations atomic.Uint64
 
 const (
 	// A node is avoided after this number of failed connections within breakerWindow,
@@ -99,13 +99,13 @@ func newFitness(load *router.Backend, clock *ruleClock) *fitness {
 	trial := time.AfterFunc(breakerCooldown, func() { load.SetBlocked(false) })
 	trial.Stop()
 	f := &fitness{load: load, breaker: pool.NewBreaker(load.Name, rule), trial: trial, clock: clock}
-	f.tenure.Store(tenures.Add(1))
+	f.generation.Store(generations.Add(1))
 	return f
 }
 
 // forgetLocked voids all that is known about the data that the node shows.
 func (f *fitness) forgetLocked() {
-	f.tenure.Store(tenures.Add(1))
+	f.generation.Store(generations.Add(1))
 	f.load.ResetReplay(0)
 	f.lastTold.Store(0)
 }
@@ -241,13 +241,13 @@ func (f *fitness) told(report *topology.Reported, at time.Time, v *topology.Node
 
 // showed weighs the replay position that came with the answer to a read. The answer does not tell
 // whether a standby that was just started still hides commits, see pool.HelperPosition. So it counts
-// only after another position was proved in the same tenure.
-func (f *fitness) showed(tenure uint64, replayed wal.LSN) {
+// only after another position was proved in the same generation.
+func (f *fitness) showed(generation uint64, replayed wal.LSN) {
 	if !f.mu.TryLock() { // many reads bring the same news
 		return
 	}
 	defer f.mu.Unlock()
-	if tenure == f.tenure.Load() && f.load.Replay() != 0 {
+	if generation == f.generation.Load() && f.load.Replay() != 0 {
 		f.load.SawReplay(replayed)
 	}
 }

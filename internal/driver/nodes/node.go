@@ -73,26 +73,26 @@ func (n *Node) Replayed() wal.LSN { return n.load.Replay() }
 // proves nothing for the next read.
 func (n *Node) Reached() wal.LSN { return max(n.load.Replay(), wal.LSN(n.fitness.lastTold.Load())) }
 
-// Tenure identifies the node, and the time since its last new connection or new timeline. It is unique in
-// the process, and never 0. A restart of the server ends all connections. So if the tenure is the same before
+// Generation identifies the node, and the time since its last new connection or new timeline. It is unique in
+// the process, and never 0. A restart of the server ends all connections. So if the generation is the same before
 // one statement is sent, and after a later statement has got its connection, the server was not restarted
 // between their answers. Behind a pooler, it is never the same.
-func (n *Node) Tenure() uint64 {
+func (n *Node) Generation() uint64 {
 	if n.fitness.pooled.Load() {
-		return tenures.Add(1)
+		return generations.Add(1)
 	}
-	return n.fitness.tenure.Load()
+	return n.fitness.generation.Load()
 }
 
-// Showed records the replay position that came with the answer to a read. tenure is that before the read
+// Showed records the replay position that came with the answer to a read. generation is that before the read
 // was sent.
-func (n *Node) Showed(tenure uint64, replayed wal.LSN) {
+func (n *Node) Showed(generation uint64, replayed wal.LSN) {
 	if replayed <= n.load.Replay() {
 		return
 	}
 	view := n.set.View()
 	if v := In(view, n.name); v != nil && v.OnTimeline(view.Timeline) {
-		n.fitness.showed(tenure, replayed)
+		n.fitness.showed(generation, replayed)
 	}
 }
 

@@ -19,7 +19,7 @@ type Need struct {
 	Reached    bool    // with Prove: whether the replica must have told MinLSN, see [Node.Reached]
 	FallsBack  bool    // whether the primary answers if there is no replica; otherwise the read should get the error of a refusal
 	Tried      []*Node // replicas to avoid
-	Tenure     uint64  // the tenure that the replica must have, see [Node.Tenure]; 0 for any
+	Generation uint64  // the generation that the replica must have, see [Node.Generation]; 0 for any
 }
 
 // Pick lets the balancer choose a replica. It returns nil if none is suitable.
@@ -32,7 +32,7 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 	need.Zone, need.MaxLag, need.Now, need.MaxWeight = s.cfg.Zone, s.cfg.MaxLag, s.clock.now(), r.heaviest
 	// A lag is unknown if the replica lacks even the first known position of the primary. A read with a position needs that too.
 	need.KnownLag = want.FallsBack && want.MinLSN == 0 && r.Primary != nil
-	if len(want.Tried) > 0 || want.Prove || want.Tenure != 0 || need.Now != 0 {
+	if len(want.Tried) > 0 || want.Prove || want.Generation != 0 || need.Now != 0 {
 		want.exclude(nodes, &need)
 	}
 	if !want.Prove {
@@ -45,14 +45,14 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 }
 
 // exclude excludes replicas that the statement has already tried, that refuse connections, or that have another
-// tenure. If the node must prove a position, it also excludes replicas that have just failed to do so.
+// generation. If the node must prove a position, it also excludes replicas that have just failed to do so.
 func (want *Need) exclude(nodes []*Node, need *router.Need) {
 	now := int64(0)
 	for i, n := range nodes {
 		unlikely := want.Prove && (n.fitness.rests(want.MinLSN, &now) || (want.Reached && n.Reached() < want.MinLSN))
-		otherTenure := want.Tenure != 0 && want.Tenure != n.Tenure()
+		otherGeneration := want.Generation != 0 && want.Generation != n.Generation()
 		refusing := want.FallsBack && n.fitness.refusing(need.Now)
-		if unlikely || otherTenure || refusing || slices.Contains(want.Tried, n) {
+		if unlikely || otherGeneration || refusing || slices.Contains(want.Tried, n) {
 			need.Tried.Add(i)
 		}
 	}

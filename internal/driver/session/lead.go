@@ -14,13 +14,13 @@ import (
 //
 // WAL records end at multiples of 4 or 8 (MAXALIGN in xlog.c), so only such positions are odd.
 type lead struct {
-	mu     sync.Mutex
-	at     wal.Position // guarded by mu
-	tenure uint64       // guarded by mu; of the one replica that has shown at; 0 if it is not known, or if there are several
+	mu         sync.Mutex
+	at         wal.Position // guarded by mu
+	generation uint64       // guarded by mu; of the one replica that has shown at; 0 if it is not known, or if there are several
 }
 
-// note records that the replica with the given tenure has shown t. The tenure is 0 if it is not known.
-func (l *lead) note(t Token, tenure uint64) {
+// note records that the replica with the given generation has shown t. The generation is 0 if it is not known.
+func (l *lead) note(t Token, generation uint64) {
 	if t.LSN%2 == 0 {
 		return
 	}
@@ -28,20 +28,20 @@ func (l *lead) note(t Token, tenure uint64) {
 	defer l.mu.Unlock()
 	switch at := (wal.Position{Timeline: t.Timeline, LSN: t.LSN}); {
 	case at.Compare(l.at) > 0:
-		l.at, l.tenure = at, tenure
-	case at == l.at && tenure != l.tenure:
-		l.tenure = 0
+		l.at, l.generation = at, generation
+	case at == l.at && generation != l.generation:
+		l.generation = 0
 	}
 }
 
-// SawOn is like Saw, for a read on the node with the given tenure, see nodes.Node.Tenure.
-func (s *State) SawOn(t Token, tenure uint64) {
-	s.lead.note(t, tenure)
+// SawOn is like Saw, for a read on the node with the given generation, see nodes.Node.Generation.
+func (s *State) SawOn(t Token, generation uint64) {
+	s.lead.note(t, generation)
 	s.advance(t, 0)
 	s.byTable.wrote(router.Tables{}, uint64(t.LSN))
 }
 
-// ShownBy returns the tenure of a replica for which the session needs one byte less than at, because this
+// ShownBy returns the generation of a replica for which the session needs one byte less than at, because this
 // replica has shown the session the rest. It returns 0 if there is none.
 func (s *State) ShownBy(at wal.Position) uint64 {
 	s.lead.mu.Lock()
@@ -49,5 +49,5 @@ func (s *State) ShownBy(at wal.Position) uint64 {
 	if at != s.lead.at {
 		return 0
 	}
-	return s.lead.tenure
+	return s.lead.generation
 }

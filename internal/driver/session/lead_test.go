@@ -8,8 +8,8 @@ import (
 
 func TestOnlyTheOneReplicaThatHasShownAPositionIsNamed(t *testing.T) {
 	type read struct {
-		lsn    wal.LSN
-		tenure uint64
+		lsn        wal.LSN
+		generation uint64
 	}
 	for name, tt := range map[string]struct {
 		reads []read
@@ -23,7 +23,7 @@ func TestOnlyTheOneReplicaThatHasShownAPositionIsNamed(t *testing.T) {
 	} {
 		var s State
 		for _, r := range tt.reads {
-			s.SawOn(Token{Timeline: 1, LSN: r.lsn}, r.tenure)
+			s.SawOn(Token{Timeline: 1, LSN: r.lsn}, r.generation)
 		}
 		if got := s.Clone().ShownBy(wal.Position{Timeline: 1, LSN: 17}); got != tt.want {
 			t.Errorf("%s: ShownBy = %d, want %d", name, got, tt.want)

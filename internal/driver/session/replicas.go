@@ -79,8 +79,8 @@ func startedAt(view *topology.View, started int64) *topology.Node {
 }
 
 // SawOnReplica is like SawOn, for a standby with the given start time. The timeline of t is the last known one.
-func (s *State) SawOnReplica(t Token, tenure uint64, started time.Time) {
-	s.lead.note(t, tenure)
+func (s *State) SawOnReplica(t Token, generation uint64, started time.Time) {
+	s.lead.note(t, generation)
 	s.raise(t, func(cur *seenPosition) { cur.replicas.add(replicaRead{started.UnixMicro(), t.LSN}) })
 	s.byTable.wrote(router.Tables{}, uint64(t.LSN))
 }

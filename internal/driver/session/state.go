@@ -214,7 +214,7 @@ func (s *State) Clone() *State {
 	c.byTable = s.byTable.clone()
 	s.lead.mu.Lock()
 	defer s.lead.mu.Unlock()
-	c.lead.at, c.lead.tenure = s.lead.at, s.lead.tenure
+	c.lead.at, c.lead.generation = s.lead.at, s.lead.generation
 	return c
 }
 

@@ -23,17 +23,17 @@ type group struct {
 	admitted bool          // likewise
 	turn     chan struct{} // capacity 1; gets an element when the group is admitted
 
-	line     *line
-	conn     *pool.Conn
-	limit    time.Duration    // for each round trip
-	prepared []*pool.Prepared // for each of reads
-	sent     []*Read          // the reads whose arguments were encoded
-	batch    []*pool.Bound    // for each of sent
-	outcome  Outcome          // of the reads that are not spoilt
-	sight    pool.Sight
-	tenure   uint64
-	took     time.Duration
-	timed    bool // whether took is set
+	line       *line
+	conn       *pool.Conn
+	limit      time.Duration    // for each round trip
+	prepared   []*pool.Prepared // for each of reads
+	sent       []*Read          // the reads whose arguments were encoded
+	batch      []*pool.Bound    // for each of sent
+	outcome    Outcome          // of the reads that are not spoilt
+	sight      pool.Sight
+	generation uint64
+	took       time.Duration
+	timed      bool // whether took is set
 }
 
 // newGroup returns an open group of l.
@@ -57,13 +57,13 @@ func (g *group) lead(ctx context.Context) {
 		}
 		return
 	}
-	g.limit, g.tenure = pace.limit(), g.line.node.Tenure() // after acquire, because a new connection ends the tenure
-	if g.line.sharer.nodes.PathsDiffer() {                 // a plain table may be a view on this connection
+	g.limit, g.generation = pace.limit(), g.line.node.Generation() // after acquire, because a new connection ends the generation
+	if g.line.sharer.nodes.PathsDiffer() {                         // a plain table may be a view on this connection
 		return
 	}
 	isPrimary := g.line.sharer.nodes.Routes().Primary == g.line.node
 	for _, r := range g.reads {
-		if r.ShownBy == g.tenure {
+		if r.ShownBy == g.generation {
 			r.MinLSN--
 		}
 		if r.OnPrimary && !isPrimary {
@@ -310,7 +310,7 @@ func (g *group) end() {
 		if r.spoilt {
 			outcome = Failed
 		}
-		r.Sight, r.Tenure, r.Took = g.sight, g.tenure, g.took
+		r.Sight, r.Generation, r.Took = g.sight, g.generation, g.took
 		r.done <- outcome
 	}
 	if len(g.turn) > 0 { // the context of the leader has ended

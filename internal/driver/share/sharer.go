@@ -63,7 +63,7 @@ type Read struct {
 	SQL       string
 	MinLSN    wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
 	OnPrimary bool    // whether the node was chosen as the primary
-	ShownBy   uint64  // while the node has this tenure, it need not have replayed the last byte of MinLSN; 0 for none
+	ShownBy   uint64  // while the node has this generation, it need not have replayed the last byte of MinLSN; 0 for none
 	MustProve bool    // whether the replica is not known to have MinLSN
 	Look      bool    // whether the caller needs Sight
 
@@ -71,11 +71,11 @@ type Read struct {
 	Prepared time.Time // a statement that a connection has prepared before this time must not be used
 
 	// The answer, apart from the rows.
-	Proved wal.LSN // with MustProve: the position that the replica had replayed
-	Sight  pool.Sight
-	Tenure uint64        // of the node, before the read was sent
-	Tag    []byte        // the command tag
-	Took   time.Duration // the round trip of the group
+	Proved     wal.LSN // with MustProve: the position that the replica had replayed
+	Sight      pool.Sight
+	Generation uint64        // of the node, before the read was sent
+	Tag        []byte        // the command tag
+	Took       time.Duration // the round trip of the group
 
 	Alone Stopwatch // for the execution without a group
 
