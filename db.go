@@ -79,14 +79,14 @@ func Fresh(ctx context.Context, db *sql.DB) (context.Context, error) {
 // primary that accepts no writes, because it may have a successor.
 func readOnPrimary(ctx context.Context, db *sql.DB, set *nodes.Set) error {
 	ctx = Primary(WithConsistency(ctx, Strong))
-	var patience nodes.Patience
+	var waited nodes.WaitState
 	for {
 		var standby bool
 		err := db.QueryRowContext(ctx, "SELECT pg_catalog.pg_is_in_recovery()").Scan(&standby)
 		if !standby && fault.ConnectCode(err) != fault.CodeNotPrerequisite { // a standby may refuse the question for the position
 			return err
 		}
-		if err := set.Wait(ctx, &patience, set.Routes().Replaced, errDemoted); err != nil {
+		if err := set.Wait(ctx, &waited, set.Routes().Replaced, errDemoted); err != nil {
 			return err
 		}
 	}

@@ -16,8 +16,8 @@ const (
 	keptFor = time.Minute
 	// headStart is the time before that end in which a statement starts the next check, so that a busy program never waits.
 	headStart = 150 * time.Millisecond
-	// patience limits the wait of a statement that can do without the check.
-	patience = 400 * time.Millisecond
+	// optionalCheckTimeout limits the wait of a statement that can do without the check.
+	optionalCheckTimeout = 400 * time.Millisecond
 
 	// A round because of DDL of this program has the price alteredPause, and one because of code of unknown effect
 	// doubtPause. Rounds follow at once until their prices add up to the credit, and then with these pauses.
@@ -176,7 +176,7 @@ func (c *Catalog) forRead(ctx context.Context, stmt *router.Statement, ownPath b
 	wait := c.cfg.Timeout
 	switch {
 	case onlyOld && (isPlain(stmt) || stmt.Class != router.Read):
-		wait = min(wait, patience)
+		wait = min(wait, optionalCheckTimeout)
 	case !onlyOld && place == OnReplica: // the statement would fail
 		wait += 2 * roundLimit
 	}

@@ -110,7 +110,7 @@ func (c *Catalog) CheckWrites(ctx context.Context) {
 		}
 		return
 	}
-	c.await(ctx, min(patience, c.cfg.Timeout), func() bool {
+	c.await(ctx, min(optionalCheckTimeout, c.cfg.Timeout), func() bool {
 		done := c.written.get() > limit
 		if !done {
 			c.request()

@@ -108,7 +108,7 @@ type Cluster struct {
 	warnedLostState atomic.Bool   // whether warnOfLostState has logged its warning
 	readsSequences  atomic.Bool   // whether the application has used lastval or currval on a connection that was not held
 	usage           usage
-	census          census
+	openConns       connCounter
 	counts          struct{ retries, behind, learned, conflicts atomic.Uint64 }
 }
 
@@ -133,7 +133,7 @@ func New(cfg *Config) *Cluster {
 		mayTrace: cfg.Tracer != nil || cfg.PgxTracer != nil || cfg.Log.Handler() != slog.DiscardHandler,
 	}
 	c.usage.closed = make(chan struct{})
-	c.census.cluster = c
+	c.openConns.cluster = c
 	var functions *router.Catalog
 	if !cfg.PrimaryOnly && !cfg.ReplicasOnly {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
@@ -218,7 +218,7 @@ func (c *Cluster) NewConn() (*Conn, error) {
 	}
 	number := c.conns.Add(1)
 	args := make([]any, 0, 4) // a whole cache line, so that other Conns do not share it
-	c.census.opened()
+	c.openConns.opened()
 	return &Conn{cluster: c, opened: true, number: number, seed: number * seedStep, args: args}, nil
 }
 

@@ -21,7 +21,7 @@ type Conn struct {
 	args       []any     // buffer for the arguments of the current statement
 	execRun    run       // the run of ExecContext; each call reuses it
 	onClose    func()    // may be nil
-	opened     bool      // whether the census counts the Conn
+	opened     bool      // whether Cluster.openConns counts the Conn
 	invalid    bool      // whether IsValid has reported the end of its state
 	preparedAt time.Time // see AsPrepared
 	counted    bool      // whether the cluster counts the Conn as taken, see usage
@@ -158,7 +158,7 @@ func (dc *Conn) Close() error {
 	dc.leave()
 	if dc.opened {
 		dc.opened = false
-		dc.cluster.census.closed()
+		dc.cluster.openConns.closed()
 		if dc.onClose != nil {
 			dc.onClose()
 		}

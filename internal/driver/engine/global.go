@@ -61,8 +61,8 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	in := &t.inquiry
 	guess := c.prepareInquiry(r, q, in, p.minLSN)
 	likely := in.tables != nil && r.HasReached(guess)
-	asksFirst := in.first || q.readOnlyTx || !c.config.fallsBack() || c.payoff.isExpensive(q.stmt)
-	if !asksFirst && t.behind == 0 && (likely || (!c.hasQueue(r) && c.payoff.worthTrying(in.begun))) {
+	asksFirst := in.first || q.readOnlyTx || !c.config.fallsBack() || c.costs.isExpensive(q.stmt)
+	if !asksFirst && t.behind == 0 && (likely || (!c.hasQueue(r) && c.costs.worthTrying(in.begun))) {
 		need := nodes.Need{OnTimeline: true, MinLSN: guess, Prove: true, Reached: likely, FallsBack: true, Tried: t.tried}
 		if n := c.nodes.Pick(r, &need, q.seed); n != nil {
 			in.doubtful = !likely
@@ -73,7 +73,7 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	}
 	outlook := c.waiters.Outlook(r, q.catchUp)
 	if !likely && c.config.fallsBack() && (outlook == nodes.FarBehind || (!asksFirst && !c.waitPays(r, q))) {
-		t.impatient = true // and p.minLSN must not become the position to wait for
+		t.doneWaiting = true // and p.minLSN must not become the position to wait for
 		return errAllBehind
 	}
 	// A poll serves all waiting reads. Each failed proof would waste a read, or a whole group of them.
@@ -86,14 +86,14 @@ func (c *chooser) waitPays(r *nodes.Routes, q *query) bool {
 	if q.options.CatchUp != nil || !c.config.CatchUpByDefault || q.readOnlyTx || !c.config.fallsBack() {
 		return true
 	}
-	return c.hasQueue(r) || c.payoff.isExpensive(q.stmt)
+	return c.hasQueue(r) || c.costs.isExpensive(q.stmt)
 }
 
 // hasQueue reports whether the primary has a queue, or would have one with all global reads. Throughput then counts more than
 // a round trip: reads that share a query also share their way to the replica, and none is wasted.
 func (c *chooser) hasQueue(r *nodes.Routes) bool {
 	crowd := c.config.crowd()
-	return int(c.payoff.reads.Load()) > crowd || (r.Primary != nil && r.Primary.Running() >= crowd)
+	return int(c.costs.reads.Load()) > crowd || (r.Primary != nil && r.Primary.Running() >= crowd)
 }
 
 // prepareInquiry fills in, unless its query is under way. It returns a guess of the position that the read needs.
@@ -124,12 +124,12 @@ func (c *chooser) ask(in *inquiry) {
 	}
 }
 
-// smallestCompany is the number of reads with one query from which they also share their round trip to the
+// smallestBatch is the number of reads with one query from which they also share their round trip to the
 // replica. The answer wakes them together, so none of them waits for the others.
-const smallestCompany = 4
+const smallestBatch = 4
 
-// trackerPatience is how long a read waits for the tracker after the answer of the primary.
-const trackerPatience = 5 * time.Millisecond
+// trackerTimeout is how long a read waits for the tracker after the answer of the primary.
+const trackerTimeout = 5 * time.Millisecond
 
 // finishInquiry fixes the position that a global read must see, in t.sees. A replica has replayed had.
 //
@@ -140,7 +140,7 @@ func (c *chooser) finishInquiry(ctx context.Context, q *query, t *tries, had wal
 	c.ask(in)
 	end, callers := c.ledger.Commits(ctx, in.ticket)
 	in.ticket = ledger.Ticket{}
-	t.unanswered, t.inCompany = callers == 0, callers >= smallestCompany
+	t.unanswered, t.inBatch = callers == 0, callers >= smallestBatch
 	if callers == 0 || end.Timeline != in.timeline {
 		return
 	}
@@ -149,7 +149,7 @@ func (c *chooser) finishInquiry(ctx context.Context, q *query, t *tries, had wal
 	case in.tables == nil, had >= t.sees.LSN, in.own > end.LSN:
 	case in.decoded > end.LSN:
 		in.tables.Distrust()
-	case in.tables.Await(ctx, end.LSN, trackerPatience):
+	case in.tables.Await(ctx, end.LSN, trackerTimeout):
 		if last, known := c.catalog.LastCommit(q.stmt, in.tables, in.begun); known {
 			t.sees.LSN = min(last, end.LSN)
 		}
@@ -173,10 +173,10 @@ func (c *chooser) confirmBeside(ctx context.Context, q *query, t *tries, p *plac
 	}
 	enough := known && had >= lsn
 	if doubtful {
-		c.payoff.tried(enough)
+		c.costs.tried(enough)
 	}
 	if !enough {
-		t.onlyReached, t.impatient = true, !c.waitPays(r, q)
+		t.onlyReached, t.doneWaiting = true, !c.waitPays(r, q)
 	}
 	return known
 }

@@ -115,7 +115,7 @@ func (r *run) tryAgain(ctx context.Context, t *tries, why error) error {
 	if (routes.Guess || takesNoWrites) && !errors.Is(why, fault.ErrNoPrimary) {
 		why = &router.RouteError{Sent: !fault.IsUnsent(why), Err: fmt.Errorf("%w: %w", fault.ErrNoPrimary, why)}
 	}
-	return c.nodes.Wait(ctx, &t.Patience, routes.Replaced, why)
+	return c.nodes.Wait(ctx, &t.WaitState, routes.Replaced, why)
 }
 
 // maxNodeAttempts is the number of attempts on a node that the caller has named.
@@ -165,7 +165,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 			t.Stalls++
 		}
 		r.release()
-		return c.nodes.Wait(ctx, &t.Patience, c.nodes.Routes().Replaced, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, refused)))
+		return c.nodes.Wait(ctx, &t.WaitState, c.nodes.Routes().Replaced, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, refused)))
 	case r.roleEnded(ctx, refused, t):
 		t.repeated++
 	default:

@@ -26,7 +26,7 @@ type chooser struct {
 	ledger   *ledger.Ledger
 	waiters  *nodes.ReplayWaiters
 	trackers *tracker.Follower // nil if the DSN names none
-	payoff   payoff
+	costs    costModel
 
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
 }
@@ -49,7 +49,7 @@ type place struct {
 
 // tries holds the results of earlier attempts to execute the same statement.
 type tries struct {
-	nodes.Patience
+	nodes.WaitState
 	tried            []*nodes.Node // replicas that failed or were behind
 	behind           int           // number of replicas that had not replayed enough
 	toPrimary        bool          // whether a replica could not execute the statement; it then runs on the primary
@@ -63,9 +63,9 @@ type tries struct {
 	located          bool          // whether the positions of all writes before the statement are known
 	catchUpBy        time.Time     // end of the wait for a replica to catch up; zero before the first wait
 	catchUp          time.Duration // length of this wait, rounded down to catch_up/2ⁿ, so that reads with similar deadlines learn from each other
-	impatient        bool          // whether the statement does not wait any more for a replica to catch up
+	doneWaiting      bool          // whether the statement does not wait any more for a replica to catch up
 	onlyReached      bool          // whether only a replica that has told the position is asked for a proof
-	inCompany        bool          // whether several other global reads have got that position at the same moment
+	inBatch          bool          // whether several other global reads have got that position at the same moment
 	unanswered       bool          // whether the primary has not told the position for a global read
 
 	inquiry inquiry       // of a global read

@@ -82,7 +82,7 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 	case r.q.level.Kind == LevelStrong && dc.cluster.offloads(&r.q):
 		return r.executeOffloaded(ctx)
 	case r.q.level.Kind == LevelGlobal && r.q.repeatable():
-		reads := &dc.cluster.chooser.payoff.reads
+		reads := &dc.cluster.chooser.costs.reads
 		reads.Add(1)
 		defer reads.Add(-1)
 		return r.tryNodes(ctx, &tries{})
@@ -274,7 +274,7 @@ func (r *run) release() {
 	r.place.node.End(took)
 	dc := r.dc
 	if c := dc.cluster; r.globalAt != 0 {
-		c.chooser.payoff.took(r.q.stmt, time.Duration(c.nodes.Elapsed()-r.globalAt), c.ledger.Trip())
+		c.chooser.costs.took(r.q.stmt, time.Duration(c.nodes.Elapsed()-r.globalAt), c.ledger.Trip())
 		r.globalAt = 0
 	}
 	if dc.held == r.conn {

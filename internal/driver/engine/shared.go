@@ -27,7 +27,7 @@ type sharing struct {
 
 // worthTrying reports whether r should try to join a group, before its first attempt.
 func (s *sharing) worthTrying(r *run, t *tries) bool {
-	if s.Sharer == nil || (!t.inCompany && !s.Crowded(r.place.node)) {
+	if s.Sharer == nil || (!t.inBatch && !s.Crowded(r.place.node)) {
 		return false
 	}
 	// Without replicas, nothing else has the names looked up. The answer serves the next reads of this text.

@@ -79,7 +79,7 @@ func (r *run) awaitVisible(ctx context.Context, t *tries) error {
 			return nil
 		}
 	}
-	return c.nodes.Wait(ctx, &t.Patience, c.nodes.Routes().Replaced, fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, errHidden)))
+	return c.nodes.Wait(ctx, &t.WaitState, c.nodes.Routes().Replaced, fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, errHidden)))
 }
 
 // The first pauses are 200 µs, 400 µs and so on.

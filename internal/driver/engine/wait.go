@@ -31,7 +31,7 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		}
 		if errors.Is(err, errMustAsk) {
 			c.finishInquiry(ctx, q, t, 0)
-			t.impatient = t.impatient || !c.waitPays(r, q)
+			t.doneWaiting = t.doneWaiting || !c.waitPays(r, q)
 			continue
 		}
 		if t.canWait(q, err) {
@@ -53,11 +53,11 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		if errors.Is(err, errStillBehind) && q.level.Kind != LevelBounded {
 			t.sees = wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN} // the read need not see later writes of other sessions
 		}
-		news, away := c.nodes.TurnedAway(r, &t.Patience)
+		news, away := c.nodes.TurnedAway(r, &t.WaitState)
 		if away != nil {
 			return away
 		}
-		if err := c.nodes.Wait(ctx, &t.Patience, news, err); err != nil {
+		if err := c.nodes.Wait(ctx, &t.WaitState, news, err); err != nil {
 			return withNodes(err, r)
 		}
 		t.behind, t.tried, t.onlyReached, t.unanswered = 0, t.tried[:0], false, false
@@ -105,7 +105,7 @@ func (c *chooser) worthWaiting(r *nodes.Routes, q *query, err error) bool {
 // canWait reports whether q may wait for a replica after decideReplica has returned err.
 func (t *tries) canWait(q *query, err error) bool {
 	waits := q.catchUp > 0 || q.level.Kind == LevelGlobal // a global read at least starts a measurement of the delay
-	return waits && !t.impatient && (errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition))
+	return waits && !t.doneWaiting && (errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition))
 }
 
 // awaited returns the position that t has waited for. It returns false if t has not waited, or if
@@ -129,7 +129,7 @@ func (t *tries) limitCatchUp(ctx context.Context, now time.Time, catchUp time.Du
 
 // catchUp waits until a replica can answer q, for catch_up at most. The parameter why is the error
 // that decideReplica has returned for q. The parameter lsn is the position that q must see; it is
-// ignored if why is ledger.ErrUnknownPosition. If the wait fails, catchUp sets t.impatient, so that q does
+// ignored if why is ledger.ErrUnknownPosition. If the wait fails, catchUp sets t.doneWaiting, so that q does
 // not wait again.
 func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tries, lsn wal.LSN, why error) {
 	now := time.Now()
@@ -138,11 +138,11 @@ func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tri
 	}
 	if errors.Is(why, ledger.ErrUnknownPosition) {
 		t.located = c.ledger.Locate(ctx, q.session, t.catchUpBy.Sub(now))
-		t.impatient = !t.located
+		t.doneWaiting = !t.located
 		return
 	}
 	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
-	t.impatient = !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp)
+	t.doneWaiting = !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp)
 	// Use only a replica that has told the position. Behind a pooler, it must still prove it.
 	t.onlyReached, t.behind, t.tried = true, min(t.behind, maxBehind-1), t.tried[:0]
 }

@@ -172,7 +172,7 @@ const recent = 25 * time.Millisecond
 // An answer counts only if its attempt began after the statement, or shortly before it (see
 // recent). If failover_wait is 0, older answers count too. The channel news is closed when there is
 // a newer answer, or when there are newer routes.
-func (s *Set) TurnedAway(r *Routes, t *Patience) (news <-chan struct{}, why error) {
+func (s *Set) TurnedAway(r *Routes, t *WaitState) (news <-chan struct{}, why error) {
 	if t.since.IsZero() {
 		t.since = time.Now()
 	}

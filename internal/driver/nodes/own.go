@@ -32,11 +32,11 @@ func (n *Node) Own(ctx context.Context) (*pool.Conn, error) {
 			from.Discard(conn)
 		}
 	}
-	patience := waitWithRoom
+	timeout := waitWithRoom
 	if s := n.pool.Stats(); s.Open+s.Dialing >= s.Max {
-		patience = waitIfFull
+		timeout = waitIfFull
 	}
-	brief, cancel := context.WithTimeout(ctx, patience)
+	brief, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if conn, err := n.Borrow(brief); err == nil || brief.Err() == nil || ctx.Err() != nil {
 		return conn, err

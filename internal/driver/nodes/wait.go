@@ -11,8 +11,8 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// Patience is how long one statement has waited for a suitable node. The zero value has not waited.
-type Patience struct {
+// WaitState records how long one statement has waited for a suitable node. The zero value has not waited.
+type WaitState struct {
 	Deadline time.Time // end of the wait; if zero, the first wait sets it by failover_wait
 	Stalls   int       // number of failures on other nodes than replicas; the pauses grow with it
 	Last     error     // error of the last attempt; nil if there was none
@@ -27,7 +27,7 @@ var retryPauses = wait.Backoff{First: 5 * time.Millisecond, Longest: 160 * time.
 
 // Wait pauses before the next attempt, at most until changed is closed. When failover_wait has passed,
 // it returns the error in the parameter why. That time begins anew while the statement waits for the queue of a pooler.
-func (s *Set) Wait(ctx context.Context, t *Patience, changed <-chan struct{}, why error) error {
+func (s *Set) Wait(ctx context.Context, t *WaitState, changed <-chan struct{}, why error) error {
 	now := time.Now()
 	s.Routes().need()
 	s.sleeper.wake()

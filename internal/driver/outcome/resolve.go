@@ -80,7 +80,7 @@ func (c *Resolver) resolve(ctx context.Context, l *Call) txStatus {
 	limit := c.limit
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w within %v", errUnresolved, limit))
 	defer cancel()
-	t := nodes.Patience{Deadline: time.Now().Add(limit)}
+	t := nodes.WaitState{Deadline: time.Now().Add(limit)}
 	system := c.nodes.View().SystemID
 	for {
 		r := c.nodes.Routes()
@@ -105,7 +105,7 @@ func (c *Resolver) resolve(ctx context.Context, l *Call) txStatus {
 
 // resolveOnce tries to find the status of l with the current routes. again is true if a later
 // attempt may find more.
-func (c *Resolver) resolveOnce(ctx context.Context, r *nodes.Routes, l *Call, t *nodes.Patience) (status txStatus, again bool) {
+func (c *Resolver) resolveOnce(ctx context.Context, r *nodes.Routes, l *Call, t *nodes.WaitState) (status txStatus, again bool) {
 	n, at := r.Primary, l.ID.At
 	switch {
 	case n == nil || r.Guess || r.View.Timeline < at.Timeline:
@@ -128,7 +128,7 @@ func (c *Resolver) resolveOnce(ctx context.Context, r *nodes.Routes, l *Call, t 
 // askPrimary asks the primary n for the status of l. The query commits a small transaction of its
 // own, which is after the transaction of l in the WAL. When the query's commit is acknowledged,
 // both transactions are flushed and replicated.
-func (c *Resolver) askPrimary(ctx context.Context, n *nodes.Node, l *Call, t *nodes.Patience) (status txStatus, again bool) {
+func (c *Resolver) askPrimary(ctx context.Context, n *nodes.Node, l *Call, t *nodes.WaitState) (status txStatus, again bool) {
 	conn, err := n.Borrow(ctx)
 	if err != nil {
 		return statusUnknown, true

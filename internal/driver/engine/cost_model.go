@@ -8,9 +8,9 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-// A payoff learns what pays for global reads. Only speed depends on it, so concurrent calls may lose each other's updates. The
+// A costModel learns what pays for global reads. Only speed depends on it, so concurrent calls may lose each other's updates. The
 // zero value expects that replicas are in time, and that reads are cheap.
-type payoff struct {
+type costModel struct {
 	misses  atomic.Int32 // moving average of the doubtful reads whose replica lacked a commit, in parts of allMissed
 	triedAt atomic.Int64 // when such a read was last sent in spite of that
 
@@ -31,38 +31,40 @@ const (
 )
 
 // worthTrying reports whether a read should be sent to a replica that is not known to have enough. now is nodes.Set.Elapsed.
-func (p *payoff) worthTrying(now int64) bool {
-	if p.misses.Load() <= mostMisses {
+func (m *costModel) worthTrying(now int64) bool {
+	if m.misses.Load() <= mostMisses {
 		return true
 	}
-	last := p.triedAt.Load()
-	return (last == 0 || now-last >= int64(tryEvery)) && p.triedAt.CompareAndSwap(last, now)
+	last := m.triedAt.Load()
+	return (last == 0 || now-last >= int64(tryEvery)) && m.triedAt.CompareAndSwap(last, now)
 }
 
 // tried notes the result of such a read. After a success, the next one may follow at once.
-func (p *payoff) tried(enough bool) {
+func (m *costModel) tried(enough bool) {
 	const weight = 16
-	switch misses := p.misses.Load(); {
+	switch misses := m.misses.Load(); {
 	case !enough:
-		p.misses.Store(misses + (allMissed-misses)/weight)
+		m.misses.Store(misses + (allMissed-misses)/weight)
 	case misses >= weight:
-		p.misses.Store(misses - misses/weight)
-		p.triedAt.Store(0)
+		m.misses.Store(misses - misses/weight)
+		m.triedAt.Store(0)
 	}
 }
 
 var textSeed = maphash.MakeSeed()
 
-func (p *payoff) slowOf(stmt *router.Statement) *atomic.Int32 {
-	return &p.slow[maphash.Comparable(textSeed, stmt)%uint64(len(p.slow))]
+func (m *costModel) slowOf(stmt *router.Statement) *atomic.Int32 {
+	return &m.slow[maphash.Comparable(textSeed, stmt)%uint64(len(m.slow))]
 }
 
 // isExpensive reports whether stmt would take much of the primary's time.
-func (p *payoff) isExpensive(stmt *router.Statement) bool { return p.slowOf(stmt).Load() >= slowInARow }
+func (m *costModel) isExpensive(stmt *router.Statement) bool {
+	return m.slowOf(stmt).Load() >= slowInARow
+}
 
 // took notes the time of an execution of stmt on a node whose round trip takes at most trip.
-func (p *payoff) took(stmt *router.Statement, d, trip time.Duration) {
-	switch slow := p.slowOf(stmt); {
+func (m *costModel) took(stmt *router.Statement, d, trip time.Duration) {
+	switch slow := m.slowOf(stmt); {
 	case d-trip < expensiveFrom:
 		if slow.Load() != 0 {
 			slow.Store(0)

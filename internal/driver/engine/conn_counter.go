@@ -7,9 +7,9 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// A census counts the open Conns of a cluster. Pools without a limit of their own keep only as many connections, so that
+// A connCounter counts the open Conns of a cluster. Pools without a limit of their own keep only as many connections, so that
 // the limits of database/sql apply to them. It is safe for concurrent use.
-type census struct {
+type connCounter struct {
 	cluster *Cluster
 
 	mu        sync.Mutex
@@ -27,7 +27,7 @@ const (
 	unusedSleep = 2 * time.Second
 )
 
-func (c *census) opened() {
+func (c *connCounter) opened() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.open++
@@ -37,7 +37,7 @@ func (c *census) opened() {
 	}
 }
 
-func (c *census) closed() {
+func (c *connCounter) closed() {
 	c.mu.Lock()
 	c.open--
 	if c.open == 0 && c.letSleep != nil {
@@ -57,7 +57,7 @@ func (c *census) closed() {
 }
 
 // trim closes idle connections until no pool has more than there are Conns.
-func (c *census) trim() {
+func (c *connCounter) trim() {
 	set := c.cluster.nodes
 	for done := false; !done && wait.For(set.Context(), trimEvery) == nil; {
 		c.mu.Lock()
@@ -75,10 +75,10 @@ func (c *census) trim() {
 // Abandon closes the cluster as soon as no Conn is open. It is for a cluster to which the application has lost its last
 // reference.
 func (c *Cluster) Abandon() {
-	c.census.mu.Lock()
-	c.census.abandoned = true
-	unused := c.census.open == 0
-	c.census.mu.Unlock()
+	c.openConns.mu.Lock()
+	c.openConns.abandoned = true
+	unused := c.openConns.open == 0
+	c.openConns.mu.Unlock()
 	if unused {
 		time.AfterFunc(0, c.CloseWhenUnused) // a cleanup of the runtime must not block
 	}
