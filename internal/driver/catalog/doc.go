@@ -7,7 +7,7 @@
 //	check.go    when a statement asks for a check, and when it waits for it
 //	written.go  writes whose tables must be confirmed before a read relies on them
 //	follow.go   the goroutine that carries out the checks
-//	deputy.go   a replica that takes the checks of known names off the primary
+//	replica_reader.go  a replica that takes the checks of known names off the primary
 //	query.go    its query, which locks no table of the application
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to

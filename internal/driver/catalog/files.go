@@ -67,7 +67,7 @@ func (c *Catalog) wantFiles(e *entry) {
 
 const (
 	// filesLimit is the time limit of a look-up. Checks of facts wait for it.
-	filesLimit = 2 * deputyLimit
+	filesLimit = 2 * replicaLimit
 	// Look-ups take at most a part of the time, also if DDL never pauses.
 	filesPause, filesPauseFactor = 10 * time.Millisecond, 10
 )
@@ -76,7 +76,7 @@ const (
 func (f *follower) findFiles() {
 	begun := f.now()
 	defer func() { f.filesAgain.set(f.now() + max(filesPause, filesPauseFactor*(f.now()-begun))) }()
-	if f.deputy.ready() == nil {
+	if f.replica.ready() == nil {
 		return
 	}
 	f.mu.Lock()
@@ -84,20 +84,20 @@ func (f *follower) findFiles() {
 	f.mu.Unlock()
 	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), filesLimit, errTimeout)
 	defer cancel()
-	found := f.walkOnDeputy(ctx, wanted)
+	found := f.walkOnReplica(ctx, wanted)
 	for i, files := range found {
 		files.ended = f.now()
 		wanted[i].files.Store(files)
 	}
 }
 
-// walkOnDeputy returns the files for each entry, or nil. It relies on no object that was read before.
-func (f *follower) walkOnDeputy(ctx context.Context, entries []*entry) []*nameFiles {
+// walkOnReplica returns the files for each entry, or nil. It relies on no object that was read before.
+func (f *follower) walkOnReplica(ctx context.Context, entries []*entry) []*nameFiles {
 	at := wal.Position{Timeline: f.nodes.View().Timeline, LSN: 1<<64 - 1}
 	g := graph{objects: map[key]*object{}, fetched: map[key]bool{}, functions: f.cfg.Functions, needed: map[key]bool{}}
 	for g.missing = (&round{entries: entries}).keys(); len(g.missing) > 0; {
 		keys := slices.Collect(maps.Keys(g.missing))
-		objects, position, ok := f.deputy.read(ctx, at.Timeline, keys, nil)
+		objects, position, ok := f.replica.read(ctx, at.Timeline, keys, nil)
 		if !ok {
 			return nil
 		}

@@ -36,7 +36,7 @@ type follower struct {
 	*Catalog
 	objects  map[key]*object
 	link     link
-	deputy   deputy
+	replica  replicaReader
 	failures int  // rounds in a row
 	unseen   bool // whether an object has changed since Catalog.seen was last advanced
 
@@ -76,15 +76,15 @@ func primaryIn(r *nodes.Routes) *nodes.Node {
 // run returns when the nodes are closed.
 func (f *follower) run() {
 	f.objects = map[key]*object{}
-	f.deputy.nodes = f.nodes
+	f.replica.nodes = f.nodes
 	defer f.link.close()
-	defer f.deputy.close()
+	defer f.replica.close()
 	tidy := time.NewTicker(keptFor)
 	defer tidy.Stop()
 	ended := f.nodes.Context()
 	for ended.Err() == nil {
 		r := f.nodes.Routes()
-		if f.deputy.follow(r); f.nodes.Asleep() {
+		if f.replica.follow(r); f.nodes.Asleep() {
 			f.rest()
 		}
 		select {
@@ -241,7 +241,7 @@ func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 }
 
 // confirm tries to end a round on the primary without the query for objects. That is possible if no transaction has ended
-// since the last checks, or if a deputy finds no change.
+// since the last checks, or if a replica finds no change.
 func (f *follower) confirm(ctx context.Context, due *round) (done bool, err error) {
 	earliest, needed := always, always
 	for _, e := range due.entries {
@@ -262,7 +262,7 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	}
 	needed = min(needed, f.written.get())
 	canWait := needed > f.doubted.get() && f.now()-needed < trustedFor-2*replayPause
-	if earliest < f.stateSince && !f.askDeputy(ctx, due, canWait) {
+	if earliest < f.stateSince && !f.askReplica(ctx, due, canWait) {
 		return false, nil
 	}
 	f.mu.Lock()
@@ -278,21 +278,21 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	return true, nil
 }
 
-// replayPause is the time that a deputy gets to replay the position of the primary, if no statement waits.
+// replayPause is the time that a replica gets to replay the position of the primary, if no statement waits.
 const replayPause = 20 * time.Millisecond
 
-// askDeputy reports whether a replica confirms the entries of a round, for the position in f.link.
-func (f *follower) askDeputy(ctx context.Context, due *round, canWait bool) bool {
-	// The deputy compares the objects, which a round for other names may have replaced since an entry got its fact.
+// askReplica reports whether a replica confirms the entries of a round, for the position in f.link.
+func (f *follower) askReplica(ctx context.Context, due *round, canWait bool) bool {
+	// The replica compares the objects, which a round for other names may have replaced since an entry got its fact.
 	if f.link.at.LSN == 0 || slices.ContainsFunc(due.entries, func(e *entry) bool { return e.confirmed.get() < f.changedAt }) {
 		return false
 	}
-	n := f.deputy.ready()
+	n := f.replica.ready()
 	if n == nil || (canWait && n.Replayed() < f.link.at.LSN && f.nodes.Pause(ctx, replayPause, nil, errTimeout) != nil) {
 		return false
 	}
 	keys := slices.DeleteFunc(slices.Collect(maps.Keys(due.keys())), key.isBuiltIn)
-	return f.deputy.confirms(ctx, f.link.at, keys, f.objects)
+	return f.replica.confirms(ctx, f.link.at, keys, f.objects)
 }
 
 // A result is what a round has found for an entry.
@@ -410,7 +410,7 @@ func (f *follower) advanceSeen(results map[*entry]result) {
 // have them checked while the probes sleep. So these writes count for all tables.
 func (f *follower) rest() {
 	f.link.close()
-	f.deputy.close()
+	f.replica.close()
 	if f.written.get() == always || !f.nodes.Asleep() {
 		return
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// deputyLimit is the time limit for the answer of a deputy. Statements may wait, and the primary can answer too.
-const deputyLimit = 100 * time.Millisecond
+// replicaLimit is the time limit for the answer of a replica. Statements may wait, and the primary can answer too.
+const replicaLimit = 100 * time.Millisecond
 
-// deputyPauses are the times without a deputy after failures in a row.
-var deputyPauses = wait.Backoff{First: 5 * time.Second, Longest: 5 * time.Minute}
+// replicaPauses are the times without a replica after failures in a row.
+var replicaPauses = wait.Backoff{First: 5 * time.Second, Longest: 5 * time.Minute}
 
-// A deputy is a replica that compares known objects with its catalog, so that the primary need not. Its answer counts only
+// A replicaReader compares known objects with the catalog of a replica, so that the primary need not. Its answer counts only
 // if it has replayed a position of the primary, and finds no change. Only the follower uses it.
-type deputy struct {
+type replicaReader struct {
 	nodes     *nodes.Set
 	link      link
 	dialed    chan link // gets the result of the running dial; nil if there is none
@@ -27,8 +27,8 @@ type deputy struct {
 	notBefore time.Time // of the next dial
 }
 
-// ready returns the node of the deputy. If there is none, it returns nil, and connects to one in the background.
-func (d *deputy) ready() *nodes.Node {
+// ready returns the replica. If there is none, it returns nil, and connects to one in the background.
+func (d *replicaReader) ready() *nodes.Node {
 	r := d.nodes.Routes()
 	if d.follow(r); d.link.conn != nil {
 		return d.link.node
@@ -43,7 +43,7 @@ func (d *deputy) ready() *nodes.Node {
 }
 
 // dial returns a link to n on which the query is planned. It has no connection after an error.
-func (d *deputy) dial(n *nodes.Node) link {
+func (d *replicaReader) dial(n *nodes.Node) link {
 	ctx, cancel := context.WithTimeoutCause(d.nodes.Context(), n.DialLimit()+roundLimit, errTimeout)
 	defer cancel()
 	l := link{node: n}
@@ -56,15 +56,15 @@ func (d *deputy) dial(n *nodes.Node) link {
 }
 
 // confirms reports whether the objects with the given keys were as known when the primary had the position at.
-func (d *deputy) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
-	ctx, cancel := context.WithTimeoutCause(ctx, deputyLimit, errTimeout)
+func (d *replicaReader) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
+	ctx, cancel := context.WithTimeoutCause(ctx, replicaLimit, errTimeout)
 	defer cancel()
 	found, position, ok := d.read(ctx, at.Timeline, keys, known)
 	return ok && position >= at.LSN && !slices.ContainsFunc(found, func(o *object) bool { return o != nil })
 }
 
 // read is like link.query. The result has all commits up to position, on the given timeline. ok is false if that is not proved.
-func (d *deputy) read(ctx context.Context, on wal.Timeline, keys []key, known map[key]*object) (found []*object, position wal.LSN, ok bool) {
+func (d *replicaReader) read(ctx context.Context, on wal.Timeline, keys []key, known map[key]*object) (found []*object, position wal.LSN, ok bool) {
 	l := &d.link
 	found, err := l.query(ctx, keys, known)
 	if err != nil {
@@ -78,14 +78,14 @@ func (d *deputy) read(ctx context.Context, on wal.Timeline, keys []key, known ma
 	return found, call.Position, onTimeline && proves
 }
 
-func (d *deputy) fail() {
+func (d *replicaReader) fail() {
 	d.link.close()
-	d.notBefore = time.Now().Add(deputyPauses.After(d.failures))
+	d.notBefore = time.Now().Add(replicaPauses.After(d.failures))
 	d.failures++
 }
 
 // follow takes the result of a dial, and gives up a replica that gets no reads any more.
-func (d *deputy) follow(r *nodes.Routes) {
+func (d *replicaReader) follow(r *nodes.Routes) {
 	select {
 	case d.link = <-d.dialed:
 		d.dialed = nil
@@ -100,7 +100,7 @@ func (d *deputy) follow(r *nodes.Routes) {
 }
 
 // close closes the connection. It waits for a running dial only if the nodes are closed, which ends the dial.
-func (d *deputy) close() {
+func (d *replicaReader) close() {
 	d.link.close()
 	if d.dialed != nil && (len(d.dialed) > 0 || d.nodes.Context().Err() != nil) {
 		d.link, d.dialed = <-d.dialed, nil
