@@ -126,5 +126,5 @@ func (l *Ledger) askForCommits(ctx context.Context) (commits, error) {
 func (l *Ledger) noteUnflushed(n *nodes.Node) {
 	note := func(o *Ledger) { o.global.noted.Add(1) }
 	note(l)
-	l.allRelatives(n, note)
+	l.allOtherHandles(n, note)
 }

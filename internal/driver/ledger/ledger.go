@@ -71,9 +71,9 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 
 // Close ends the exchange with other ledgers. Call it after the nodes are closed.
 func (l *Ledger) Close() {
-	if l.pending.open(&l.shared) { // no answer will tell the relatives the position of these writes
+	if l.pending.open(&l.shared) { // no answer will tell the other handles the position of these writes
 		for _, n := range l.nodes.All() {
-			l.relatives(n, func(o *Ledger) { o.shared.MustSee(l.shared.MayBeUnflushed(), true, router.Tables{}) })
+			l.otherHandles(n, func(o *Ledger) { o.shared.MustSee(l.shared.MayBeUnflushed(), true, router.Tables{}) })
 		}
 	}
 	l.leaveReaders()

@@ -70,7 +70,7 @@ func (l *Ledger) ranUnknownCode(n *nodes.Node) {
 // doubtCatalogs is called after code of unknown effect on n, which may have changed the schema.
 func (l *Ledger) doubtCatalogs(n *nodes.Node) {
 	l.catalog.Doubt()
-	l.relatives(n, func(o *Ledger) { o.catalog.Doubt() })
+	l.otherHandles(n, func(o *Ledger) { o.catalog.Doubt() })
 }
 
 // record does the work of Acknowledged, for a write that affects the given tables.
@@ -104,7 +104,7 @@ func (l *Ledger) record(w *Write, tables router.Tables) error {
 // each of the returned sessions, their reads use the primary.
 func (l *Ledger) BeginWrite(n *nodes.Node, s *session.State) []*session.State {
 	all := slices.Compact([]*session.State{&l.shared, s})
-	l.relatives(n, func(o *Ledger) { all = append(all, &o.shared) })
+	l.otherHandles(n, func(o *Ledger) { all = append(all, &o.shared) })
 	for _, s := range all {
 		s.BeginWrite()
 	}
@@ -129,7 +129,7 @@ func (l *Ledger) SchemaChanged(n *nodes.Node, call *pool.Call) {
 		o.baseline.Advance(t)
 	}
 	changed(l)
-	l.relatives(n, changed)
+	l.otherHandles(n, changed)
 }
 
 // Committed adds the position of a commit of unknown effect to what the session must see. It returns ErrWriteLost if the
@@ -276,5 +276,5 @@ func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
 	if s != &l.shared {
 		l.shared.ReadAtUnknownLSN()
 	}
-	l.relatives(n, func(o *Ledger) { o.shared.ReadAtUnknownLSN() })
+	l.otherHandles(n, func(o *Ledger) { o.shared.ReadAtUnknownLSN() })
 }

@@ -55,7 +55,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 	case !unlocated || read.Located:
 	case hasPrimary:
 		return 0, errNoPosition
-	case s.MustLocate() || (s == &l.shared && l.relativesArePending()):
+	case s.MustLocate() || (s == &l.shared && l.otherHandlesArePending()):
 		if all = l.verdict.allWrites(r.View); all == 0 {
 			return 0, errNoPosition
 		}

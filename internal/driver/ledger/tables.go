@@ -12,7 +12,7 @@ import (
 // This file decides whether a read may rely on the tables for which writes were recorded. The catalog of each
 // writer must confirm them.
 
-// writers are the relatives that have told a ledger the tables of their writes. Changes need started.mu.
+// writers are the other handles that have told a ledger the tables of their writes. Changes need started.mu.
 type writers struct{ list atomic.Pointer[[]*Ledger] }
 
 func (w *writers) all() []*Ledger {

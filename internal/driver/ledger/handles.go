@@ -16,7 +16,7 @@ import (
 // started holds the clusters of this process that have executed a statement and are not closed. A
 // program may open several *sql.DB for the same servers, for example one for an ORM and one for a
 // migration tool. It expects to read through one what it has written through another. So each
-// cluster tells its relatives about its writes.
+// cluster tells the other handles about its writes.
 var started handles
 
 // handles is a set of clusters. It is safe for concurrent use.
@@ -40,19 +40,19 @@ func (h *handles) remove(l *Ledger) {
 	h.several.Store(len(h.clusters) > 1)
 }
 
-// relatives is like allRelatives, but leaves out clusters whose reads cannot use the primary.
-func (l *Ledger) relatives(n *nodes.Node, f func(o *Ledger)) {
-	l.allRelatives(n, func(o *Ledger) {
+// otherHandles is like allOtherHandles, but leaves out clusters whose reads cannot use the primary.
+func (l *Ledger) otherHandles(n *nodes.Node, f func(o *Ledger)) {
+	l.allOtherHandles(n, func(o *Ledger) {
 		if o.cfg.PrimaryReads {
 			f(o)
 		}
 	})
 }
 
-// allRelatives calls f for the other clusters that have the same database on the node n. The system
+// allOtherHandles calls f for the other clusters that have the same database on the node n. The system
 // identifier alone would not be enough: a copy of the servers, for example for tests, has the same
 // one, but its positions mean something else. f must not block.
-func (l *Ledger) allRelatives(n *nodes.Node, f func(o *Ledger)) {
+func (l *Ledger) allOtherHandles(n *nodes.Node, f func(o *Ledger)) {
 	if !started.several.Load() {
 		return
 	}
@@ -69,8 +69,8 @@ func (l *Ledger) allRelatives(n *nodes.Node, f func(o *Ledger)) {
 	}
 }
 
-// relativesArePending reports whether another cluster has writes whose position it has not told yet.
-func (l *Ledger) relativesArePending() bool {
+// otherHandlesArePending reports whether another cluster has writes whose position it has not told yet.
+func (l *Ledger) otherHandlesArePending() bool {
 	started.mu.Lock()
 	defer started.mu.Unlock()
 	return slices.ContainsFunc(started.clusters, func(o *Ledger) bool {
@@ -112,7 +112,7 @@ func (l *Ledger) understands(o *Ledger) bool { return l.nodes.Proof() == o.nodes
 func (l *Ledger) Started() { started.add(l) }
 
 // FirstView implements nodes.Observer. Before the first view is
-// published, relatives may not tell l about their writes. If there may be a relative, the first read without
+// published, other handles may not tell l about their writes. If there may be another handle, the first read without
 // a session asks the primary for a position that covers these writes.
 func (l *Ledger) FirstView(view *topology.View, publish func()) {
 	started.mu.Lock()
@@ -126,11 +126,11 @@ func (l *Ledger) FirstView(view *topology.View, publish func()) {
 	publish()
 }
 
-// tellWrite makes reads through the relatives see a successful write on n. t is its position; the
+// tellWrite makes reads through the other handles see a successful write on n. t is its position; the
 // zero Token if that is not known. Then the next read asks the primary. With lsn=eager, l soon tells the
 // position too, so that reads need a primary only until then. If a failover loses the write, only l reports that.
 func (l *Ledger) tellWrite(n *nodes.Node, t session.Token, unflushed bool, tables router.Tables) {
-	l.relatives(n, func(o *Ledger) {
+	l.otherHandles(n, func(o *Ledger) {
 		if tables.Generation != 0 {
 			o.writers.add(l)
 		}
