@@ -33,18 +33,18 @@ type Config struct {
 
 // A Ledger has the sessions of one cluster. It is safe for concurrent use.
 type Ledger struct {
-	cfg      Config
-	nodes    *nodes.Set
-	catalog  *catalog.Catalog
-	named    *session.Table
-	asking   chan struct{} // has an element while learnPosition asks for the position of the shared session
-	baseline session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
-	start    session.State // the state at the start; baseline leaves it out if all replicas had it
-	cluster  atomic.Uint64 // the system identifier of start; 0 before it is known
-	writers  writers
-	verdict  verdict
-	global   global
-	lost     atomic.Uint64 // number of returned ErrWriteLost
+	cfg       Config
+	nodes     *nodes.Set
+	catalog   *catalog.Catalog
+	named     *session.Table
+	asking    chan struct{} // has an element while learnPosition asks for the position of the shared session
+	baseline  session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
+	start     session.State // the state at the start; baseline leaves it out if all replicas had it
+	cluster   atomic.Uint64 // the system identifier of start; 0 before it is known
+	writers   writers
+	lossCheck lossCheck
+	global    global
+	lost      atomic.Uint64 // number of returned ErrWriteLost
 
 	completed atomic.Uint64 // the last position for which CompleteRecord has made a commit
 

@@ -24,7 +24,7 @@ const askInterval = time.Millisecond
 // writes of the shared session.
 //
 // If the cluster leaves the timeline of the pending writes before the next query, it is not known whether
-// the new timeline contains these writes. One caller then gets ErrWriteLost, unless the verdict knows better. The writes stay
+// the new timeline contains these writes. One caller then gets ErrWriteLost, unless lossCheck knows better. The writes stay
 // pending until the new primary has returned a position: if they exist there, later reads must see them.
 type pending struct {
 	askedAt  atomic.Int64                    // when the last query was sent, as nodes.Set.Elapsed; 0 before the first
@@ -90,12 +90,12 @@ type QueryStamp struct {
 	askedAt time.Time // a time before it was sent
 	covers  uint64    // the answer covers the unlocated writes of the shared session up to this number
 
-	unconfirmed uint64 // likewise, of verdict.unconfirmed
+	unconfirmed uint64 // likewise, of lossCheck.unconfirmed
 }
 
 // Stamp returns the stamp of a position query that is about to be sent.
 func (l *Ledger) Stamp() QueryStamp {
-	return QueryStamp{time.Now(), l.shared.Cover(), l.verdict.unconfirmed.Cover()}
+	return QueryStamp{time.Now(), l.shared.Cover(), l.lossCheck.unconfirmed.Cover()}
 }
 
 // coverPending records that the position of the shared session includes the writes that stamp covers. It does
@@ -150,11 +150,11 @@ func (l *Ledger) lostPending(view *topology.View) error {
 	if l.pending.left.Load() == 0 {
 		return nil
 	}
-	if l.verdict.isDue(view) {
-		return errNoVerdict
+	if l.lossCheck.isDue(view) {
+		return errLossUndecided
 	}
 	left := l.pending.left.Swap(0)
-	if left == 0 || l.verdict.keeps(view, wal.Timeline(left)) {
+	if left == 0 || l.lossCheck.keeps(view, wal.Timeline(left)) {
 		return nil
 	}
 	// If writes with a known position are lost too, the shared session would report them with a second error.

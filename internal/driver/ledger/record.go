@@ -86,10 +86,10 @@ func (l *Ledger) record(w *Write, tables router.Tables) error {
 		l.shared.SawWrite(seen, tables)
 		l.tellWrite(n, seen, false, tables)
 	case w.Call.CommitLSN != 0:
-		l.verdict.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
+		l.lossCheck.wrote(w.Commit, session.Token{Timeline: w.Call.CommitTimeline, LSN: w.Call.CommitLSN})
 		return l.position(n, w.Session, w.Call, 0, w.Stamp, tables)
 	case w.DeferredOn != 0:
-		l.verdict.wrote(w.Commit, session.Token{})
+		l.lossCheck.wrote(w.Commit, session.Token{})
 		l.addPending(w.DeferredOn, unflushed, tables)
 		l.tellWrite(n, session.Token{}, unflushed, tables)
 	case l.cfg.Mode != Off:
@@ -154,7 +154,7 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		if earlier != 0 {
 			return nil
 		}
-		if !l.verdict.keeps(view, at.Timeline) {
+		if !l.lossCheck.keeps(view, at.Timeline) {
 			l.lost.Add(1)
 			return fault.Sent(n.Name(), fmt.Errorf("%w: it was committed on timeline %s, the cluster is on %s", fault.ErrWriteLost, call.CommitTimeline, view.Timeline))
 		}
@@ -172,7 +172,7 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		timeline = view.Timeline
 	}
 	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
-	l.verdict.answered(stamp, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
+	l.lossCheck.answered(stamp, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
 	if earlier != 0 {
 		if s.AdvanceUnlocated(token) && s == &l.shared {
 			l.tellWrite(n, token, false, tables)
@@ -260,7 +260,7 @@ func (l *Ledger) WroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.Co
 
 func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.CommitMode, tables router.Tables) {
 	unflushed := mayBeUnflushed(mode)
-	l.verdict.wrote(mode, session.Token{})
+	l.lossCheck.wrote(mode, session.Token{})
 	s.WroteAtUnknownLSN(unflushed, tables)
 	if s != &l.shared {
 		l.shared.MustSee(unflushed, true, tables)

@@ -56,7 +56,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 	case hasPrimary:
 		return 0, errNoPosition
 	case s.MustLocate() || (s == &l.shared && l.otherHandlesArePending()):
-		if all = l.verdict.allWrites(r.View); all == 0 {
+		if all = l.lossCheck.allWrites(r.View); all == 0 {
 			return 0, errNoPosition
 		}
 	}
@@ -64,14 +64,14 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 		l.nodes.ProbeAll()
 		return 0, fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, ErrNewerTimeline))
 	}
-	if l.awaitsVerdict(r.View, s) {
-		return 0, errNoVerdict
+	if l.awaitsLossCheck(r.View, s) {
+		return 0, errLossUndecided
 	}
-	lsn, verdict, loss := s.RequiredLSN(r.View)
+	lsn, kept, loss := s.RequiredLSN(r.View)
 	switch {
-	case verdict == wal.Undecided:
+	case kept == wal.Undecided:
 		return 0, errNoSwitchPoint
-	case verdict == wal.Lost && (read.OwnSession || !loss.OnlyRead()) && !l.verdict.excuses(r.View, s, loss):
+	case kept == wal.Lost && (read.OwnSession || !loss.OnlyRead()) && !l.lossCheck.excuses(r.View, s, loss):
 		// The shared session reports only the loss of its own writes: the others are those of other
 		// programs, or other handles report them.
 		return 0, l.report(loss)
@@ -102,22 +102,22 @@ func (l *Ledger) affecting(view *topology.View, read Reader) (enough wal.LSN, un
 // Lost returns ErrWriteLost, once, if a failover has lost something that a session of the application
 // has seen.
 func (l *Ledger) Lost(view *topology.View, s *session.State) error {
-	if l.awaitsVerdict(view, s) {
-		return errNoVerdict
+	if l.awaitsLossCheck(view, s) {
+		return errLossUndecided
 	}
-	if _, verdict, loss := s.RequiredLSN(view); verdict == wal.Lost && !l.verdict.excuses(view, s, loss) {
+	if _, kept, loss := s.RequiredLSN(view); kept == wal.Lost && !l.lossCheck.excuses(view, s, loss) {
 		return l.report(loss)
 	}
 	return nil
 }
 
-// awaitsVerdict reports whether s would report a loss that the next bulletin or probe may disprove.
-func (l *Ledger) awaitsVerdict(view *topology.View, s *session.State) bool {
-	if s.AwaitsReplica(view) && l.verdict.mayWait(view) {
+// awaitsLossCheck reports whether s would report a loss that the next bulletin or probe may disprove.
+func (l *Ledger) awaitsLossCheck(view *topology.View, s *session.State) bool {
+	if s.AwaitsReplica(view) && l.lossCheck.mayWait(view) {
 		l.nodes.ProbeAll()
 		return true
 	}
-	if !l.verdict.isDue(view) {
+	if !l.lossCheck.isDue(view) {
 		return false
 	}
 	t := s.Token()

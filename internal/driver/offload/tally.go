@@ -83,7 +83,7 @@ func (t *Tally) review() {
 }
 
 // endPeriod ends the period if it is long enough. It reports whether a warning is due.
-func (t *Tally) endPeriod(now time.Time) (v verdict, warn bool) {
+func (t *Tally) endPeriod(now time.Time) (v summary, warn bool) {
 	if !t.mu.TryLock() {
 		return v, false
 	}
@@ -103,15 +103,15 @@ func (t *Tally) endPeriod(now time.Time) (v verdict, warn bool) {
 	return v, true
 }
 
-// A verdict describes the reads of a period.
-type verdict struct {
+// A summary describes the reads of a period.
+type summary struct {
 	possible   uint64 // reads that a healthy replica could answer
 	onReplicas uint64 // those of them that a replica has answered
 	main       Reason // the most frequent reason of the others
 }
 
-func judge(before, after *counts) verdict {
-	v := verdict{onReplicas: after[None] - before[None]}
+func judge(before, after *counts) summary {
+	v := summary{onReplicas: after[None] - before[None]}
 	v.possible = v.onReplicas
 	most := uint64(0)
 	for why := range reasonCount {

@@ -58,7 +58,7 @@ func (l *Loss) Err() error {
 }
 
 // RequiredLSN returns the position on the timeline of view that a read of the session must see. The
-// verdict says whether this timeline contains everything that the session has seen. If it is
+// kept says whether this timeline contains everything that the session has seen. If it is
 // wal.Lost, the caller must report the loss, which the third result describes. Only one call returns
 // wal.Lost for the same loss.
 // Afterwards the session continues with the part that was kept.
@@ -82,12 +82,12 @@ func (s *State) RequiredLSN(view *topology.View) (wal.LSN, wal.Verdict, *Loss) {
 	if old := cur.lostOlder(view); old != nil {
 		return at.LSN, s.dropLost(cur, at), old.loss(view, cur.timeline)
 	}
-	switch verdict := view.History.Holds(cur.atRisk(view), view.Timeline); {
-	case verdict == wal.Kept && view.History.Holds(at, view.Timeline) == wal.Lost: // replicas have shown it on the new timeline
+	switch kept := view.History.Holds(cur.atRisk(view), view.Timeline); {
+	case kept == wal.Kept && view.History.Holds(at, view.Timeline) == wal.Lost: // replicas have shown it on the new timeline
 		s.advance(Token{SystemID: cur.systemID, Timeline: view.Timeline, LSN: at.LSN}, 0)
 		return s.RequiredLSN(view)
-	case verdict != wal.Lost:
-		return at.LSN, verdict, nil
+	case kept != wal.Lost:
+		return at.LSN, kept, nil
 	}
 	kept := wal.Position{Timeline: view.Timeline, LSN: at.LSN}
 	for _, begin := range view.History {

@@ -16,8 +16,8 @@ func TestPositionThatAReadMustSeeAfterAPromotion(t *testing.T) {
 		return &topology.View{SystemID: 7, Timeline: timeline, History: history}
 	}
 	type ask struct {
-		lsn     wal.LSN
-		verdict wal.Verdict
+		lsn  wal.LSN
+		kept wal.Verdict
 	}
 	for name, tt := range map[string]struct {
 		tokens []wal.Position
@@ -40,8 +40,8 @@ func TestPositionThatAReadMustSeeAfterAPromotion(t *testing.T) {
 			s.Advance(Token{SystemID: 7, Timeline: p.Timeline, LSN: p.LSN})
 		}
 		for i, want := range tt.want {
-			if lsn, verdict, _ := s.RequiredLSN(tt.view); lsn != want.lsn || verdict != want.verdict {
-				t.Errorf("%s: call %d: position %v, verdict %v, want %v, %v", name, i+1, lsn, verdict, want.lsn, want.verdict)
+			if lsn, kept, _ := s.RequiredLSN(tt.view); lsn != want.lsn || kept != want.kept {
+				t.Errorf("%s: call %d: position %v, kept %v, want %v, %v", name, i+1, lsn, kept, want.lsn, want.kept)
 			}
 		}
 	}
@@ -61,20 +61,20 @@ func TestLossIsReportedWhenTheSwitchPointsAreKnown(t *testing.T) {
 		s := new(State)
 		for i := range 3 {
 			s.Advance(Token{SystemID: 7, Timeline: wal.Timeline(i + 1), LSN: wal.LSN(100 * (i + 1))})
-			if _, verdict, _ := s.RequiredLSN(unknown); verdict == wal.Lost {
+			if _, kept, _ := s.RequiredLSN(unknown); kept == wal.Lost {
 				t.Fatalf("%s: a loss is reported before the switch points are known", name)
 			}
 		}
 		view := &topology.View{SystemID: 7, Timeline: 3, History: tt.history}
-		at, verdict, lost := s.RequiredLSN(view)
-		if at != 300 || verdict != tt.want {
-			t.Errorf("%s: position %s, verdict %v; want 0/12C, %v", name, at, verdict, tt.want)
+		at, kept, lost := s.RequiredLSN(view)
+		if at != 300 || kept != tt.want {
+			t.Errorf("%s: position %s, kept %v; want 0/12C, %v", name, at, kept, tt.want)
 		}
-		if verdict == wal.Lost && !errors.Is(lost.Err(), fault.ErrWriteLost) {
+		if kept == wal.Lost && !errors.Is(lost.Err(), fault.ErrWriteLost) {
 			t.Errorf("%s: the error of the loss is %v, want ErrWriteLost", name, lost.Err())
 		}
-		if at, verdict, _ := s.RequiredLSN(view); at != 300 || verdict != wal.Kept {
-			t.Errorf("%s: second call: position %s, verdict %v, want 0/12C and no loss", name, at, verdict)
+		if at, kept, _ := s.RequiredLSN(view); at != 300 || kept != wal.Kept {
+			t.Errorf("%s: second call: position %s, kept %v, want 0/12C and no loss", name, at, kept)
 		}
 	}
 }
@@ -120,9 +120,9 @@ func TestErrWriteLostNamesTheTimelineOfTheLostWrite(t *testing.T) {
 		if tt.read != 0 {
 			s.advance(Token{SystemID: 7, Timeline: tt.seen[len(tt.seen)-1].Timeline, LSN: tt.read}, 0)
 		}
-		_, verdict, lost := s.RequiredLSN(view)
-		if err := lost.Err(); verdict != wal.Lost || !errors.Is(err, fault.ErrWriteLost) || !strings.HasSuffix(err.Error(), tt.want) {
-			t.Errorf("%s: verdict %v, error %v, want an error that ends with %q", name, verdict, err, tt.want)
+		_, kept, lost := s.RequiredLSN(view)
+		if err := lost.Err(); kept != wal.Lost || !errors.Is(err, fault.ErrWriteLost) || !strings.HasSuffix(err.Error(), tt.want) {
+			t.Errorf("%s: kept %v, error %v, want an error that ends with %q", name, kept, err, tt.want)
 		}
 	}
 }
@@ -150,8 +150,8 @@ func TestSessionLeavesAnAbandonedTimeline(t *testing.T) {
 			if s.Ahead(view) {
 				t.Error("the session waits for an abandoned timeline")
 			}
-			at, verdict, loss := s.RequiredLSN(view)
-			if lost := verdict == wal.Lost; at != tt.want || lost != tt.lost {
+			at, kept, loss := s.RequiredLSN(view)
+			if lost := kept == wal.Lost; at != tt.want || lost != tt.lost {
 				t.Errorf("position %s, lost %v; want %s, %v", at, lost, tt.want, tt.lost)
 			}
 			if tt.lost && !errors.Is(loss.Err(), fault.ErrWriteLost) {
@@ -160,8 +160,8 @@ func TestSessionLeavesAnAbandonedTimeline(t *testing.T) {
 			if got := s.Token(); got != (Token{7, 3, tt.want}) {
 				t.Errorf("the token is %v afterwards, want position %s on timeline 3", got, tt.want)
 			}
-			if at, verdict, _ := s.RequiredLSN(view); at != tt.want || verdict != wal.Kept {
-				t.Errorf("second call: position %s, verdict %v; want %s, %v", at, verdict, tt.want, wal.Kept)
+			if at, kept, _ := s.RequiredLSN(view); at != tt.want || kept != wal.Kept {
+				t.Errorf("second call: position %s, kept %v; want %s, %v", at, kept, tt.want, wal.Kept)
 			}
 		})
 	}

@@ -13,35 +13,35 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// A verdict decides whether a failover has lost nothing, although a session's position is after the switch
+// A lossCheck decides whether a failover has lost nothing, although a session's position is after the switch
 // point. That is usual: a position is an upper bound, and includes commits of others that were never
 // acknowledged. Companions know whether the new primary has all commits that waited for them.
-type verdict struct {
-	unconfirmed session.State                  // the writes of this process that may not have waited for standbys
-	awaited     atomic.Pointer[awaitedVerdict] // nil until a statement has waited for a bulletin
+type lossCheck struct {
+	unconfirmed session.State                   // the writes of this process that may not have waited for standbys
+	awaited     atomic.Pointer[awaitedTimeline] // nil until a statement has waited for a bulletin
 }
 
-// An awaitedVerdict is a timeline that probes have found before companions have announced it, or replicas have told that they follow it.
-type awaitedVerdict struct {
+// An awaitedTimeline is a timeline that probes have found before companions have announced it, or replicas have told that they follow it.
+type awaitedTimeline struct {
 	timeline wal.Timeline
 	since    time.Time
 }
 
-// longestVerdict is how long statements wait for that.
-const longestVerdict = 2 * time.Second
+// bulletinTimeout is how long statements wait for that.
+const bulletinTimeout = 2 * time.Second
 
-var errNoVerdict = fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, noVerdictError{}))
+var errLossUndecided = fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, lossUndecidedError{}))
 
-// A noVerdictError counts as ErrNewerTimeline, because a read must not use the primary instead.
-type noVerdictError struct{}
+// A lossUndecidedError counts as ErrNewerTimeline, because a read must not use the primary instead.
+type lossUndecidedError struct{}
 
-func (noVerdictError) Error() string {
+func (lossUndecidedError) Error() string {
 	return "companions or replicas have not told yet whether the failover has lost commits"
 }
-func (noVerdictError) Unwrap() error { return ErrNewerTimeline }
+func (lossUndecidedError) Unwrap() error { return ErrNewerTimeline }
 
 // wrote records an acknowledged write. t is the zero Token if its position is not known.
-func (v *verdict) wrote(mode pool.CommitMode, t session.Token) {
+func (v *lossCheck) wrote(mode pool.CommitMode, t session.Token) {
 	switch {
 	case mode == pool.CommitReplicated:
 	case t.LSN != 0:
@@ -52,7 +52,7 @@ func (v *verdict) wrote(mode pool.CommitMode, t session.Token) {
 }
 
 // answered records the position t, which is the answer to q.
-func (v *verdict) answered(q QueryStamp, call *pool.Call, t session.Token) {
+func (v *lossCheck) answered(q QueryStamp, call *pool.Call, t session.Token) {
 	if u := &v.unconfirmed; q.unconfirmed > u.LocatedUpTo() && (call.Inserted || !u.MayBeUnflushed()) {
 		u.Advance(t)
 		u.Located(q.unconfirmed)
@@ -60,22 +60,22 @@ func (v *verdict) answered(q QueryStamp, call *pool.Call, t session.Token) {
 }
 
 // isDue reports whether companions are about to announce the timeline of view.
-func (v *verdict) isDue(view *topology.View) bool {
+func (v *lossCheck) isDue(view *topology.View) bool {
 	return view.Told.Epoch != 0 && view.Told.Timeline < view.Timeline && v.mayWait(view)
 }
 
 // mayWait reports whether statements may still wait for news of the timeline of view.
-func (v *verdict) mayWait(view *topology.View) bool {
+func (v *lossCheck) mayWait(view *topology.View) bool {
 	a := v.awaited.Load()
 	if a == nil || a.timeline != view.Timeline {
-		v.awaited.CompareAndSwap(a, &awaitedVerdict{view.Timeline, time.Now()})
+		v.awaited.CompareAndSwap(a, &awaitedTimeline{view.Timeline, time.Now()})
 		return true
 	}
-	return time.Since(a.since) < longestVerdict
+	return time.Since(a.since) < bulletinTimeout
 }
 
 // keeps reports whether the timeline of view has all acknowledged writes on the timeline old.
-func (v *verdict) keeps(view *topology.View, old wal.Timeline) bool {
+func (v *lossCheck) keeps(view *topology.View, old wal.Timeline) bool {
 	told := &view.Told
 	if told.KeptSince == 0 || told.KeptSince > old || told.Timeline != view.Timeline || old >= view.Timeline {
 		return false
@@ -87,14 +87,14 @@ func (v *verdict) keeps(view *topology.View, old wal.Timeline) bool {
 
 // excuses reports whether s has lost nothing. A replica can show a commit that was never confirmed, so a read
 // on a replica after the switch point remains a loss.
-func (v *verdict) excuses(view *topology.View, s *session.State, loss *session.Loss) bool {
+func (v *lossCheck) excuses(view *topology.View, s *session.State, loss *session.Loss) bool {
 	read := s.OnReplica().Load()
 	unconfirmed := loss.Shown() && view.History.Holds(wal.Position{Timeline: read.Timeline, LSN: read.At}, view.Timeline) == wal.Lost
 	return v.keeps(view, loss.Timeline()) && !unconfirmed
 }
 
 // allWrites returns a position that covers all acknowledged writes while a new primary is being promoted, or 0.
-func (v *verdict) allWrites(view *topology.View) wal.LSN {
+func (v *lossCheck) allWrites(view *topology.View) wal.LSN {
 	end := view.Told.Acknowledged
 	t := v.unconfirmed.Token()
 	if v.unconfirmed.HasUnlocated() || view.Told.Timeline != view.Timeline || (t.Timeline == view.Timeline && t.LSN > end) {
