@@ -213,7 +213,7 @@ func fileTimeline(name []byte) wal.Timeline {
 	return timeline
 }
 
-// A Sight is the upper bound of the WAL that a query can have seen. The zero Sight means that the
+// A Sight is the snapshot LSN of a query: the upper bound of the WAL that it can have seen. The zero Sight means that the
 // bound is not known.
 type Sight struct {
 	At         wal.LSN      // a node that has replayed up to here shows everything that the query has seen; 0 if it is not known

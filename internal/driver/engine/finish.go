@@ -36,7 +36,7 @@ func (r *run) announceRead() {
 	switch call, book := r.conn.Result(), r.dc.cluster.ledger; {
 	case !call.Look:
 	case r.conn.LookAhead():
-		r.sighted = true
+		r.boundNoted = true
 		book.Read(r.place.node, r.generation, r.q.session, &call.Sight)
 	default:
 		r.openRead = book.BeginRead(r.q.session)
@@ -93,7 +93,7 @@ func (r *run) outcome(call *pool.Call) error {
 	if tx != nil && call.Identify {
 		tx.identity = call.Identity
 	}
-	if call.Look && !r.sighted {
+	if call.Look && !r.boundNoted {
 		c.ledger.Read(r.place.node, r.generation, q.session, &call.Sight)
 	}
 	switch {

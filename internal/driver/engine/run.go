@@ -47,7 +47,7 @@ type run struct {
 	recorded   bool             // whether announce has recorded the outcome
 	result     error            // the outcome, if recorded is true
 	openIn     []*session.State // sessions whose reads use the primary until this write has ended
-	sighted    bool             // whether announce has recorded what the read has seen
+	boundNoted bool             // whether announce has recorded what the read has seen
 	openRead   bool             // whether the session reads on the primary until this read has ended
 	hiddenXIDs []uint64         // transactions for which the last attempt failed with errHidden
 }

@@ -86,7 +86,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		return result
 	}
 	if r.q.tracked {
-		c.ledger.Read(n, read.Generation, r.q.session, &read.Sight)
+		c.ledger.Read(n, read.Generation, r.q.session, &read.Bound)
 	}
 	n.Executed(r.dc.number, false)
 	r.countRead()

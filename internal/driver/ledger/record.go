@@ -212,18 +212,18 @@ func isProbed(view *topology.View, n *nodes.Node, call *pool.Call) bool {
 // bound of the WAL that this read can have seen. If the timeline of this position is unknown, the
 // next read of the session runs on the primary and gets a position there. generation is that of n
 // before the read was sent, or 0.
-func (l *Ledger) Read(n *nodes.Node, generation uint64, s *session.State, sight *pool.Sight) {
-	if recordRead(l.nodes.View(), n.Name(), generation, s, sight) {
-		n.Showed(generation, sight.Replayed)
+func (l *Ledger) Read(n *nodes.Node, generation uint64, s *session.State, bound *pool.Sight) {
+	if recordRead(l.nodes.View(), n.Name(), generation, s, bound) {
+		n.Showed(generation, bound.Replayed)
 		l.nodes.PrimarySnapshot().Request()
 	}
 }
 
 // recordRead does the work of Read. It reports whether it has recorded the snapshot of a replica.
-func recordRead(view *topology.View, node string, generation uint64, s *session.State, sight *pool.Sight) (onReplica bool) {
-	at := wal.Position{Timeline: sight.Timeline, LSN: sight.At}
+func recordRead(view *topology.View, node string, generation uint64, s *session.State, bound *pool.Sight) (onReplica bool) {
+	at := wal.Position{Timeline: bound.Timeline, LSN: bound.At}
 	v := nodes.In(view, node)
-	if sight.Recovering && v != nil && v.Role == topology.RoleReplica {
+	if bound.Recovering && v != nil && v.Role == topology.RoleReplica {
 		at.Timeline = v.Timeline
 		if !v.OnTimeline(view.Timeline) && view.History.Holds(at, view.Timeline) != wal.Kept {
 			at.Timeline = 0 // the replica may follow the newer timeline, or has WAL that the newer timeline lacks
@@ -234,12 +234,12 @@ func recordRead(view *topology.View, node string, generation uint64, s *session.
 		return false
 	}
 	seen := session.Token{SystemID: view.SystemID, Timeline: at.Timeline, LSN: at.LSN}
-	if !sight.Recovering {
+	if !bound.Recovering {
 		s.SawOn(seen, generation)
 		return false
 	}
 	s.SawOnReplica(seen, generation, v.StartedAt)
-	s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: sight.XMin, XMax: sight.XMax})
+	s.OnReplica().Add(snapshot.Replica{Timeline: at.Timeline, At: at.LSN, XMin: bound.XMin, XMax: bound.XMax})
 	return true
 }
 

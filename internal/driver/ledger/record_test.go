@@ -15,7 +15,7 @@ func TestPositionOfAReadIsStoredWithItsTimeline(t *testing.T) {
 	history := wal.History{{Timeline: 2, LSN: 100}}
 	for name, tt := range map[string]struct {
 		node  topology.Node
-		sight pool.Sight
+		bound pool.Sight
 		want  wal.Position // zero if the next read must ask the primary
 	}{
 		"replica on the cluster's timeline":                    {topology.Node{Role: topology.RoleReplica, Timeline: 2}, pool.Sight{Recovering: true, At: 150}, wal.Position{Timeline: 2, LSN: 150}},
@@ -30,7 +30,7 @@ func TestPositionOfAReadIsStoredWithItsTimeline(t *testing.T) {
 	} {
 		tt.node.Name = "n1"
 		s := new(session.State)
-		recordRead(&topology.View{SystemID: 7, Timeline: 2, History: history, Nodes: []topology.Node{tt.node}}, "n1", 0, s, &tt.sight)
+		recordRead(&topology.View{SystemID: 7, Timeline: 2, History: history, Nodes: []topology.Node{tt.node}}, "n1", 0, s, &tt.bound)
 		got := s.Token()
 		if at := (wal.Position{Timeline: got.Timeline, LSN: got.LSN}); at != tt.want {
 			t.Errorf("%s: the token has the position %v, want %v", name, at, tt.want)

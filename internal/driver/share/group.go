@@ -30,7 +30,7 @@ type group struct {
 	sent       []*Read          // the reads whose arguments were encoded
 	batch      []*pool.Bound    // for each of sent
 	outcome    Outcome          // of the reads that are not spoilt
-	sight      pool.Sight
+	bound      pool.Sight
 	generation uint64
 	took       time.Duration
 	timed      bool // whether took is set
@@ -193,7 +193,7 @@ func (g *group) exchange(ctx context.Context) error {
 		err = g.receive(ctx, call)
 	}
 	g.took, g.timed = time.Since(begun), err == nil || errors.Is(err, errSlow)
-	g.sight = call.Sight
+	g.bound = call.Sight
 	if err == nil && prove {
 		return g.checkProof(call)
 	}
@@ -310,7 +310,7 @@ func (g *group) end() {
 		if r.spoilt {
 			outcome = Failed
 		}
-		r.Sight, r.Generation, r.Took = g.sight, g.generation, g.took
+		r.Bound, r.Generation, r.Took = g.bound, g.generation, g.took
 		r.done <- outcome
 	}
 	if len(g.turn) > 0 { // the context of the leader has ended

@@ -434,7 +434,7 @@ func TestManyCheapReadsUseFewConnections(t *testing.T) {
 // Parts of the driver's queries before and after a read.
 const (
 	proofQuery = "pg_last_xact_replay_timestamp(), pg_catalog.current_setting('transaction_isolation')"
-	sightQuery = "pg_snapshot_xmin("
+	boundQuery = "pg_snapshot_xmin("
 )
 
 // newSessions returns a session for each caller.
@@ -467,8 +467,8 @@ func TestOneProofAndOnePositionServeAGroup(t *testing.T) {
 	playCrowd(t, rareChecks, func(c *crowd) {
 		sessions := c.writers(callers)
 		c.wantAnswers(c.together(func(i int) reading { return c.read(sessions[i], echo, fmt.Sprint(i)) }), -1, shared)
-		if proofs, sights := c.count(proofQuery), c.count(sightQuery); proofs != 1 || sights != 1 {
-			c.Errorf("%d proofs and %d positions, want one of each; log:\n%s", proofs, sights, c.Told())
+		if proofs, bounds := c.count(proofQuery), c.count(boundQuery); proofs != 1 || bounds != 1 {
+			c.Errorf("%d proofs and %d positions, want one of each; log:\n%s", proofs, bounds, c.Told())
 		}
 	})
 }

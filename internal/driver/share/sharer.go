@@ -65,14 +65,14 @@ type Read struct {
 	OnPrimary bool    // whether the node was chosen as the primary
 	ShownBy   uint64  // while the node has this generation, it need not have replayed the last byte of MinLSN; 0 for none
 	MustProve bool    // whether the replica is not known to have MinLSN
-	Look      bool    // whether the caller needs Sight
+	Look      bool    // whether the caller needs Bound
 
 	OneShot  bool      // whether the text is parsed for this execution only
 	Prepared time.Time // a statement that a connection has prepared before this time must not be used
 
 	// The answer, apart from the rows.
 	Proved     wal.LSN // with MustProve: the position that the replica had replayed
-	Sight      pool.Sight
+	Bound      pool.Sight
 	Generation uint64        // of the node, before the read was sent
 	Tag        []byte        // the command tag
 	Took       time.Duration // the round trip of the group
