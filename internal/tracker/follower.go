@@ -21,7 +21,7 @@ import (
 )
 
 // A Follower listens to one tracker at a time, while reads need one. Set its exported fields before the first call of
-// Copy. It is safe for concurrent use.
+// Positions. It is safe for concurrent use.
 type Follower struct {
 	Trackers []string // host:port
 	Connect  func(ctx context.Context, tracker string) (net.Conn, error)
@@ -29,11 +29,11 @@ type Follower struct {
 	Go       func(func(context.Context)) // starts a goroutine, whose context ends with the owner
 	Log      *slog.Logger
 
-	current atomic.Pointer[Copy]  // nil without a stream
-	failure atomic.Pointer[error] // why the last stream has ended
+	current atomic.Pointer[Positions] // nil without a stream
+	failure atomic.Pointer[error]     // why the last stream has ended
 	running atomic.Bool
-	asked   atomic.Bool // whether Copy was called since the last check
-	useful  atomic.Bool // whether it has returned a copy since then
+	asked   atomic.Bool // whether Positions was called since the last check
+	useful  atomic.Bool // whether it has returned positions since then
 }
 
 const (
@@ -49,9 +49,9 @@ const (
 // retryPauses are the pauses after rounds in which no tracker has helped.
 var retryPauses = wait.Backoff{First: 50 * time.Millisecond, Longest: 4 * time.Second}
 
-// Copy returns what a tracker has told about a timeline of a cluster. It returns nil if there is no such tracker, or if it is
+// Positions returns what a tracker has told about a timeline of a cluster. It returns nil if there is no such tracker, or if it is
 // late. f may be nil.
-func (f *Follower) Copy(system uint64, timeline wal.Timeline) *Copy {
+func (f *Follower) Positions(system uint64, timeline wal.Timeline) *Positions {
 	if f == nil {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (f *Follower) Copy(system uint64, timeline wal.Timeline) *Copy {
 	return c
 }
 
-// Trouble says why Copy has returned nil.
+// Trouble says why Positions has returned nil.
 func (f *Follower) Trouble() string {
 	switch failure := f.failure.Load(); {
 	case f.current.Load() != nil:
@@ -130,14 +130,14 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 	if err != nil {
 		return false, err
 	}
-	var c *Copy
+	var c *Positions
 	for checkedAt, askedAt := time.Now(), time.Now(); lines.Scan(); {
 		u, err := parseUpdate(lines.Bytes())
 		if err != nil {
 			return helped, err
 		}
 		if c == nil {
-			c = &Copy{SystemID: u.SystemID, Timeline: u.Timeline}
+			c = &Positions{SystemID: u.SystemID, Timeline: u.Timeline}
 			f.Log.DebugContext(ctx, "listening to a tracker of tables", "tracker", tracker, "timeline", u.Timeline)
 		}
 		c.apply(u)

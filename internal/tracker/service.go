@@ -111,7 +111,7 @@ func (s *Service) take(data []byte) (err error) {
 		r := s.reading
 		r.decoder.Feed(data)
 		for record := r.decoder.Next(); record != nil; record = r.decoder.Next() {
-			if !r.tables.attributes() {
+			if !r.tables.ready() {
 				r.tables.floor = record.End // it also covers the record that the decoder has skipped
 			}
 			r.tables.add(record)
@@ -182,14 +182,14 @@ func (s *Service) leave() {
 	s.listeners, s.leftAt = s.listeners-1, time.Now()
 }
 
-// awaitReading returns the reading once it attributes commits. It returns nil if that takes longer than a heartbeat.
+// awaitReading returns the reading once it ready commits. It returns nil if that takes longer than a heartbeat.
 func (s *Service) awaitReading(ctx context.Context) *reading {
 	ctx, cancel := context.WithTimeout(ctx, heartbeat)
 	defer cancel()
 	for {
 		s.mu.Lock()
 		r, changed := s.reading, s.changed
-		ready := r != nil && r.tables.attributes()
+		ready := r != nil && r.tables.ready()
 		s.mu.Unlock()
 		if ready {
 			return r

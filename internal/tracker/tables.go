@@ -47,8 +47,8 @@ type tables struct {
 // newTables returns the tables for the WAL from start on.
 func newTables(start wal.LSN) *tables { return &tables{floor: start, open: map[uint32][]Slot{}} }
 
-// attributes reports whether new commits can count for their own tables only.
-func (t *tables) attributes() bool { return t.horizon != 0 }
+// ready reports whether new commits can count for their own tables only.
+func (t *tables) ready() bool { return t.horizon != 0 }
 
 // Operations, in the upper bits of wal.Record.Info (heapam_xlog.h, standbydefs.h). They are the same in PostgreSQL 13 to 19.
 const (
@@ -124,7 +124,7 @@ func (t *tables) ended(r *wal.Record) {
 		}
 		return
 	}
-	if end.Committed && (end.Invalidates || !t.attributes() || precedes(end.XID, t.horizon)) {
+	if end.Committed && (end.Invalidates || !t.ready() || precedes(end.XID, t.horizon)) {
 		t.floor = r.End
 	}
 	t.close(end.XID, end.Committed, r.End)
@@ -160,7 +160,7 @@ func (t *tables) running(main []byte) {
 		return
 	}
 	switch next, oldest := field(12), field(16); {
-	case !t.attributes():
+	case !t.ready():
 		t.horizon = next
 	case precedes(t.horizon, oldest): // so that it stays comparable when the IDs wrap around
 		t.horizon = oldest

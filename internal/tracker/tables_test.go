@@ -124,7 +124,7 @@ func FuzzParseUpdate(f *testing.F) {
 		if err != nil {
 			return
 		}
-		c := new(Copy)
+		c := new(Positions)
 		if c.apply(u); c.Decoded() != u.Decoded {
 			t.Errorf("the copy is at %v, want %v", c.Decoded(), u.Decoded)
 		}

@@ -144,7 +144,7 @@ func TableName(stmt *router.Statement, oid uint32) string {
 
 // LastWritten returns the table of stmt that has the newest commit in a tracker. The name is "" if a commit that counts for
 // all tables is newer. known is false if the files of stmt are not known.
-func LastWritten(stmt *router.Statement, of *tracker.Copy) (table string, known bool) {
+func LastWritten(stmt *router.Statement, of *tracker.Positions) (table string, known bool) {
 	lacksFiles := func(source any) bool {
 		f := entryOf(source).files.Load()
 		return f == nil || f.all

@@ -30,7 +30,7 @@ type nameFiles struct {
 //
 // begun is the value of nodes.Set.Elapsed before the position query up to which the tracker has decoded. A later
 // look-up may have seen a new file that the tracker does not know yet.
-func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Copy, begun int64) (last wal.LSN, known bool) {
+func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Positions, begun int64) (last wal.LSN, known bool) {
 	if stmt.Footprint.Reads.Generation == 0 || stmt.HasUnknown() {
 		return 0, false
 	}

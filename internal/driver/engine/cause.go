@@ -137,7 +137,7 @@ func (c *chooser) whyBehind(q *query) (cause offload.Cause) {
 // whyBehindAllCommits is whyBehind for a global read.
 func (c *chooser) whyBehindAllCommits(r *nodes.Routes, q *query) offload.Cause {
 	const committed = "some program has committed, and "
-	tables := c.trackers.Copy(r.View.SystemID, r.View.Timeline)
+	tables := c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 	switch {
 	case q.readOnlyTx:
 		return offload.Cause{Text: committed + "a read-only transaction may read any table", Remedy: "read without a transaction, or " + ledger.WaitForReplica}

@@ -26,15 +26,15 @@ var (
 
 // An inquiry finds the position that one global read must see. The zero value has not asked yet.
 type inquiry struct {
-	ticket   ledger.Ticket // zero unless the query is under way
-	begun    int64         // nodes.Set.Elapsed before the query
-	timeline wal.Timeline  // on which the replica was chosen
-	own      wal.LSN       // what the session must see
-	tables   *tracker.Copy // nil if the read needs all commits
-	decoded  wal.LSN       // by that tracker, before the query
-	doubtful bool          // whether the read is sent to a replica that is not known to have enough
-	first    bool          // whether the caller needs the answer before the choice of a node
-	waited   time.Duration // for the answer and the tracker
+	ticket   ledger.Ticket      // zero unless the query is under way
+	begun    int64              // nodes.Set.Elapsed before the query
+	timeline wal.Timeline       // on which the replica was chosen
+	own      wal.LSN            // what the session must see
+	tables   *tracker.Positions // nil if the read needs all commits
+	decoded  wal.LSN            // by that tracker, before the query
+	doubtful bool               // whether the read is sent to a replica that is not known to have enough
+	first    bool               // whether the caller needs the answer before the choice of a node
+	waited   time.Duration      // for the answer and the tracker
 }
 
 // decideGlobal is for a global read whose position is not known yet. It chooses a replica if that will probably have
@@ -101,7 +101,7 @@ func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal
 	if in.ticket.IsZero() {
 		in.begun, in.timeline, in.tables = c.nodes.Elapsed(), r.View.Timeline, nil
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
-			in.tables = c.trackers.Copy(r.View.SystemID, r.View.Timeline)
+			in.tables = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 		}
 		if in.tables != nil {
 			in.decoded = in.tables.Decoded()

@@ -220,7 +220,7 @@ func (g *group) receive(ctx context.Context, call *pool.Call) error {
 			return errColumns
 		case event == pool.EventRow:
 			if size += rowSize(g.conn.Row()); size > smallSize {
-				g.sent[at].text.owe(owedForHarm)
+				g.sent[at].text.addPenalty(penaltyForHarm)
 				return errLarge
 			}
 			g.sent[at].take(g.conn.Row())
@@ -229,7 +229,7 @@ func (g *group) receive(ctx context.Context, call *pool.Call) error {
 			at, size = at+1, 0
 		case call.Err != nil:
 			if call.ErrAt == pool.StageMain && at < len(g.sent) {
-				g.sent[at].text.owe(owedForFailure)
+				g.sent[at].text.addPenalty(penaltyForFailure)
 			}
 			return call.Err
 		case at < len(g.sent):

@@ -27,7 +27,7 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 	text := new(texts).of("SELECT 1")
 	runs := func() (n int) {
 		for ; !text.trusted(); n++ {
-			text.owe(-1)
+			text.addPenalty(-1)
 		}
 		return n
 	}
@@ -36,13 +36,13 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 		change func()
 		want   int
 	}{
-		{"new", func() {}, owedAtFirst},
-		{"fast once more", func() { text.owe(-1) }, 0},
-		{"doubted twice", func() { text.doubt(); text.doubt() }, owedAtFirst},
-		{"harmful, then doubted", func() { text.owe(owedForHarm); text.doubt() }, owedForHarm},
-		{"slow once", text.delayed, owedForDelay},
-		{"harmful, then slow again", func() { text.owe(owedForHarm); text.owe(-100); text.delayed() }, owedForHarm},
-		{"harmful for a long time", func() { text.owe(1 << 20) }, mostOwed},
+		{"new", func() {}, penaltyAtFirst},
+		{"fast once more", func() { text.addPenalty(-1) }, 0},
+		{"doubted twice", func() { text.doubt(); text.doubt() }, penaltyAtFirst},
+		{"harmful, then doubted", func() { text.addPenalty(penaltyForHarm); text.doubt() }, penaltyForHarm},
+		{"slow once", text.delayed, penaltyForDelay},
+		{"harmful, then slow again", func() { text.addPenalty(penaltyForHarm); text.addPenalty(-100); text.delayed() }, penaltyForHarm},
+		{"harmful for a long time", func() { text.addPenalty(1 << 20) }, maxPenalty},
 	} {
 		if step.change(); runs() != step.want {
 			t.Errorf("%s: not trusted after exactly %d fast runs", step.name, step.want)

@@ -168,7 +168,7 @@ func (r *Read) bind(conn *pool.Conn, p *pool.Prepared) (ok bool) {
 	defer func() {
 		if recover(); !ok { //nolint:errcheck // see above
 			r.bound = pool.Bound{} // it may be large
-			r.text.owe(owedForFailure)
+			r.text.addPenalty(penaltyForFailure)
 		}
 	}()
 	return r.Caller.Bind(conn, p, &r.bound) == nil && r.bound.Size() <= smallSize
@@ -236,10 +236,10 @@ func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
 	w.begun = time.Time{}
 	switch fast, slow := w.sharer.line(n).judge(w.took); {
 	case conn.Received()-w.received > smallSize, slow && w.suspect:
-		w.text.owe(owedForHarm)
+		w.text.addPenalty(penaltyForHarm)
 	case slow:
 		w.text.delayed()
 	case fast && w.answered && !readsSettings.MatchString(w.sql):
-		w.text.owe(-1)
+		w.text.addPenalty(-1)
 	}
 }

@@ -16,27 +16,27 @@ const (
 	smallSize = 8 << 10
 )
 
-// A text owes a number of fast and small executions without a group. It is trusted when it owes none.
+// The penalty of a text is the number of fast and small executions that it needs without a group. It is trusted at 0.
 const (
-	owedAtFirst    = 4    // also after its group has exceeded the time limit, perhaps because of another text
-	owedForDelay   = 10   // a slow execution, which may be due to a busy machine
-	owedForFailure = 50   // an error in a group
-	owedForHarm    = 1000 // a large answer, or a read that was slow in a group and again alone
-	mostOwed       = 20_000
+	penaltyAtFirst    = 4    // also after its group has exceeded the time limit, perhaps because of another text
+	penaltyForDelay   = 10   // a slow execution, which may be due to a busy machine
+	penaltyForFailure = 50   // an error in a group
+	penaltyForHarm    = 1000 // a large answer, or a read that was slow in a group and again alone
+	maxPenalty        = 20_000
 )
 
 // readsSettings matches the texts that may show the lock_timeout of a group. They are never trusted.
 var readsSettings = regexp.MustCompile(`(?i)lock_timeout|pg_(show_all_)?settings|current_setting"?\s*\(\s*[^'\s]`)
 
-// texts remembers what recent texts owe. Each entry has the high bits of a hash, and the number in the low
-// bits. A text that has no entry owes owedAtFirst.
+// texts remembers the penalties of recent texts. Each entry has the high bits of a hash, and the number in the low
+// bits. A text that has no entry has penaltyAtFirst.
 type texts struct {
 	sets [1024]textSet
 }
 
 type textSet [4]atomic.Uint64
 
-const owedMask = 1<<16 - 1
+const penaltyMask = 1<<16 - 1
 
 // A text names the entry of an SQL text, which need not exist.
 type text struct {
@@ -49,7 +49,7 @@ var textSeed = maphash.MakeSeed()
 // of returns the text for sql, without regard to its comments.
 func (t *texts) of(sql string) text {
 	hash := hashWithoutComments(sql)
-	return text{&t.sets[hash%uint64(len(t.sets))], hash&^owedMask | 1<<63}
+	return text{&t.sets[hash%uint64(len(t.sets))], hash&^penaltyMask | 1<<63}
 }
 
 // hashWithoutComments ignores comments and the white space around them. It does not know nested comments and
@@ -82,45 +82,47 @@ func hashWithoutComments(sql string) uint64 {
 }
 
 // find returns the entry of t with its value. If there is none, it returns one to replace.
-func (t text) find() (entry *atomic.Uint64, value uint64, owed int) {
+func (t text) find() (entry *atomic.Uint64, value uint64, penalty int) {
 	for i := range t.set {
-		if value = t.set[i].Load(); value&^owedMask == t.tag {
-			return &t.set[i], value, int(value & owedMask)
+		if value = t.set[i].Load(); value&^penaltyMask == t.tag {
+			return &t.set[i], value, int(value & penaltyMask)
 		} else if value == 0 {
-			return &t.set[i], 0, owedAtFirst // entries are filled in order, and never emptied
+			return &t.set[i], 0, penaltyAtFirst // entries are filled in order, and never emptied
 		}
 	}
 	entry = &t.set[rand.IntN(len(t.set))]
-	return entry, entry.Load(), owedAtFirst
+	return entry, entry.Load(), penaltyAtFirst
 }
 
 // trusted reports whether the text may join a group.
 func (t text) trusted() bool {
-	_, _, owed := t.find()
-	return owed == 0
+	_, _, penalty := t.find()
+	return penalty == 0
 }
 
-// owe adds n, which may be negative, to what the text owes.
-func (t text) owe(n int) { t.change(func(owed int) int { return min(max(owed+n, 0), mostOwed) }) }
+// addPenalty adds n, which may be negative, to the penalty of the text.
+func (t text) addPenalty(n int) {
+	t.change(func(penalty int) int { return min(max(penalty+n, 0), maxPenalty) })
+}
 
-// doubt makes the text owe at least as much as a new one.
-func (t text) doubt() { t.change(func(owed int) int { return max(owed, owedAtFirst) }) }
+// doubt gives the text at least the penalty of a new one.
+func (t text) doubt() { t.change(func(penalty int) int { return max(penalty, penaltyAtFirst) }) }
 
-// delayed records a slow execution without a group. If the text still owes for harm, it owes all of that again.
+// delayed records a slow execution without a group. If the text still has a penalty for harm, it gets all of that again.
 // Otherwise a text that is slow once in a hundred times would be trusted, and delay a group, again and again.
 func (t text) delayed() {
-	t.change(func(owed int) int {
-		if owed > owedForHarm/2 {
-			return max(owed, owedForHarm)
+	t.change(func(penalty int) int {
+		if penalty > penaltyForHarm/2 {
+			return max(penalty, penaltyForHarm)
 		}
-		return owed + owedForDelay
+		return penalty + penaltyForDelay
 	})
 }
 
-func (t text) change(f func(owed int) int) {
+func (t text) change(f func(penalty int) int) {
 	for {
-		entry, old, owed := t.find()
-		if next := t.tag | uint64(f(owed)); next == old || entry.CompareAndSwap(old, next) {
+		entry, old, penalty := t.find()
+		if next := t.tag | uint64(f(penalty)); next == old || entry.CompareAndSwap(old, next) {
 			return
 		}
 	}

@@ -9,32 +9,32 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// A Copy has what one stream has told a driver. Its positions only grow. It is safe for concurrent use.
-type Copy struct {
+// Positions has what one stream has told a driver. The positions only grow. It is safe for concurrent use.
+type Positions struct {
 	SystemID uint64
 	Timeline wal.Timeline
 
 	decoded, floor atomic.Uint64
 	last           [Slots]atomic.Uint64
 
-	owed  atomic.Uint64 // a position for which Await has waited in vain
-	again atomic.Int64  // Unix time in ns until which the copy rests after that
+	timedOutAt atomic.Uint64 // a position for which Await has waited in vain
+	retryAfter atomic.Int64  // Unix time in ns until which no read waits after that
 
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; nil unless Await waits
 }
 
 // Decoded returns the position up to which later calls of Floor and Last cover all commits.
-func (c *Copy) Decoded() wal.LSN { return wal.LSN(c.decoded.Load()) }
+func (c *Positions) Decoded() wal.LSN { return wal.LSN(c.decoded.Load()) }
 
 // Floor returns the end of the last commit that counts for all tables and for their definitions.
-func (c *Copy) Floor() wal.LSN { return wal.LSN(c.floor.Load()) }
+func (c *Positions) Floor() wal.LSN { return wal.LSN(c.floor.Load()) }
 
 // Last returns the end of the last commit to a slot. It may be too low if the floor is higher.
-func (c *Copy) Last(slot Slot) wal.LSN { return wal.LSN(c.last[slot].Load()) }
+func (c *Positions) Last(slot Slot) wal.LSN { return wal.LSN(c.last[slot].Load()) }
 
 // apply takes a line, whose slots must be valid.
-func (c *Copy) apply(u *Update) {
+func (c *Positions) apply(u *Update) {
 	for _, commit := range u.Commits {
 		c.last[commit.Slot].Store(uint64(commit.LSN))
 	}
@@ -52,13 +52,13 @@ func (c *Copy) apply(u *Update) {
 const restAfterLate = 50 * time.Millisecond
 
 // isLate reports whether reads should not wait for the tracker.
-func (c *Copy) isLate() bool {
-	owed := c.owed.Load()
-	return owed != 0 && (c.decoded.Load() < owed || time.Now().UnixNano() < c.again.Load())
+func (c *Positions) isLate() bool {
+	timedOutAt := c.timedOutAt.Load()
+	return timedOutAt != 0 && (c.decoded.Load() < timedOutAt || time.Now().UnixNano() < c.retryAfter.Load())
 }
 
-// Await waits until the tracker has decoded up to lsn, at most for limit. If that fails, the copy counts as late.
-func (c *Copy) Await(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
+// Await waits until the tracker has decoded up to lsn, at most for limit. If that fails, the tracker counts as late.
+func (c *Positions) Await(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
 	if c.Decoded() >= lsn {
 		return true
 	}
@@ -82,13 +82,13 @@ func (c *Copy) Await(ctx context.Context, lsn wal.LSN, limit time.Duration) bool
 			if c.Decoded() >= lsn {
 				return true
 			}
-			c.again.Store(time.Now().Add(restAfterLate).UnixNano())
-			c.owed.Store(uint64(lsn))
+			c.retryAfter.Store(time.Now().Add(restAfterLate).UnixNano())
+			c.timedOutAt.Store(uint64(lsn))
 			return false
 		}
 	}
 }
 
-// Distrust makes the copy late for ever. It is for a tracker that has WAL which the primary has not written, as that of a
+// Distrust makes the tracker count as late for ever. It is for a tracker that has WAL which the primary has not written, as that of a
 // copy of the cluster.
-func (c *Copy) Distrust() { c.owed.Store(1<<64 - 1) }
+func (c *Positions) Distrust() { c.timedOutAt.Store(1<<64 - 1) }
