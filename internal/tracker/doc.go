@@ -9,6 +9,6 @@
 // # Invariant
 //
 // Take any commit that ends at or before the decoded position, and has changed rows of a file. The floor, or the position of
-// the file's slot, is at or after the end of that commit. A commit that has changed anything else that a query can see, such as
+// the file's bucket, is at or after the end of that commit. A commit that has changed anything else that a query can see, such as
 // a definition, ends at or before the floor. Time plays no part in this.
 package tracker

@@ -41,8 +41,8 @@ const (
 	silence = 4 * heartbeat
 	// idleFor is the time without a read after which the stream ends.
 	idleFor = 30 * time.Second
-	// maxLine has room for all slots.
-	maxLine = 64 * Slots
+	// maxLine has room for all buckets.
+	maxLine = 64 * Buckets
 	maxHead = 64 << 10
 )
 
@@ -163,7 +163,7 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 // parseUpdate reads a line. Its error quotes nothing, because a false tracker may repeat the token.
 func parseUpdate(line []byte) (*Update, error) {
 	u := new(Update)
-	if json.Unmarshal(line, u) != nil || slices.ContainsFunc(u.Commits, func(c Commit) bool { return c.Slot >= Slots }) {
+	if json.Unmarshal(line, u) != nil || slices.ContainsFunc(u.Commits, func(c Commit) bool { return c.Bucket >= Buckets }) {
 		return nil, errors.New("unexpected answer: a line is not an update")
 	}
 	return u, nil

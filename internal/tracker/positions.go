@@ -15,7 +15,7 @@ type Positions struct {
 	Timeline wal.Timeline
 
 	decoded, floor atomic.Uint64
-	last           [Slots]atomic.Uint64
+	last           [Buckets]atomic.Uint64
 
 	timedOutAt atomic.Uint64 // a position for which Await has waited in vain
 	retryAfter atomic.Int64  // Unix time in ns until which no read waits after that
@@ -30,13 +30,13 @@ func (c *Positions) Decoded() wal.LSN { return wal.LSN(c.decoded.Load()) }
 // Floor returns the end of the last commit that counts for all tables and for their definitions.
 func (c *Positions) Floor() wal.LSN { return wal.LSN(c.floor.Load()) }
 
-// Last returns the end of the last commit to a slot. It may be too low if the floor is higher.
-func (c *Positions) Last(slot Slot) wal.LSN { return wal.LSN(c.last[slot].Load()) }
+// Last returns the end of the last commit to a bucket. It may be too low if the floor is higher.
+func (c *Positions) Last(bucket Bucket) wal.LSN { return wal.LSN(c.last[bucket].Load()) }
 
-// apply takes a line, whose slots must be valid.
+// apply takes a line, whose buckets must be valid.
 func (c *Positions) apply(u *Update) {
 	for _, commit := range u.Commits {
-		c.last[commit.Slot].Store(uint64(commit.LSN))
+		c.last[commit.Bucket].Store(uint64(commit.LSN))
 	}
 	c.floor.Store(uint64(u.Floor))
 	c.decoded.Store(uint64(u.Decoded)) // last, see Decoded

@@ -25,10 +25,10 @@ type Update struct {
 	Commits  []Commit     `json:"commits,omitempty"`
 }
 
-// A Commit is the end of the last commit that has changed a file of a slot.
+// A Commit is the end of the last commit that has changed a file of a bucket.
 type Commit struct {
-	Slot Slot    `json:"slot"`
-	LSN  wal.LSN `json:"lsn"`
+	Bucket Bucket  `json:"slot"`
+	LSN    wal.LSN `json:"lsn"`
 }
 
 // A Source passes WAL of one timeline to take, without a gap, until an error. It calls begin first. It is the method
@@ -211,9 +211,9 @@ func (s *Service) update(r *reading, u *Update) (changed <-chan struct{}, listen
 	}
 	known := max(u.Decoded, r.tables.floor)
 	u.Decoded, u.Floor, u.Commits = r.decoder.Position(), r.tables.floor, u.Commits[:0]
-	for slot, lsn := range &r.tables.last {
+	for bucket, lsn := range &r.tables.last {
 		if lsn > known {
-			u.Commits = append(u.Commits, Commit{Slot(slot), lsn})
+			u.Commits = append(u.Commits, Commit{Bucket(bucket), lsn})
 		}
 	}
 	return s.changed, s.listeners

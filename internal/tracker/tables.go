@@ -9,27 +9,27 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// Slots is the number of positions that are kept. Files that share a slot only make each other's reads wait.
-const Slots = 1 << slotBits
+// Buckets is the number of positions that are kept. Files that share a bucket only make each other's reads wait.
+const Buckets = 1 << bucketBits
 
-const slotBits = 12
+const bucketBits = 12
 
-// A Slot stands for some files of tables.
-type Slot uint16
+// A Bucket stands for some files of tables.
+type Bucket uint16
 
-// SlotOf returns the slot of the file with a relfilenode in a database. It is part of the protocol.
-func SlotOf(database, file uint32) Slot {
-	return Slot((uint64(database)<<32 | uint64(file)) * 0x9E3779B97F4A7C15 >> (64 - slotBits))
+// BucketOf returns the bucket of the file with a relfilenode in a database. It is part of the protocol.
+func BucketOf(database, file uint32) Bucket {
+	return Bucket((uint64(database)<<32 | uint64(file)) * 0x9E3779B97F4A7C15 >> (64 - bucketBits))
 }
 
 // Limits of the memory for open transactions.
 const (
 	maxOpen    = 1 << 16 // transactions and subtransactions; beyond that, all of them count for all tables
-	maxWritten = 64      // slots of one of them; beyond that, it counts for all tables
+	maxWritten = 64      // buckets of one of them; beyond that, it counts for all tables
 )
 
-// allSlots stands for all tables in the slots of a transaction.
-const allSlots Slot = Slots
+// allBuckets stands for all tables in the buckets of a transaction.
+const allBuckets Bucket = Buckets
 
 // firstUserFile is the first relfilenode that initdb does not assign (FirstNormalObjectId in transam.h).
 const firstUserFile = 16384
@@ -37,15 +37,15 @@ const firstUserFile = 16384
 // tables follows the records of one history of the WAL, without a gap. It does no I/O.
 type tables struct {
 	floor wal.LSN
-	last  [Slots]wal.LSN
+	last  [Buckets]wal.LSN
 
-	open     map[uint32][]Slot // by ID: what a transaction or subtransaction has written
-	horizon  uint32            // all records of the transactions from this ID on were seen; 0 if that is known of none
-	previous [2]uint32         // the ID and the slot that were noted last
+	open     map[uint32][]Bucket // by ID: what a transaction or subtransaction has written
+	horizon  uint32              // all records of the transactions from this ID on were seen; 0 if that is known of none
+	previous [2]uint32           // the ID and the bucket that were noted last
 }
 
 // newTables returns the tables for the WAL from start on.
-func newTables(start wal.LSN) *tables { return &tables{floor: start, open: map[uint32][]Slot{}} }
+func newTables(start wal.LSN) *tables { return &tables{floor: start, open: map[uint32][]Bucket{}} }
 
 // ready reports whether new commits can count for their own tables only.
 func (t *tables) ready() bool { return t.horizon != 0 }
@@ -67,9 +67,9 @@ const (
 func (t *tables) add(r *wal.Record) {
 	switch op := r.Info & operationBits; {
 	case changesRows(r.Manager, op):
-		t.wrote(r, slotIn(r))
+		t.wrote(r, bucketIn(r))
 	case r.Manager == wal.ManagerGeneric, strings.HasPrefix(r.Operation(), "UNKNOWN"): // an extension may keep tables in this way
-		t.wrote(r, allSlots)
+		t.wrote(r, allBuckets)
 	case r.Manager == wal.ManagerTransaction:
 		t.ended(r)
 	case r.Manager == wal.ManagerStandby && op == standbyRunning:
@@ -84,34 +84,34 @@ func changesRows(m wal.Manager, op uint8) bool {
 	return m == wal.ManagerHeap2 && op == heapMultiInsert
 }
 
-// slotIn returns the slot of the table whose rows r changes. Built-in functions read catalogs without naming them.
-func slotIn(r *wal.Record) Slot {
+// bucketIn returns the bucket of the table whose rows r changes. Built-in functions read catalogs without naming them.
+func bucketIn(r *wal.Record) Bucket {
 	blocks := r.Blocks()
 	if len(blocks) == 0 || blocks[0].File.Number < firstUserFile {
-		return allSlots
+		return allBuckets
 	}
-	return SlotOf(blocks[0].File.Database, blocks[0].File.Number)
+	return BucketOf(blocks[0].File.Database, blocks[0].File.Number)
 }
 
 // wrote notes a change by the transaction of r.
-func (t *tables) wrote(r *wal.Record, slot Slot) {
+func (t *tables) wrote(r *wal.Record, bucket Bucket) {
 	if r.XID == 0 {
 		t.floor = r.End
 		return
 	}
-	if t.previous == [2]uint32{r.XID, uint32(slot)} {
+	if t.previous == [2]uint32{r.XID, uint32(bucket)} {
 		return
 	}
 	if len(t.open) == maxOpen {
-		t.open, t.horizon = map[uint32][]Slot{}, 0
+		t.open, t.horizon = map[uint32][]Bucket{}, 0
 	}
-	t.previous = [2]uint32{r.XID, uint32(slot)}
+	t.previous = [2]uint32{r.XID, uint32(bucket)}
 	written := t.open[r.XID]
 	if len(written) >= maxWritten {
-		slot = allSlots
+		bucket = allBuckets
 	}
-	if !slices.Contains(written, slot) {
-		t.open[r.XID] = append(written, slot)
+	if !slices.Contains(written, bucket) {
+		t.open[r.XID] = append(written, bucket)
 	}
 }
 
@@ -134,13 +134,13 @@ func (t *tables) ended(r *wal.Record) {
 }
 
 func (t *tables) close(xid uint32, committed bool, at wal.LSN) {
-	for _, slot := range t.open[xid] {
+	for _, bucket := range t.open[xid] {
 		switch {
 		case !committed:
-		case slot == allSlots:
+		case bucket == allBuckets:
 			t.floor = at
 		default:
-			t.last[slot] = at
+			t.last[bucket] = at
 		}
 	}
 	delete(t.open, xid)
@@ -165,7 +165,7 @@ func (t *tables) running(main []byte) {
 	case precedes(t.horizon, oldest): // so that it stays comparable when the IDs wrap around
 		t.horizon = oldest
 	}
-	maps.DeleteFunc(t.open, func(xid uint32, _ []Slot) bool { return precedes(xid, t.horizon) })
+	maps.DeleteFunc(t.open, func(xid uint32, _ []Bucket) bool { return precedes(xid, t.horizon) })
 }
 
 // precedes compares transaction IDs (TransactionIdPrecedes in transam.c).

@@ -94,9 +94,9 @@ func TestTheLastRecordCountsForItsTables(t *testing.T) {
 		switch {
 		case tables.floor == end:
 			got = "all"
-		case tables.last[SlotOf(database, users)] == end:
+		case tables.last[BucketOf(database, users)] == end:
 			got = "users"
-		case tables.last[SlotOf(database, orders)] == end:
+		case tables.last[BucketOf(database, orders)] == end:
 			got = "orders"
 		}
 		if got != c.want || len(tables.open) > maxOpen {
@@ -111,7 +111,7 @@ func TestALineHasOnlyWhatHasChanged(t *testing.T) {
 	s, end := decode(t, append(first, insert(101, orders), commit(101)))
 	u := Update{Decoded: known}
 	s.update(s.reading, &u)
-	if want := []Commit{{SlotOf(database, orders), end}}; u.Decoded <= known || !slices.Equal(u.Commits, want) {
+	if want := []Commit{{BucketOf(database, orders), end}}; u.Decoded <= known || !slices.Equal(u.Commits, want) {
 		t.Errorf("the line is %+v, want %v and a later position", u, want)
 	}
 }

@@ -154,8 +154,8 @@ func LastWritten(stmt *router.Statement, of *tracker.Positions) (table string, k
 	}
 	last := of.Floor()
 	for _, source := range stmt.Sources() {
-		for slot, name := range entryOf(source).files.Load().tables {
-			if at := of.Last(slot); at > last {
+		for bucket, name := range entryOf(source).files.Load().tables {
+			if at := of.Last(bucket); at > last {
 				table, last = name, at
 			}
 		}

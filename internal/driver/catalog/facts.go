@@ -51,8 +51,8 @@ type walk struct {
 	notes               notes
 	onlyVolatile        bool // whether isVolatile is the only cause of the class
 	reads, writes       []uint32
-	slots               map[tracker.Slot]string // of the files that are read, with the names of their tables
-	untracked           bool                    // whether there may be further ones
+	buckets             map[tracker.Bucket]string // of the files that are read, with the names of their tables
+	untracked           bool                      // whether there may be further ones
 	readsAll, writesAll bool
 	reveals, derived    bool
 	sets                bool // whether a setting may change
@@ -80,7 +80,7 @@ func (s step) to(k key, change router.Events) step {
 }
 
 func (g *graph) walk(n name, change router.Events) *walk {
-	w := &walk{graph: g, seen: map[step]bool{}, slots: map[tracker.Slot]string{}, bare: n.Schema == "" || n.Schema == "pg_catalog"}
+	w := &walk{graph: g, seen: map[step]bool{}, buckets: map[tracker.Bucket]string{}, bare: n.Schema == "" || n.Schema == "pg_catalog"}
 	w.visit(step{key: keyOf(n), change: change, anywhere: n.anywhere})
 	return w
 }
@@ -235,11 +235,11 @@ func (w *walk) relation(s step, o *object) {
 	family := w.family(s.oid, o)
 	w.reads = append(w.reads, family...)
 	view := o.has("v")
-	for _, slot := range o.onUse.slots {
-		w.slots[slot] = o.name
+	for _, bucket := range o.onUse.buckets {
+		w.buckets[bucket] = o.name
 	}
 	hasRows := !view && !o.has("p")
-	w.untracked = w.untracked || o.has(flagCrowded) || (hasRows && len(o.onUse.slots) == 0)
+	w.untracked = w.untracked || o.has(flagCrowded) || (hasRows && len(o.onUse.buckets) == 0)
 	w.derived = w.derived || len(o.onUse.relations)+len(o.onUse.functions) > 0
 	if o.has("p") && s.change&router.Updates != 0 { // a row that moves is deleted and inserted (ExecCrossPartitionUpdate in nodeModifyTable.c)
 		s.change = allEvents

@@ -18,11 +18,11 @@ import (
 
 // nameFiles are the files of all tables that a query reads through one name. It is immutable.
 type nameFiles struct {
-	slots  []tracker.Slot
-	tables map[tracker.Slot]string // the names for LastWritten
-	all    bool                    // whether the name may depend on more than these
-	at     wal.Position            // the look-up has seen all commits up to here
-	ended  moment                  // of the look-up
+	buckets []tracker.Bucket
+	tables  map[tracker.Bucket]string // the names for LastWritten
+	all     bool                      // whether the name may depend on more than these
+	at      wal.Position              // the look-up has seen all commits up to here
+	ended   moment                    // of the look-up
 }
 
 // LastCommit returns a position that covers all commits that the tracker has decoded and that can affect stmt. The result is
@@ -45,8 +45,8 @@ func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Positions, begu
 			continue
 		}
 		known = known && !f.all && f.ended < moment(begun)
-		for _, slot := range f.slots {
-			last = max(last, of.Last(slot))
+		for _, bucket := range f.buckets {
+			last = max(last, of.Last(bucket))
 		}
 	}
 	return last, known
@@ -112,7 +112,7 @@ func (f *follower) walkOnReplica(ctx context.Context, entries []*entry) []*nameF
 	var found []*nameFiles
 	for _, e := range entries {
 		w := g.walk(e.name, 0)
-		found = append(found, &nameFiles{slots: slices.Sorted(maps.Keys(w.slots)), tables: w.slots, all: w.readsAll || w.untracked || w.class != e.fact.Class, at: at})
+		found = append(found, &nameFiles{buckets: slices.Sorted(maps.Keys(w.buckets)), tables: w.buckets, all: w.readsAll || w.untracked || w.class != e.fact.Class, at: at})
 	}
 	return found
 }

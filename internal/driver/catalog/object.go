@@ -82,7 +82,7 @@ type links struct {
 	held, implied []uint32
 
 	triggers []trigger
-	slots    []tracker.Slot // of the files of the relation itself
+	buckets  []tracker.Bucket // of the files of the relation itself
 
 	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
 	locks    bool // there is a FOR UPDATE or the like
@@ -167,7 +167,7 @@ func (l *links) add(field, value, rest string) {
 	case "file":
 		var database, file uint32
 		if _, err := fmt.Sscanf(value, "%d/%d", &database, &file); err == nil && file != 0 {
-			l.slots = append(l.slots, tracker.SlotOf(database, file))
+			l.buckets = append(l.buckets, tracker.BucketOf(database, file))
 		}
 	case "fires":
 		l.addTrigger(value, function, 0)

@@ -10,8 +10,8 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// slots is the number of positions that a ByTable keeps. Tables whose OIDs differ by a multiple share one.
-const slots = 4093
+// buckets is the number of positions that a ByTable keeps. Tables whose OIDs differ by a multiple share one.
+const buckets = 4093
 
 // ByTable has the position of a session's last write for each table. The zero value is ready for use.
 //
@@ -19,26 +19,26 @@ const slots = 4093
 // and the session's own position.
 type ByTable struct {
 	mu        sync.Mutex
-	open      []*slot // guarded by mu; those with a write whose position is not known
-	located   uint64  // guarded by mu; the highest first argument of locate
-	locatedAt uint64  // guarded by mu; the position that covers it
+	open      []*bucket // guarded by mu; those with a write whose position is not known
+	located   uint64    // guarded by mu; the highest first argument of locate
+	locatedAt uint64    // guarded by mu; the position that covers it
 
 	// culprit is the statement because of which the last write counted for all tables; nil if it is not known.
 	culprit atomic.Pointer[router.Statement]
 
 	// These come last, because the garbage collector scans a value up to its last pointer.
-	all    slot // for writes that may affect every table
-	tables [slots]slot
+	all    bucket // for writes that may affect every table
+	tables [buckets]bucket
 }
 
-type slot struct {
+type bucket struct {
 	lsn       atomic.Uint64
 	unlocated atomic.Uint64 // number of the last write whose position was not known at first; written under mu
 	open      bool          // guarded by mu
 }
 
-// each calls f for the slots that a write of the tables affects. b may be nil.
-func (b *ByTable) each(tables router.Tables, f func(*slot)) {
+// each calls f for the buckets that a write of the tables affects. b may be nil.
+func (b *ByTable) each(tables router.Tables, f func(*bucket)) {
 	switch {
 	case b == nil:
 	case tables.Generation == 0:
@@ -48,19 +48,19 @@ func (b *ByTable) each(tables router.Tables, f func(*slot)) {
 		}
 	default:
 		for _, oid := range tables.OIDs {
-			f(&b.tables[oid%slots])
+			f(&b.tables[oid%buckets])
 		}
 	}
 }
 
 // wrote records a write with its position.
 func (b *ByTable) wrote(tables router.Tables, lsn uint64) {
-	b.each(tables, func(s *slot) { Raise(&s.lsn, lsn) })
+	b.each(tables, func(s *bucket) { Raise(&s.lsn, lsn) })
 }
 
 // wroteUnlocated records a write with the number n, whose position is not known.
 func (b *ByTable) wroteUnlocated(tables router.Tables, n uint64) {
-	b.each(tables, func(s *slot) {
+	b.each(tables, func(s *bucket) {
 		if s.unlocated.Load() < n {
 			b.await(s, n)
 		}
@@ -68,7 +68,7 @@ func (b *ByTable) wroteUnlocated(tables router.Tables, n uint64) {
 }
 
 // await makes s get the position that covers the number n.
-func (b *ByTable) await(s *slot, n uint64) {
+func (b *ByTable) await(s *bucket, n uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if n <= b.located { // the answer was faster than this call
@@ -91,7 +91,7 @@ func (b *ByTable) locate(n, lsn uint64) {
 		return
 	}
 	b.located, b.locatedAt = n, max(b.locatedAt, lsn)
-	b.open = slices.DeleteFunc(b.open, func(s *slot) bool {
+	b.open = slices.DeleteFunc(b.open, func(s *bucket) bool {
 		Raise(&s.lsn, lsn)
 		s.open = s.unlocated.Load() > n
 		return !s.open
@@ -106,7 +106,7 @@ func (b *ByTable) clone() *ByTable {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c := &ByTable{located: b.located, locatedAt: b.locatedAt}
-	copySlot := func(to, from *slot) {
+	copySlot := func(to, from *bucket) {
 		to.lsn.Store(from.lsn.Load())
 		to.unlocated.Store(from.unlocated.Load())
 		to.open = from.open
@@ -130,7 +130,7 @@ func (s *State) Affecting(tables router.Tables) (lsn wal.LSN, unlocated bool) {
 	b, located := s.byTable, s.locatedUpTo.Load() // first, because Located changes it last
 	most, last := b.all.lsn.Load(), b.all.unlocated.Load()
 	for _, oid := range tables.OIDs {
-		t := &b.tables[oid%slots]
+		t := &b.tables[oid%buckets]
 		most, last = max(most, t.lsn.Load()), max(last, t.unlocated.Load())
 	}
 	return wal.LSN(most), last > located || s.HasOpenWrite()
@@ -152,7 +152,7 @@ func (s *State) Blame(culprit *router.Statement) { s.byTable.culprit.Store(culpr
 // that counts for all tables came later. The session must track tables.
 func (s *State) LastAffecting(tables router.Tables) (table uint32, culprit *router.Statement) {
 	b, located := s.byTable, s.locatedUpTo.Load()
-	at := func(of *slot) uint64 {
+	at := func(of *bucket) uint64 {
 		if of.unlocated.Load() > located {
 			return math.MaxUint64
 		}
@@ -160,7 +160,7 @@ func (s *State) LastAffecting(tables router.Tables) (table uint32, culprit *rout
 	}
 	last := at(&b.all)
 	for _, oid := range tables.OIDs {
-		if written := at(&b.tables[oid%slots]); written > last {
+		if written := at(&b.tables[oid%buckets]); written > last {
 			table, last = oid, written
 		}
 	}

@@ -87,10 +87,10 @@ func (c *Checker) Offload(ctx context.Context, read func(*State) (onPrimary bool
 // ErrUnconfirmed unless the primary of state shows every commit that the read can have seen.
 func (c *Checker) Confirm(ctx context.Context, n *nodes.Node, state *State, attempt func() error) error {
 	q := c.of(n)
-	if !c.takeSlot(ctx, n, q) {
+	if !c.takePermit(ctx, n, q) {
 		return ErrUnconfirmed
 	}
-	defer func() { <-q.slots }()
+	defer func() { <-q.permits }()
 	begun := time.Now()
 	if err := attempt(); err != nil {
 		return err

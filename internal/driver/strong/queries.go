@@ -18,14 +18,14 @@ type queries struct {
 	visible   nodes.SharedQuery[time.Time] // to a replica, see awaitVisible
 	connected nodes.SharedQuery[struct{}]  // to a replica, see connectTwice
 
-	// slots has an element for each strong read that may hold a connection while it waits for
-	// awaitVisible. There is one slot less than connections, because awaitVisible needs a connection too.
-	slots chan struct{}
+	// permits has an element for each strong read that may hold a connection while it waits for
+	// awaitVisible. There is one permit less than connections, because awaitVisible needs a connection too.
+	permits chan struct{}
 }
 
 // newQueries returns the queries to n.
 func (c *Checker) newQueries(n *nodes.Node) *queries {
-	s := &queries{slots: make(chan struct{}, max(c.poolSize-1, 0))}
+	s := &queries{permits: make(chan struct{}, max(c.poolSize-1, 0))}
 	s.state.Ask = func(ctx context.Context) (*State, error) { return c.askState(ctx, n) }
 	s.visible.Ask = func(ctx context.Context) (time.Time, error) { return c.awaitVisible(ctx, n) }
 	s.connected.Ask = func(ctx context.Context) (struct{}, error) { return struct{}{}, connectTwice(ctx, n) }
@@ -147,16 +147,16 @@ func acquireSoon(ctx context.Context, n *nodes.Node) (*pool.Conn, error) {
 	return n.Borrow(ctx)
 }
 
-// takeSlot waits until one more strong read may take a connection to n. It returns false if ctx
+// takePermit waits until one more strong read may take a connection to n. It returns false if ctx
 // ends or the cluster changes meanwhile.
-func (c *Checker) takeSlot(ctx context.Context, n *nodes.Node, q *queries) bool {
-	if len(q.slots) == 0 && n.Conns().Open < 2 {
+func (c *Checker) takePermit(ctx context.Context, n *nodes.Node, q *queries) bool {
+	if len(q.permits) == 0 && n.Conns().Open < 2 {
 		if _, err := q.connected.Answer(ctx, c.nodes); err != nil {
 			return false
 		}
 	}
 	select {
-	case q.slots <- struct{}{}:
+	case q.permits <- struct{}{}:
 		return true
 	case <-c.nodes.Routes().Replaced:
 	case <-ctx.Done():
