@@ -182,7 +182,7 @@ func (s *Service) leave() {
 	s.listeners, s.leftAt = s.listeners-1, time.Now()
 }
 
-// awaitReading returns the reading once it ready commits. It returns nil if that takes longer than a heartbeat.
+// awaitReading returns the reading once it can attribute commits to tables. It returns nil if that takes longer than a heartbeat.
 func (s *Service) awaitReading(ctx context.Context) *reading {
 	ctx, cancel := context.WithTimeout(ctx, heartbeat)
 	defer cancel()

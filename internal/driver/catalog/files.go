@@ -28,7 +28,7 @@ type nameFiles struct {
 // LastCommit returns a position that covers all commits that the tracker has decoded and that can affect stmt. The result is
 // false if that is not known. Missing files are then looked up in the background.
 //
-// begun is the value of nodes.Set.Elapsed before the position query up to which the tracker has decoded. A later
+// begun is the value of nodes.Set.Elapsed before the position query whose answer the tracker has reached. A later
 // look-up may have seen a new file that the tracker does not know yet.
 func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Positions, begun int64) (last wal.LSN, known bool) {
 	if stmt.Footprint.Reads.Generation == 0 || stmt.HasUnknown() {

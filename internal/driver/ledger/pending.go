@@ -237,7 +237,7 @@ const (
 	// steadyWithin is the longest time between two queries of writes without a pause.
 	steadyWithin = askInterval * 3 / 2
 
-	// settlePause is the time before the next position query of the pending writes if there was no
+	// settlePause is the time before the next position query for the pending writes if there was no
 	// answer. It doubles with each failure, up to longestSettlePause.
 	settlePause        = 50 * time.Millisecond
 	longestSettlePause = 2 * time.Second
