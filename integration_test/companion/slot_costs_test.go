@@ -57,6 +57,9 @@ func TestAStoppedConsumerHoldsBackOnlyTheCatalogAndLeavesNothing(t *testing.T) {
 	c := startSlotCluster(t, 2)
 	primary, replica := c.primary(), standbyOf(t, c.Cluster)
 	c.setParameter("hot_standby_feedback", "on")
+	if harness.Major >= 14 {
+		c.setParameter("idle_session_timeout", "10s")
+	}
 	c.createCopiedSlot("feed")
 	harness.Await(t, "feedback", func() bool {
 		return valueOn(t, primary, "SELECT count(backend_xmin)::text FROM pg_stat_replication") == "1"
@@ -69,11 +72,16 @@ func TestAStoppedConsumerHoldsBackOnlyTheCatalogAndLeavesNothing(t *testing.T) {
 	const held = "SELECT concat_ws(' ', catalog_xmin IS NOT NULL, xmin, restart_lsn) FROM pg_replication_slots WHERE slot_name ~ '^helios_catalog_'"
 	harness.Await(t, "a slot that holds only the catalog", func() bool { return valueOn(t, primary, held) == "t" })
 	if !testing.Short() {
+		const holder = "SELECT active_pid::text FROM pg_replication_slots WHERE slot_name ~ '^helios_catalog_'"
+		before := valueOn(t, primary, holder)
 		awaitBulletin(t, c.Cluster, "the held vacuum is reported", func(b *topology.Bulletin) bool {
 			return slices.ContainsFunc(reportedIn(b, primary).Problems, func(p topology.Problem) bool {
 				return p.Code == "vacuum_held" && strings.Contains(p.What, "slot feed holds back the vacuum of the catalog")
 			})
 		})
+		if valueOn(t, primary, holder) != before {
+			t.Error("the session that holds the catalog has ended")
+		}
 	}
 
 	execOn(t, primary, "SELECT pg_drop_replication_slot('feed')")

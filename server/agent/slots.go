@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -71,9 +70,6 @@ type slotKeeper struct {
 	wake  chan struct{} // an element requests the agent's next step
 
 	logical *logicalSlots
-
-	// unsurveyed means that the server's wal_level is not logical. The slots of such a standby have no hold on the primary.
-	unsurveyed atomic.Bool
 
 	mu      sync.Mutex
 	bound   []string // the physical slots of other programs
@@ -171,7 +167,6 @@ func (k *slotKeeper) step(ctx context.Context) error {
 			if err := k.tidyAfterStart(ctx, conn); err != nil {
 				return err
 			}
-			k.unsurveyed.Store(!k.decodes)
 			k.started, k.next = started, time.Time{}
 		}
 		if !standby && survey {

@@ -26,6 +26,7 @@ var consequences = map[string]string{
 	"slot_ahead":             "the consumer may keep rows that the cluster does not have",
 	"vacuum_held":            "dead rows are not removed, so tables grow and queries become slower",
 	"slot_dropped":           "its consumer cannot continue, because it would miss changes",
+	"slot_no_room":           "with hot_standby_feedback these slots hold back the vacuum of all tables, and without it a failover may lose them",
 	"slot_not_gated":         "before a crash they can receive changes that the failover loses, and their slots are then dropped",
 	"slot_not_copied":        "a failover to it loses these slots, and a switchover to it is refused",
 	"slot_stale":             "they retain WAL until the disk is full, and return with an old position if the node becomes the primary",

@@ -3,11 +3,13 @@ package logical
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/internal/relay/replication"
+	"github.com/heliosdb/helios/topology"
 )
 
 // HoldPrefix begins the name of each hold.
@@ -26,6 +28,10 @@ type hold struct {
 	name    string
 	connect func(ctx context.Context, parameters map[string]string) (*replication.Client, error)
 
+	major  func() int
+	exists atomic.Bool // the primary has the slot with its xmin; any goroutine may read this
+
+	noRoom bool                // the primary lacks a free slot or walsender for it
 	client *replication.Client // owns the slot; nil if there is none
 	xmin   uint32              // its catalog_xmin
 	// proven means that the primary has all rows of the catalog from xmin on. PostgreSQL also accepts a
@@ -102,6 +108,7 @@ func (h *hold) needed(own, wanted uint32, feedback bool) uint32 {
 // set makes the primary keep the catalog from xmin on. With 0, it releases the hold.
 func (h *hold) set(ctx context.Context, primary *pgx.Conn, xmin uint32) error {
 	h.renewedAt = time.Now()
+	h.noRoom = false
 	if xmin == 0 {
 		h.release()
 	}
@@ -115,7 +122,8 @@ func (h *hold) set(ctx context.Context, primary *pgx.Conn, xmin uint32) error {
 		return err
 	}
 	if h.client == nil {
-		if facts.Exists || !facts.HasRoom { // an earlier session may not have ended yet
+		h.noRoom = !facts.HasRoom
+		if facts.Exists || h.noRoom { // an earlier session may not have ended yet
 			return nil
 		}
 		err = h.open(ctx)
@@ -126,16 +134,30 @@ func (h *hold) set(ctx context.Context, primary *pgx.Conn, xmin uint32) error {
 	if err != nil {
 		h.release()
 	}
+	h.exists.Store(err == nil)
 	return err
 }
 
-// holdSession lets the primary notice a lost machine, which would otherwise keep its hold for hours.
-var holdSession = map[string]string{
-	"application_name": "helios_catalog", "tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "4",
+// problems says why there is no hold, if an operator can change that.
+func (h *hold) problems() []topology.Problem {
+	if !h.noRoom {
+		return nil
+	}
+	return []topology.Problem{{
+		Code: "slot_no_room", What: "the primary has no free slot or walsender to keep the catalog for its logical slots",
+		Fix: "raise max_replication_slots and max_wal_senders on all nodes",
+	}}
 }
 
+// open creates the slot. With keepalives, the primary notices a lost machine, which would otherwise keep its hold for hours.
 func (h *hold) open(ctx context.Context) error {
-	client, err := h.connect(ctx, holdSession)
+	parameters := map[string]string{
+		"application_name": "helios_catalog", "tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "4",
+	}
+	if h.major() >= 14 { // the session is idle between two changes
+		parameters["idle_session_timeout"] = "0"
+	}
+	client, err := h.connect(ctx, parameters)
 	if err != nil {
 		return err
 	}
@@ -179,10 +201,14 @@ func (h *hold) release() {
 	if h.client != nil {
 		h.client.Close() //nolint:errcheck // the slot ends with the session in any case
 	}
+	h.exists.Store(false)
 	h.client = nil
 	h.xmin = 0
 	h.proven = false
 }
+
+// HoldsCatalog reports whether the primary keeps the catalog for the slots of this standby now.
+func (k *Keeper) HoldsCatalog() bool { return k.hold.exists.Load() }
 
 // ReleaseStaleHold ends the hold if no survey has renewed it for a long time. A restart of the standby needs it meanwhile.
 func (k *Keeper) ReleaseStaleHold() {

@@ -67,7 +67,7 @@ type State struct {
 
 // NewKeeper returns a keeper that knows no slot yet.
 func NewKeeper(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, hold: hold{name: cfg.HoldName, connect: cfg.ConnectPrimary}}
+	return &Keeper{cfg: cfg, hold: hold{name: cfg.HoldName, connect: cfg.ConnectPrimary, major: cfg.Major}}
 }
 
 // State returns the result of the last survey.

@@ -211,6 +211,7 @@ func (k *Keeper) judgeAll(on Standby, s survey) {
 	if needsCopies {
 		state.Problems = uncopiedProblems(k.unusable)
 	}
+	state.Problems = append(state.Problems, k.hold.problems()...)
 	k.publish(state)
 }
 
