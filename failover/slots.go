@@ -26,6 +26,8 @@ type Slot struct {
 	// Fork is the switch point of a failover since which the slot's consumer has not returned; 0 if there is none. A consumer
 	// that returns with a later position has changes that the failover has lost.
 	Fork wal.LSN `json:"fork,omitempty"`
+	// Exposed means that even a consumer at the port may have such changes, because a replica may have had more WAL.
+	Exposed bool `json:"exposed,omitempty"`
 }
 
 // A SlotLoss says that the consumer of a slot does not have the same changes as the primary.
@@ -120,6 +122,7 @@ func (s *State) inheritSlots(from string) {
 			slot.Fork = s.SwitchLSN
 		}
 		if len(replicas) > 0 {
+			slot.Exposed = true
 			reason := fmt.Sprintf("%s may have had more WAL than %s", strings.Join(replicas, ", "), t.To)
 			s.Slots = s.Slots.withLoss(SlotLoss{Slot: slot.Name, Epoch: s.Epoch, Reason: reason, Possible: true, Replicas: replicas, At: t.At})
 		}
@@ -132,6 +135,9 @@ func (s *State) mayHaveHadMoreWAL(from string) (names []string) {
 	t := s.last()
 	if t.Lossless {
 		return nil
+	}
+	if to, _ := s.Member(t.To); to.NoCandidate { // consumers have not waited for it
+		return []string{from}
 	}
 	answers := map[string]wal.Position{}
 	for _, a := range t.Sealed {
@@ -193,6 +199,7 @@ func (s Slots) withReport(r SlotReport, now time.Time) Slots {
 		slot.Inherited = false
 		if slices.Contains(r.Checked, name) {
 			slot.Fork = 0
+			slot.Exposed = false
 		}
 		next.Known = append(next.Known, slot)
 	}

@@ -41,6 +41,8 @@ func (c *returnChecker) check(slots []slot, logged failover.Slots, consumers []c
 		start, streams := startOf(con.Command)
 		switch {
 		case !awaited, !streams:
+		case !con.Direct && portWasSafe(logged, con.Slot): // this may be its second stream, whose position proves nothing
+			c.finish(con.Slot)
 		case start > a.fork+1: // some clients add 1 to their position, but no record is so short
 			ahead = append(ahead, a)
 		default:
@@ -56,6 +58,12 @@ func (c *returnChecker) check(slots []slot, logged failover.Slots, consumers []c
 		}
 	}
 	return ahead
+}
+
+// portWasSafe reports whether the log shows that the failovers have kept all that the gate has passed.
+func portWasSafe(logged failover.Slots, name string) bool {
+	known, _ := logged.Find(name)
+	return known.Fork != 0 && !known.Exposed
 }
 
 // awaitLogged adds the forks of the log: those of earlier primaries, or of an earlier run of this companion.

@@ -13,7 +13,7 @@ func TestHowAConsumerReturnsAfterAFailover(t *testing.T) {
 		fork  = wal.LSN(0x3000100)
 		ahead = `START_REPLICATION SLOT "feed" LOGICAL 0/3000118 (proto_version '2')`
 	)
-	logged := failover.Slots{Known: []failover.Slot{{Name: "feed", Fork: fork}}}
+	logged := failover.Slots{Known: []failover.Slot{{Name: "feed", Fork: fork, Exposed: true}}}
 	for name, c := range map[string]struct {
 		promoted  bool // this run of the companion has promoted the server
 		confirmed wal.LSN
@@ -41,6 +41,18 @@ func TestHowAConsumerReturnsAfterAFailover(t *testing.T) {
 		}
 		if got := fmt.Sprint(checker.check([]slot{feed}, logged, consumers), checker.checkedOf(logged)); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// A consumer that works in batches may begin its second stream between two surveys.
+func TestAConsumerAtThePortIsNotAheadIfAllReplicasHaveAnswered(t *testing.T) {
+	logged := failover.Slots{Known: []failover.Slot{{Name: "feed", Fork: 100}}}
+	for direct, want := range map[bool]int{false: 0, true: 1} {
+		checker := newReturnChecker([]string{"feed"}, 100)
+		second := consumer{Slot: "feed", Direct: direct, Command: "START_REPLICATION SLOT feed LOGICAL 0/900"}
+		if got := checker.check([]slot{{Name: "feed", Confirmed: 0x900, PID: 7}}, logged, []consumer{second}); len(got) != want {
+			t.Errorf("direct = %t: ahead are %v, want %d", direct, got, want)
 		}
 	}
 }
