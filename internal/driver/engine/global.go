@@ -26,15 +26,15 @@ var (
 
 // An inquiry finds the position that one global read must see. The zero value has not asked yet.
 type inquiry struct {
-	ticket   ledger.Ticket      // zero unless the query is under way
-	begun    int64              // nodes.Set.Elapsed before the query
-	timeline wal.Timeline       // on which the replica was chosen
-	own      wal.LSN            // what the session must see
-	tables   *tracker.Positions // nil if the read needs all commits
-	decoded  wal.LSN            // by that tracker, before the query
-	doubtful bool               // whether the read is sent to a replica that is not known to have enough
-	first    bool               // whether the caller needs the answer before the choice of a node
-	waited   time.Duration      // for the answer and the tracker
+	ticket   ledger.PendingPosition // zero unless the query is under way
+	begun    int64                  // nodes.Set.Elapsed before the query
+	timeline wal.Timeline           // on which the replica was chosen
+	own      wal.LSN                // what the session must see
+	tables   *tracker.Positions     // nil if the read needs all commits
+	decoded  wal.LSN                // by that tracker, before the query
+	doubtful bool                   // whether the read is sent to a replica that is not known to have enough
+	first    bool                   // whether the caller needs the answer before the choice of a node
+	waited   time.Duration          // for the answer and the tracker
 }
 
 // decideGlobal is for a global read whose position is not known yet. It chooses a replica if that will probably have
@@ -44,7 +44,7 @@ func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (e
 	if c.config.ReplicasOnly {
 		return fault.Unsent("", fmt.Errorf("consistency=global must ask the primary, which target_session_attrs=%s excludes", c.config.Target))
 	}
-	located := t.located || (!q.hasSession() && ledger.CoveredByAllCommits(q.session))
+	located := t.located || (!q.hasSession() && ledger.CoveredByPosition(q.session))
 	p.minLSN, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: located})
 	switch {
 	case err != nil:
@@ -98,7 +98,7 @@ func (c *chooser) hasQueue(r *nodes.Routes) bool {
 
 // prepareInquiry fills in, unless its query is under way. It returns a guess of the position that the read needs.
 func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal.LSN) (guess wal.LSN) {
-	if in.ticket.IsZero() {
+	if in.ticket == (ledger.PendingPosition{}) {
 		in.begun, in.timeline, in.tables = c.nodes.Elapsed(), r.View.Timeline, nil
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
 			in.tables = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
@@ -114,13 +114,13 @@ func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal
 		}
 		in.tables = nil
 	}
-	return max(own, c.ledger.LastAnswer(r.View.Timeline))
+	return max(own, c.ledger.LastPosition(r.View.Timeline))
 }
 
 // ask begins the query of in, unless it is under way.
 func (c *chooser) ask(in *inquiry) {
-	if in.ticket.IsZero() {
-		in.ticket = c.ledger.AskForCommits()
+	if in.ticket == (ledger.PendingPosition{}) {
+		in.ticket = c.ledger.RequestPosition()
 	}
 }
 
@@ -138,8 +138,8 @@ const trackerTimeout = 5 * time.Millisecond
 func (c *chooser) finishInquiry(ctx context.Context, q *query, t *tries, had wal.LSN) {
 	in, begun := &t.inquiry, c.nodes.Elapsed()
 	c.ask(in)
-	end, callers := c.ledger.Commits(ctx, in.ticket)
-	in.ticket = ledger.Ticket{}
+	end, callers := c.ledger.AwaitPosition(ctx, in.ticket)
+	in.ticket = ledger.PendingPosition{}
 	t.unanswered, t.inBatch = callers == 0, callers >= smallestBatch
 	if callers == 0 || end.Timeline != in.timeline {
 		return

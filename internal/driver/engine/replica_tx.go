@@ -98,7 +98,7 @@ func (t *tx) chooseNodeAgain(ctx context.Context, q *query) error {
 // limit. It reports whether that has happened.
 func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 	c, n := t.dc.cluster, t.dc.heldNode
-	end, callers := c.ledger.AllCommits(ctx)
+	end, callers := c.ledger.AwaitPosition(ctx, c.ledger.RequestPosition())
 	var wait tries
 	wait.limitCatchUp(ctx, time.Now(), limit, t.reads == 0)
 	for callers > 0 {

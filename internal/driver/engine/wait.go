@@ -39,7 +39,7 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 			continue
 		}
 		if errors.Is(err, ledger.ErrUnknownPosition) {
-			t.located = c.ledger.Locate(ctx, q.session, ledger.LongestTurn)
+			t.located = c.ledger.Locate(ctx, q.session, ledger.QueueTimeout)
 			if t.located {
 				continue // the read can use a replica
 			}

@@ -37,13 +37,12 @@ type Ledger struct {
 	nodes     *nodes.Set
 	catalog   *catalog.Catalog
 	named     *session.Table
-	asking    chan struct{} // has an element while learnPosition asks for the position of the shared session
 	baseline  session.State // what all reads with consistency=session must see: the state at the start, and later schema changes
 	start     session.State // the state at the start; baseline leaves it out if all replicas had it
 	cluster   atomic.Uint64 // the system identifier of start; 0 before it is known
 	writers   writers
 	lossCheck lossCheck
-	global    global
+	query     positionQuery
 	lost      atomic.Uint64 // number of returned ErrWriteLost
 
 	completed atomic.Uint64 // the last position for which CompleteRecord has made a commit
@@ -56,11 +55,11 @@ type Ledger struct {
 
 // New returns an empty ledger, and makes it the observer of set.
 func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
-	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout), asking: make(chan struct{}, 1)}
+	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout)}
 	l.pending.due = time.NewTimer(settleAfter)
 	l.pending.due.Stop()
-	l.global.query.Ask = l.askForCommits
-	l.global.query.Overlaps = true
+	l.query.shared.Ask = l.askPrimary
+	l.query.shared.Overlaps = true
 	if cfg.Tables {
 		l.shared.TrackTables()
 	}

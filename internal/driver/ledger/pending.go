@@ -223,7 +223,7 @@ func (l *Ledger) postponeSettling(stamp QueryStamp) {
 func (l *Ledger) settled() bool {
 	ctx, cancel := l.nodes.ProbeContext()
 	defer cancel()
-	return l.learnPosition(ctx, &l.shared, LongestTurn) == nil
+	return l.locateWrites(ctx, &l.shared, QueueTimeout)
 }
 
 const (

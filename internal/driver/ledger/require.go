@@ -1,12 +1,9 @@
 package ledger
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
@@ -136,75 +133,4 @@ func (l *Ledger) LocateOnPrimary(s *session.State) uint64 {
 		return s.Cover()
 	}
 	return 0
-}
-
-// Locate finds out the positions of all writes of the session so far, and reports whether it has
-// succeeded. It fails while the application reads results whose position is not known yet.
-func (l *Ledger) Locate(ctx context.Context, s *session.State, turn time.Duration) bool {
-	return !s.HasOpenWrite() && !s.HasOpenRead() && l.followsCluster(l.nodes.View()) && l.learnPosition(ctx, s, turn) == nil
-}
-
-// learnPosition is for a session with writes whose positions are unknown. It asks the primary for a
-// position that covers these writes. If several callers need the position of the shared session at
-// the same time, one of them asks. The others wait for the answer, but not longer than the duration
-// in turn.
-func (l *Ledger) learnPosition(ctx context.Context, s *session.State, turn time.Duration) error {
-	wanted := s.Cover()
-	if s == &l.shared {
-		defer l.awaitTurn(ctx, turn)()
-	}
-	if s.LocatedUpTo() >= wanted {
-		return nil // the query of another caller has covered these writes
-	}
-	return l.askForPosition(ctx, s)
-}
-
-// LongestTurn limits how long a read without catch_up waits while another caller asks for the
-// position.
-const LongestTurn = 50 * time.Millisecond
-
-// awaitTurn waits until no other caller is asking for the position of the shared session. The caller
-// may then ask, and must call end after that. awaitTurn waits for limit at most, because the
-// connection of the other caller may hang.
-func (l *Ledger) awaitTurn(ctx context.Context, limit time.Duration) (end func()) {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case l.asking <- struct{}{}:
-		return func() { <-l.asking }
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return func() {}
-}
-
-// askForPosition does the work of learnPosition() for one caller.
-func (l *Ledger) askForPosition(ctx context.Context, s *session.State) error {
-	r := l.nodes.Awake(ctx)
-	n := cmp.Or(r.Primary, r.ReadablePrimary)
-	if n == nil {
-		return ErrUnknownPosition
-	}
-	conn, err := n.Own(ctx)
-	if err != nil {
-		return err
-	}
-	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
-	asked := l.Stamp()
-	count := s.Cover()
-	watchdog := n.Watch(conn)
-	call := n.NewCall(conn)
-	call.Committed, call.Relaxed = true, s.MayBeUnflushed()
-	err = nodes.Exchange(ctx, conn)
-	watchdog.End()
-	if err != nil || call.CommitLSN == 0 {
-		return ErrUnknownPosition
-	}
-	if err := l.Located(n, s, call, count, asked); err != nil {
-		return err
-	}
-	if s.LocatedUpTo() < count {
-		return ErrUnknownPosition // the answer came from another timeline than that of the cluster, or from an unknown server
-	}
-	return nil
 }

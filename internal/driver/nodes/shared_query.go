@@ -11,8 +11,8 @@ import (
 // A SharedQuery asks a node once for all callers that are waiting, as a group commit flushes once for
 // all transactions. A caller never gets the answer to a query that was begun before its call.
 type SharedQuery[A any] struct {
-	Ask func(context.Context) (A, error) // its context ends after probe_timeout
-	// Overlaps lets a query begin while earlier ones are under way, if the node is far away. Ask must then be safe for
+	Ask func(context.Context, Flags) (A, error) // its context ends after probe_timeout
+	// Overlaps lets a query begin while earlier ones are in flight, if the node is far away. Ask must then be safe for
 	// concurrent use.
 	Overlaps bool
 
@@ -23,18 +23,16 @@ type SharedQuery[A any] struct {
 	trip    time.Duration // guarded by mu; the shortest recent call of Ask
 }
 
+// Flags are bits that the owner of a SharedQuery defines. Ask gets those of all callers that share the query.
+type Flags uint8
+
 // A Pending is the result of one query, which may not have arrived.
 type Pending[A any] struct {
 	ready   chan struct{} // closed when value and err are set
 	callers int           // guarded by SharedQuery.mu until the query is begun
+	flags   Flags         // likewise
 	value   A
 	err     error
-}
-
-// Answer waits for the answer to the next query.
-func (s *SharedQuery[A]) Answer(ctx context.Context, set *Set) (A, error) {
-	value, _, err := s.Join(set).Await(ctx)
-	return value, err
 }
 
 // Await waits for the answer. It also returns how many callers have shared the query.
@@ -47,32 +45,48 @@ func (a *Pending[A]) Await(ctx context.Context) (none A, callers int, err error)
 	}
 }
 
-// With Overlaps, one more query may be under way for each tripPerLane that a round trip takes, up to mostLanes.
+// With Overlaps, one more query may be in flight for each tripPerQuery that a round trip takes, up to maxInFlight.
 const (
-	tripPerLane = 150 * time.Microsecond
-	mostLanes   = 8
+	tripPerQuery = 150 * time.Microsecond
+	maxInFlight  = 8
 )
 
 // Join returns the answer to the next query, which begins as soon as possible.
-func (s *SharedQuery[A]) Join(set *Set) *Pending[A] {
+func (s *SharedQuery[A]) Join(set *Set, flags Flags) *Pending[A] {
 	s.mu.Lock()
 	if s.next == nil {
 		s.next = &Pending[A]{ready: make(chan struct{})}
 	}
-	a, lanes := s.next, 1
+	a := s.next
 	a.callers++
+	a.flags |= flags
+	limit := 1
 	if s.Overlaps {
-		lanes = min(1+int(s.trip/tripPerLane), mostLanes)
+		limit = min(1+int(s.trip/tripPerQuery), maxInFlight)
 	}
-	start := s.running == s.asking && s.running < lanes
+	s.startAndUnlock(set, s.running < limit)
+	return a
+}
+
+// Hurry begins the query of a, if it still waits for an earlier one. That one may hang. It needs Overlaps.
+func (s *SharedQuery[A]) Hurry(set *Set, a *Pending[A]) {
+	s.mu.Lock()
+	s.startAndUnlock(set, s.next == a)
+}
+
+// startAndUnlock starts another call of serve if that is allowed, unless one is about to take the next query.
+func (s *SharedQuery[A]) startAndUnlock(set *Set, allowed bool) {
+	start := allowed && s.running == s.asking
 	if start {
 		s.running++
 	}
 	s.mu.Unlock()
-	if start && !set.Go(func() { s.serve(set) }) {
+	if !start {
+		return
+	}
+	if started := set.Go(func() { s.serve(set) }); !started {
 		s.serve(set) // the cluster is closed, so all queries fail at once
 	}
-	return a
 }
 
 // Trip returns the shortest time that a recent query has taken; 0 before the first.
@@ -82,16 +96,17 @@ func (s *SharedQuery[A]) Trip() time.Duration {
 	return s.trip
 }
 
-// serve asks one query after the other, as long as callers wait.
+// serve sends one query after the other, as long as callers wait.
 func (s *SharedQuery[A]) serve(set *Set) {
 	for a := s.take(); a != nil; a = s.take() {
 		begun := time.Now()
 		ctx, cancel := set.ProbeContext()
-		a.value, a.err = s.Ask(ctx)
+		a.value, a.err = s.Ask(ctx, a.flags)
 		cancel()
 		took := time.Since(begun)
 		s.mu.Lock()
-		if s.asking--; a.err == nil {
+		s.asking--
+		if a.err == nil {
 			s.trip = min(took, cmp.Or(s.trip+s.trip/256, took))
 		}
 		s.mu.Unlock()

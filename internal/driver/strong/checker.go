@@ -95,7 +95,7 @@ func (c *Checker) Confirm(ctx context.Context, n *nodes.Node, state *State, atte
 	if err := attempt(); err != nil {
 		return err
 	}
-	connectedAt, err := q.visible.Answer(ctx, c.nodes)
+	connectedAt, _, err := q.visible.Join(c.nodes, 0).Await(ctx)
 	if err != nil || connectedAt.After(begun) || !state.Leads(c.nodes.Routes()) {
 		return ErrUnconfirmed
 	}

@@ -26,9 +26,9 @@ type queries struct {
 // newQueries returns the queries to n.
 func (c *Checker) newQueries(n *nodes.Node) *queries {
 	s := &queries{permits: make(chan struct{}, max(c.poolSize-1, 0))}
-	s.state.Ask = func(ctx context.Context) (*State, error) { return c.askState(ctx, n) }
-	s.visible.Ask = func(ctx context.Context) (time.Time, error) { return c.awaitVisible(ctx, n) }
-	s.connected.Ask = func(ctx context.Context) (struct{}, error) { return struct{}{}, connectTwice(ctx, n) }
+	s.state.Ask = func(ctx context.Context, _ nodes.Flags) (*State, error) { return c.askState(ctx, n) }
+	s.visible.Ask = func(ctx context.Context, _ nodes.Flags) (time.Time, error) { return c.awaitVisible(ctx, n) }
+	s.connected.Ask = func(ctx context.Context, _ nodes.Flags) (struct{}, error) { return struct{}{}, connectTwice(ctx, n) }
 	return s
 }
 
@@ -53,7 +53,7 @@ func (c *Checker) CurrentState(ctx context.Context) *State {
 	if n == nil {
 		return nil
 	}
-	state, err := c.of(n).state.Answer(ctx, c.nodes)
+	state, _, err := c.of(n).state.Join(c.nodes, 0).Await(ctx)
 	if err != nil {
 		return nil
 	}
@@ -151,7 +151,7 @@ func acquireSoon(ctx context.Context, n *nodes.Node) (*pool.Conn, error) {
 // ends or the cluster changes meanwhile.
 func (c *Checker) takePermit(ctx context.Context, n *nodes.Node, q *queries) bool {
 	if len(q.permits) == 0 && n.Conns().Open < 2 {
-		if _, err := q.connected.Answer(ctx, c.nodes); err != nil {
+		if _, _, err := q.connected.Join(c.nodes, 0).Await(ctx); err != nil {
 			return false
 		}
 	}

@@ -1,0 +1,200 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/wal"
+)
+
+// A positionQuery asks the primary for its WAL position when no statement does: for global reads, and for writes whose position
+// is unknown. A commit is flushed before it is acknowledged, so the flush position covers all commits before the query. Only
+// synchronous_commit = off needs the insert position. See "Global reads" in docs/internals/design.md.
+type positionQuery struct {
+	shared         nodes.SharedQuery[position]
+	unflushed      atomic.Uint64                // grows with each commit of this process that may not have waited for its flush
+	defaultsDenied atomic.Bool                  // whether the user must not read the defaults of roles and databases
+	last           atomic.Pointer[wal.Position] // the newest answer for global reads; nil before the first
+
+	mu       sync.Mutex
+	covered  uint64       // guarded by mu; the value of unflushed that inserted covers
+	inserted wal.Position // guarded by mu; the highest answer that was an insert position; later flush positions may be before it
+}
+
+// What the callers of a position query need.
+const (
+	forGlobalReads nodes.Flags = 1 << iota // the position must cover the commits of all programs
+	forWrites                              // the caller needs position.call
+	forUnflushed                           // the position must be the insert position
+)
+
+// A position is the answer to a position query.
+type position struct {
+	node  *nodes.Node
+	end   wal.Position // with forGlobalReads: after all commits that the node had acknowledged when it was asked
+	call  *pool.Call   // with forWrites: the whole answer
+	stamp QueryStamp   // likewise
+}
+
+// askPrimary sends one position query.
+func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, error) {
+	q, r := &l.query, l.nodes.Routes()
+	n := cmp.Or(r.Primary, r.ReadablePrimary)
+	if n == nil {
+		return position{}, fault.ErrNoPrimary
+	}
+	conn, err := n.Own(ctx)
+	if err != nil {
+		return position{}, err
+	}
+	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
+	defer n.Watch(conn).End()
+	answer := position{node: n}
+	if flags&forWrites != 0 {
+		answer.stamp = l.Stamp()
+	}
+	call := n.NewCall(conn)
+	call.Committed = true
+	call.CommitsNothing = true
+	call.Relaxed = flags&forUnflushed != 0
+	unflushed := q.unflushed.Load()
+	if flags&forGlobalReads != 0 {
+		call.Relaxed = call.Relaxed || q.needsInsertLSN(unflushed) || l.cfg.HidesCommitMode
+		call.OfOthers = !call.Relaxed
+	}
+	if err = nodes.Exchange(ctx, conn); err != nil || call.CommitLSN == 0 {
+		q.noteFailure(n, call, err)
+		return position{}, errors.Join(ErrUnknownPosition, err)
+	}
+	if !isProbed(l.nodes.View(), n, call) {
+		n.Probe()
+		return position{}, ErrUnknownPosition
+	}
+	if flags&forWrites != 0 {
+		answer.call = new(*call)
+	}
+	if flags&forGlobalReads != 0 {
+		answer.end = q.endOfCommits(call, unflushed)
+		if answer.end.Timeline != l.nodes.View().Timeline {
+			l.nodes.ProbeAll()
+		}
+	}
+	return answer, nil
+}
+
+// needsInsertLSN reports whether a commit may be after the flush position, and after all earlier answers.
+func (q *positionQuery) needsInsertLSN(unflushed uint64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return unflushed > q.covered || q.defaultsDenied.Load()
+}
+
+func (q *positionQuery) noteFailure(n *nodes.Node, call *pool.Call, err error) {
+	switch fault.ConnectCode(err) {
+	case fault.CodeNotPrerequisite: // recovery is in progress
+		n.Doubt(err)
+	case fault.CodeDenied:
+		if call.OfOthers {
+			q.defaultsDenied.Store(true)
+		}
+	default:
+		n.Blame(err)
+	}
+}
+
+// endOfCommits returns the position in call, or an earlier insert position that is higher. unflushed was read before the query.
+func (q *positionQuery) endOfCommits(call *pool.Call, unflushed uint64) wal.Position {
+	end := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.inserted.Timeline == end.Timeline {
+		end.LSN = max(end.LSN, q.inserted.LSN)
+	}
+	if call.Inserted {
+		q.inserted = end
+		q.covered = max(q.covered, unflushed)
+	}
+	q.last.Store(&end)
+	return end
+}
+
+// noteUnflushed makes the global reads of all handles see a commit on n that may not have waited for its flush.
+func (l *Ledger) noteUnflushed(n *nodes.Node) {
+	note := func(o *Ledger) { o.query.unflushed.Add(1) }
+	note(l)
+	l.allOtherHandles(n, note)
+}
+
+// A PendingPosition is the answer to a position query that may not have arrived.
+type PendingPosition struct{ answer *nodes.Pending[position] }
+
+// RequestPosition asks for a position that covers every commit that was acknowledged to any program before the call. It does not wait.
+func (l *Ledger) RequestPosition() PendingPosition {
+	return PendingPosition{l.query.shared.Join(l.nodes, forGlobalReads)}
+}
+
+// AwaitPosition waits for the answer. Concurrent callers share one query, and callers is their number. Both results are zero if
+// there is no answer, or if the node that has answered is not the primary any more.
+func (l *Ledger) AwaitPosition(ctx context.Context, p PendingPosition) (end wal.Position, callers int) {
+	answer, callers, err := p.answer.Await(ctx)
+	r := l.nodes.Routes()
+	isCurrent := answer.node == r.Primary && answer.end.Timeline == r.View.Timeline && !r.Guess
+	if err != nil || !isCurrent {
+		return wal.Position{}, 0
+	}
+	return answer.end, callers
+}
+
+// LastPosition returns a recent result of AwaitPosition on a timeline; 0 if there is none.
+func (l *Ledger) LastPosition(on wal.Timeline) wal.LSN {
+	if last := l.query.last.Load(); last != nil && last.Timeline == on {
+		return last.LSN
+	}
+	return 0
+}
+
+// Trip returns the time of a round trip to the primary; 0 before the first position query.
+func (l *Ledger) Trip() time.Duration { return l.query.shared.Trip() }
+
+// CoveredByPosition reports whether a later call of RequestPosition covers all that s has seen at an unknown position.
+func CoveredByPosition(s *session.State) bool { return !s.HasOpenWrite() && !s.MayBeUnflushed() }
+
+// QueueTimeout is how long a position query for writes usually waits behind an earlier one, whose connection may hang.
+const QueueTimeout = 50 * time.Millisecond
+
+// Locate finds out the positions of all writes of the session so far, and reports whether it has
+// succeeded. It fails while the application reads results whose position is not known yet.
+func (l *Ledger) Locate(ctx context.Context, s *session.State, queueTimeout time.Duration) bool {
+	if s.HasOpenWrite() || s.HasOpenRead() {
+		return false
+	}
+	return l.followsCluster(l.nodes.View()) && l.locateWrites(ctx, s, queueTimeout)
+}
+
+// locateWrites does the work of Locate. It fails if the answer comes from another timeline than that of the cluster.
+func (l *Ledger) locateWrites(ctx context.Context, s *session.State, queueTimeout time.Duration) bool {
+	newest := s.Cover()
+	if s.LocatedUpTo() >= newest {
+		return true // the query of another caller has covered these writes
+	}
+	flags := forWrites
+	if s.MayBeUnflushed() {
+		flags |= forUnflushed
+	}
+	l.nodes.Awake(ctx)
+	pending := l.query.shared.Join(l.nodes, flags)
+	defer time.AfterFunc(queueTimeout, func() { l.query.shared.Hurry(l.nodes, pending) }).Stop()
+	answer, _, err := pending.Await(ctx)
+	if err == nil {
+		err = l.Located(answer.node, s, answer.call, newest, answer.stamp)
+	}
+	return err == nil && s.LocatedUpTo() >= newest
+}
