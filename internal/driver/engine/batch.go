@@ -101,7 +101,7 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 	}
 	var check func(*pool.Call) bool
 	if f.Check && !r.conn.AllKnown(texts) {
-		check = r.provedFresh
+		check = func(call *pool.Call) bool { return r.provedFresh(ctx, call) }
 	}
 	prepared, err := r.conn.PrepareAll(ctx, texts, check)
 	switch {

@@ -30,20 +30,24 @@ const (
 	slowInARow    = 8
 )
 
-// worthTrying reports whether a read should be sent to a replica that is not known to have enough. now is nodes.Set.Elapsed.
-func (m *costModel) worthTrying(now int64) bool {
-	if m.misses.Load() <= mostMisses {
-		return true
-	}
+// guessesPay reports whether a read should be sent to a replica that is not known to have enough. now is nodes.Set.Elapsed.
+func (m *costModel) guessesPay(now int64) bool {
 	last := m.triedAt.Load()
-	return (last == 0 || now-last >= int64(tryEvery)) && m.triedAt.CompareAndSwap(last, now)
+	return m.misses.Load() <= mostMisses || last == 0 || now-last >= int64(tryEvery)
 }
 
-// tried notes the result of such a read. After a success, the next one may follow at once.
-func (m *costModel) tried(enough bool) {
+// noteGuess notes such a read.
+func (m *costModel) noteGuess(now int64) {
+	if m.misses.Load() > mostMisses {
+		m.triedAt.Store(now)
+	}
+}
+
+// noteGuessResult notes whether its replica has lacked a commit. After a success, the next one may follow at once.
+func (m *costModel) noteGuessResult(missed bool) {
 	const weight = 16
 	switch misses := m.misses.Load(); {
-	case !enough:
+	case missed:
 		m.misses.Store(misses + (allMissed-misses)/weight)
 	case misses >= weight:
 		m.misses.Store(misses - misses/weight)

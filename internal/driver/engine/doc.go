@@ -7,8 +7,8 @@
 //	query.go   the text is classified, and its options are applied
 //	run.go     attempts follow each other until one succeeds or must not be repeated
 //	wait.go    the chooser names a node for each attempt, or waits for one
-//	route.go   the rules by which the chooser selects a node; pickFresh finds a replica that is fresh enough
-//	global.go  with consistency=global, the primary tells what a replica must have; cost_model.go learns whether that pays
+//	choice.go  all rules by which it chooses; route.go finds their facts, and carries them out
+//	global.go  with consistency=global, the primary tells what a replica must have; fresh.go says why that is safe
 //	shared.go  on a crowded node, a read first tries to share a round trip with others
 //	acquire.go the attempt takes a pool.Conn of the node
 //	frame.go   the driver's own queries around the statement are chosen

@@ -34,13 +34,14 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Choice, error) {
 	}
 	q.session = q.session.Clone() // ErrWriteLost is returned once: leave it to a statement of the session
 	var p place
-	t := tries{inquiry: inquiry{first: true}}
+	t := tries{asksFirst: true}
 	if c.offloads(&q) {
 		t.strong = c.strong.CurrentState(ctx)
 	}
 	err := c.chooser.locate(ctx, &q, &t, &p)
 	for err == nil && p.mustProve && c.config.fallsBack() && !c.chooser.waiters.HasReplayed(p.node, p.minLSN) {
-		t.behind, t.tried = t.behind+1, append(t.tried, p.node)
+		t.behind++
+		t.tried = append(t.tried, p.node)
 		err = c.chooser.locate(ctx, &q, &t, &p)
 	}
 	choice := Choice{Stmt: q.stmt, Node: p.node, Reason: p.reason, MustProve: p.mustProve, MinLSN: p.minLSN}

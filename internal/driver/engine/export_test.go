@@ -27,7 +27,7 @@ func (c *Cluster) Decider(sql string) (decide func() (replica bool, err error), 
 	var q query
 	var p place
 	return func() (bool, error) {
-		err := c.chooser.decide(c.nodes.Routes(), &q, &tries{}, &p)
+		_, err := c.chooser.decide(c.nodes.Routes(), &q, &tries{}, &p)
 		return p.replica, err
 	}, dc.newQuery(context.Background(), &q, sql, nil)
 }

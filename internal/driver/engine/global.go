@@ -2,197 +2,180 @@ package engine
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
-	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/tracker"
-	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
 
-// This file has the choice of a node for reads with consistency=global. See "Global reads" in docs/internals/design.md.
+// A globalState says how far a global read has come.
+//
+//	unasked ─────────── confirm ──────────▶ confirmed or unanswered
+//	   └── guess ──▶ guessed ── checkGuess ──▶ confirmed, unanswered or asked
+//	                            asked ── confirm ──▶ confirmed or unanswered
+type globalState uint8
 
-var (
-	// errMustAsk means that the primary must tell its position before a replica can be chosen.
-	errMustAsk = errors.New("the position of the primary is needed")
-	// errUnanswered means that the primary has not told its position.
-	errUnanswered = fault.Unsent("", fmt.Errorf("%w has told its position, which consistency=global needs", fault.ErrNoPrimary))
+const (
+	unasked    globalState = iota // no position query is in flight; the primary can answer the read without one
+	guessed                       // the read is on its way to a replica, and its position query to the primary
+	asked                         // the position query is in flight, and the read is on no replica
+	confirmed                     // the primary has told its position
+	unanswered                    // the position query has failed
 )
 
-// An inquiry finds the position that one global read must see. The zero value has not asked yet.
-type inquiry struct {
-	ticket   ledger.PendingPosition // zero unless the query is under way
-	begun    int64                  // nodes.Set.Elapsed before the query
-	timeline wal.Timeline           // on which the replica was chosen
-	own      wal.LSN                // what the session must see
-	tables   *tracker.Positions     // nil if the read needs all commits
-	decoded  wal.LSN                // by that tracker, before the query
-	doubtful bool                   // whether the read is sent to a replica that is not known to have enough
-	first    bool                   // whether the caller needs the answer before the choice of a node
-	waited   time.Duration          // for the answer and the tracker
+// A globalRead collects the evidence for one read with consistency=global, as ReadIndex does in Raft. fresh.go has the rule
+// that uses it, and choice.go decides which method is called. Only its methods change it. The zero value is unasked.
+type globalRead struct {
+	state    globalState
+	evidence evidence
+	pending  ledger.PendingPosition // while guessed or asked
+
+	// These are from before the position query. Times are values of nodes.Set.Elapsed.
+	begunAt       int64
+	timeline      wal.Timeline
+	tracker       *tracker.Positions // nil if the read needs all commits
+	decodedBefore wal.LSN
+
+	// Only speed depends on the others.
+	guessLSN  wal.LSN // what the read will probably need
+	doubtful  bool    // whether no replica was known to have guessLSN
+	missed    bool    // whether a guessed replica has lacked a commit
+	batchSize int     // of the reads that have shared the position query
+	sentAt    int64   // when the read was sent, plus its waits for the primary; 0 if it is not timed
 }
 
-// decideGlobal is for a global read whose position is not known yet. It chooses a replica if that will probably have
-// enough. The query is then asked beside the read. It returns errMustAsk if the read can afford to ask first. Otherwise it
-// returns the reason for the primary, which needs no query.
-func (c *chooser) decideGlobal(r *nodes.Routes, q *query, t *tries, p *place) (err error) {
-	if c.config.ReplicasOnly {
-		return fault.Unsent("", fmt.Errorf("consistency=global must ask the primary, which target_session_attrs=%s excludes", c.config.Target))
+func (g *globalRead) inFlight() bool { return g.state == guessed || g.state == asked }
+
+// beginChoice is called before each choice of a node. A guess holds only for one attempt.
+func (g *globalRead) beginChoice() {
+	if g.state == guessed {
+		g.state = asked
 	}
-	located := t.located || (!q.hasSession() && ledger.CoveredByPosition(q.session))
-	p.minLSN, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: located})
-	switch {
-	case err != nil:
-		return err
-	case len(r.Replicas) == 0:
-		return errNoneSuitable
-	case c.nodes.Proof() == front.NoProof:
-		return errNoBound
-	case len(r.Current) == 0:
-		return errOffTimeline
-	case r.Primary == nil || t.unanswered:
-		return errUnanswered
-	}
-	in := &t.inquiry
-	guess := c.prepareInquiry(r, q, in, p.minLSN)
-	likely := in.tables != nil && r.HasReached(guess)
-	asksFirst := in.first || q.readOnlyTx || !c.config.fallsBack() || c.costs.isExpensive(q.stmt)
-	if !asksFirst && t.behind == 0 && (likely || (!c.hasQueue(r) && c.costs.worthTrying(in.begun))) {
-		need := nodes.Need{OnTimeline: true, MinLSN: guess, Prove: true, Reached: likely, FallsBack: true, Tried: t.tried}
-		if n := c.nodes.Pick(r, &need, q.seed); n != nil {
-			in.doubtful = !likely
-			*p = place{node: n, replica: true, mustProve: true, minLSN: max(guess, 1), beside: true, reason: p.reason}
-			c.ask(in)
-			return nil
-		}
-	}
-	outlook := c.waiters.Outlook(r, q.catchUp)
-	if !likely && c.config.fallsBack() && (outlook == nodes.FarBehind || (!asksFirst && !c.waitPays(r, q))) {
-		t.doneWaiting = true // and p.minLSN must not become the position to wait for
-		return errAllBehind
-	}
-	// A poll serves all waiting reads. Each failed proof would waste a read, or a whole group of them.
-	t.onlyReached = outlook == nodes.InTime && q.catchUp > 0
-	return errMustAsk
 }
 
-// waitPays reports whether a global read should wait for a replica, instead of using the primary at once.
-func (c *chooser) waitPays(r *nodes.Routes, q *query) bool {
-	if q.options.CatchUp != nil || !c.config.CatchUpByDefault || q.readOnlyTx || !c.config.fallsBack() {
-		return true
+// beginAgain is called after a wait for a change of the cluster. The primary may answer now.
+func (g *globalRead) beginAgain() {
+	g.missed = false
+	if g.state == unanswered {
+		g.state = unasked
 	}
-	return c.hasQueue(r) || c.costs.isExpensive(q.stmt)
 }
 
-// hasQueue reports whether the primary has a queue, or would have one with all global reads. Throughput then counts more than
-// a round trip: reads that share a query also share their way to the replica, and none is wasted.
-func (c *chooser) hasQueue(r *nodes.Routes) bool {
-	crowd := c.config.crowd()
-	return int(c.costs.reads.Load()) > crowd || (r.Primary != nil && r.Primary.Running() >= crowd)
-}
-
-// prepareInquiry fills in, unless its query is under way. It returns a guess of the position that the read needs.
-func (c *chooser) prepareInquiry(r *nodes.Routes, q *query, in *inquiry, own wal.LSN) (guess wal.LSN) {
-	if in.ticket == (ledger.PendingPosition{}) {
-		in.begun, in.timeline, in.tables = c.nodes.Elapsed(), r.View.Timeline, nil
+// estimate sets guessLSN. It reports whether a tracker expects that a replica has all that the read needs.
+func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN wal.LSN) (trackedFresh bool) {
+	g.evidence = evidence{sessionLSN: sessionLSN}
+	if !g.inFlight() {
+		g.state = unasked
+		g.begunAt = c.nodes.Elapsed()
+		g.timeline = r.View.Timeline
+		g.tracker = nil
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
-			in.tables = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
+			g.tracker = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 		}
-		if in.tables != nil {
-			in.decoded = in.tables.Decoded()
+		if g.tracker != nil {
+			g.decodedBefore = g.tracker.Decoded()
 		}
 	}
-	in.own = own
-	if in.tables != nil {
-		if last, known := c.catalog.LastCommit(q.stmt, in.tables, in.begun); known {
-			return last
+	if g.tracker != nil {
+		if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
+			g.guessLSN = last
+			return r.HasReached(last)
 		}
-		in.tables = nil
+		g.tracker = nil
 	}
-	return max(own, c.ledger.LastPosition(r.View.Timeline))
+	g.guessLSN = max(sessionLSN, c.ledger.LastPosition(r.View.Timeline))
+	return false
 }
 
-// ask begins the query of in, unless it is under way.
-func (c *chooser) ask(in *inquiry) {
-	if in.ticket == (ledger.PendingPosition{}) {
-		in.ticket = c.ledger.RequestPosition()
+// ask sends the position query, unless it is in flight. A query that another read has sent earlier is never used.
+func (g *globalRead) ask(c *chooser) {
+	if !g.inFlight() {
+		g.pending = c.ledger.RequestPosition()
+		g.state = asked
 	}
 }
 
-// smallestBatch is the number of reads with one query from which they also share their round trip to the
-// replica. The answer wakes them together, so none of them waits for the others.
-const smallestBatch = 4
+// guess is called when the read is about to be sent to a replica without a confirmed position. checkGuess must follow before
+// the application gets a row.
+func (g *globalRead) guess(c *chooser, doubtful bool) {
+	g.ask(c)
+	g.state = guessed
+	g.doubtful = doubtful
+}
+
+// checkGuess compares the position that the guessed replica had replayed before the read with the primary's position, which was
+// requested at the same time. It returns the position that the read needs. If known is false, the rows must be dropped.
+func (g *globalRead) checkGuess(ctx context.Context, c *chooser, q *query, replayLSN wal.LSN) (requiredLSN wal.LSN, known bool) {
+	g.state = asked
+	// If the replica lacks even the guess, and the read will not wait for it, then the primary can answer at once.
+	if replayLSN >= g.guessLSN || c.waitPays(q) {
+		g.confirm(ctx, c, q, replayLSN)
+	}
+	requiredLSN, known = g.evidence.requiredLSN(c.nodes.View().Timeline)
+	g.missed = !known || replayLSN < requiredLSN
+	if g.doubtful {
+		c.costs.noteGuessResult(g.missed)
+	}
+	return requiredLSN, known
+}
+
+// confirm waits for the primary's position, and for the tracker unless replayLSN is enough without it. replayLSN is that of the
+// guessed replica, or 0.
+func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, replayLSN wal.LSN) {
+	waitingSince := c.nodes.Elapsed()
+	g.ask(c)
+	primary, callers := c.ledger.AwaitPosition(ctx, g.pending)
+	g.batchSize = callers
+	switch {
+	case callers == 0:
+		g.state = unanswered
+	case primary.Timeline != g.timeline: // the replica and the tracker were chosen on another one
+		g.state = unasked
+	default:
+		g.state = confirmed
+		g.evidence.primary = primary
+		trackerMayHelp := replayLSN < primary.LSN && g.evidence.sessionLSN <= primary.LSN
+		if g.tracker != nil && trackerMayHelp {
+			g.askTracker(ctx, c, q)
+		}
+	}
+	if g.sentAt != 0 {
+		g.sentAt += c.nodes.Elapsed() - waitingSince
+	}
+}
 
 // trackerTimeout is how long a read waits for the tracker after the answer of the primary.
 const trackerTimeout = 5 * time.Millisecond
 
-// finishInquiry fixes the position that a global read must see, in t.sees. A replica has replayed had.
-//
-// A session needs no more than other reads, unless it has seen something after the answer: the rows of the read are those
-// at that position.
-func (c *chooser) finishInquiry(ctx context.Context, q *query, t *tries, had wal.LSN) {
-	in, begun := &t.inquiry, c.nodes.Elapsed()
-	c.ask(in)
-	end, callers := c.ledger.AwaitPosition(ctx, in.ticket)
-	in.ticket = ledger.PendingPosition{}
-	t.unanswered, t.inBatch = callers == 0, callers >= smallestBatch
-	if callers == 0 || end.Timeline != in.timeline {
+// askTracker adds the last commit to the read's tables to the evidence.
+func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
+	if g.decodedBefore > g.evidence.primary.LSN { // it has WAL that the primary has not written
+		g.tracker.Distrust()
 		return
 	}
-	t.sees = wal.Position{Timeline: end.Timeline, LSN: max(end.LSN, in.own)}
-	switch {
-	case in.tables == nil, had >= t.sees.LSN, in.own > end.LSN:
-	case in.decoded > end.LSN:
-		in.tables.Distrust()
-	case in.tables.Await(ctx, end.LSN, trackerTimeout):
-		if last, known := c.catalog.LastCommit(q.stmt, in.tables, in.begun); known {
-			t.sees.LSN = min(last, end.LSN)
-		}
+	g.tracker.Await(ctx, g.evidence.primary.LSN, trackerTimeout)
+	decodedLSN := g.tracker.Decoded() // before LastCommit, which then covers at least that much
+	if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
+		g.evidence.decodedLSN = decodedLSN
+		g.evidence.lastCommitLSN = last
 	}
-	in.waited += time.Duration(c.nodes.Elapsed() - begun)
 }
 
-// confirmBeside is for a read that was sent beside its query, to a replica that had replayed had. It makes p.minLSN the
-// position that the read needs, and returns false if that is not known.
-func (c *chooser) confirmBeside(ctx context.Context, q *query, t *tries, p *place, had wal.LSN) bool {
-	doubtful := t.inquiry.doubtful
-	if had >= p.minLSN || c.waitPays(c.nodes.Routes(), q) {
-		c.finishInquiry(ctx, q, t, had)
-	} else {
-		t.sees = wal.Position{} // even the guess was too much, so the primary need not wait for the answer
-	}
-	r := c.nodes.Routes()
-	lsn, known := t.awaited(r)
-	if known {
-		p.minLSN, p.beside = lsn, false
-	}
-	enough := known && had >= lsn
-	if doubtful {
-		c.costs.tried(enough)
-	}
-	if !enough {
-		t.onlyReached, t.doneWaiting = true, !c.waitPays(r, q)
-	}
-	return known
-}
+// smallestBatch is the number of reads with one position query from which they also share their round trip to the
+// replica. The answer wakes them together, so none of them waits for the others.
+const smallestBatch = 4
 
-// sendGlobal is send for a global read.
-func (r *run) sendGlobal(ctx context.Context, t *tries, f *frame) (pool.Event, error) {
-	c := r.dc.cluster
-	r.globalAt = c.nodes.Elapsed()
-	if !r.place.beside {
-		return r.send(ctx, f)
+func (g *globalRead) inBatch() bool { return g.batchSize >= smallestBatch }
+
+// startClock is called before the read is sent, and stopClock when its node has answered. The cost model gets the time.
+func (g *globalRead) startClock(c *chooser) { g.sentAt = c.nodes.Elapsed() }
+
+func (g *globalRead) stopClock(c *chooser, q *query) {
+	if g.sentAt != 0 {
+		c.costs.took(q.stmt, time.Duration(c.nodes.Elapsed()-g.sentAt), c.ledger.Trip())
+		g.sentAt = 0
 	}
-	own := *t // so that t itself does not escape to the heap in all other statements
-	own.inquiry.waited = 0
-	r.confirm = func(had wal.LSN) bool { return c.chooser.confirmBeside(ctx, &r.q, &own, &r.place, had) }
-	event, err := r.send(ctx, f)
-	*t, r.confirm = own, nil
-	r.globalAt += int64(own.inquiry.waited)
-	return event, err
 }

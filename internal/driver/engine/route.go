@@ -8,12 +8,12 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/strong"
 	"github.com/heliosdb/helios/internal/tracker"
-	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
@@ -36,8 +36,7 @@ type place struct {
 	node         *nodes.Node
 	replica      bool    // whether the node was chosen as a replica
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
-	minLSN       wal.LSN // position the read must see; 0 for any
-	beside       bool    // whether minLSN is only a guess, because the query of this global read is under way
+	minLSN       wal.LSN // position the read must see; 0 for any; only a guess while a global read is in the state guessed
 	shownBy      uint64  // while the node has this generation, it need not have replayed the last byte of minLSN; 0 for none
 	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
@@ -59,17 +58,15 @@ type tries struct {
 	alone            bool          // whether the read has tried to join a group
 	resent           int           // how often the statement was repeated after a part of it had been sent
 	hidden           int           // number of waits until the primary shows what the session has read on replicas
-	sees             wal.Position  // position that the statement must see, fixed by the answer of the primary, or when it begins to wait for a replica
+	sees             wal.Position  // position that the statement must see, fixed when it begins to wait for a replica; not for global reads
 	located          bool          // whether the positions of all writes before the statement are known
 	catchUpBy        time.Time     // end of the wait for a replica to catch up; zero before the first wait
 	catchUp          time.Duration // length of this wait, rounded down to catch_up/2ⁿ, so that reads with similar deadlines learn from each other
 	doneWaiting      bool          // whether the statement does not wait any more for a replica to catch up
 	onlyReached      bool          // whether only a replica that has told the position is asked for a proof
-	inBatch          bool          // whether several other global reads have got that position at the same moment
-	unanswered       bool          // whether the primary has not told the position for a global read
+	asksFirst        bool          // whether a global read must not be sent to a guessed replica, because Explain sends none
 
-	inquiry inquiry       // of a global read
-	strong  *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
+	strong *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
 }
 
 // maxBehind is the number of replicas that are asked to prove a position. After that, the read
@@ -85,6 +82,7 @@ var (
 	errNoneSuitable = fault.Unsent("", fmt.Errorf("%w is up and suitable", fault.ErrNoReplica))
 	errAllBehind    = fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoReplica, errStillBehind))
 	errOffTimeline  = fault.Unsent("", fmt.Errorf("%w is known to be on the primary's timeline", fault.ErrNoReplica))
+	errUnanswered   = fault.Unsent("", fmt.Errorf("%w has told its position, which consistency=global needs", fault.ErrNoPrimary))
 	errNoBound      = fault.Unsent("", fmt.Errorf("%w: the primary's position at that time is not known", fault.ErrNoReplica))
 )
 
@@ -108,97 +106,86 @@ func whyPrimary(err error) (string, offload.Reason) {
 // errWritesOnHold means that companions have writes on hold, although a node would accept them.
 var errWritesOnHold = errors.New("companions have writes on hold until the primary has changed")
 
-// decide chooses a node for q with the present information, and stores it in p. It considers the hint,
-// the class of the statement, the consistency level, and then the candidates, from which the balancer
-// chooses. It is not called while the Conn keeps a physical connection, as after the first statement of a
-// transaction.
+// decide carries out the choices of [routing.choose] until q has a node, which it stores in p, or until q must wait. The result is
+// askPrimary or awaitReplica if it must. decide is not called while the Conn keeps a physical connection, as in a transaction.
 //
 // If the error wraps ErrNoPrimary, ErrNoReplica or ErrSplitBrain, a later call may succeed. After an
 // error, p has no node, but it has the position that the statement must see, if that is known.
-func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) error {
+func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) (step, error) {
 	*p = place{}
 	if q.options.Node != "" {
-		return c.decideNode(r, q.options.Node, p)
+		return useNamedNode, c.decideNode(r, q.options.Node, p)
 	}
 	if q.defaultLevel {
 		q.level = c.config.levelIn(r)
 	}
-	if (q.level.Kind != LevelEventual || !q.onlyReads()) && q.session.Ahead(r.View) {
+	if err := c.checkSession(r, q); err != nil {
+		return fail, err
+	}
+	q.global.beginChoice()
+	s := c.newRouting(r, q)
+	s.refused = t.toPrimary
+	s.doneWaiting = t.doneWaiting
+	if t.strong != nil {
+		s.obstacle = c.pickForStrongRead(r, q, t, p)
+		if s.obstacle == nil {
+			return useFreshReplica, nil
+		}
+		if s.mayWait() {
+			return awaitReplica, s.obstacle
+		}
+		t.strong = nil
+		s.obstacle = nil
+	}
+	for {
+		next := s.choose()
+		if next.cause == offload.Behind || errors.Is(s.obstacle, errStillBehind) {
+			c.ledger.CompleteRecord(p.minLSN)
+		}
+		switch next.step {
+		case findRequiredLSN:
+			s.lookedUp = true
+			s.obstacle = c.findRequiredLSN(&s, t, p)
+		case findOutlook:
+			s.hasOutlook = true
+			s.outlook = c.waiters.Outlook(r, q.catchUp)
+		case useFreshReplica:
+			s.obstacle = c.pickFresh(r, p, q, t)
+			if s.obstacle == nil {
+				return next.step, nil
+			}
+		case useGuessedReplica:
+			if c.pickGuessed(&s, t, p) {
+				return next.step, nil
+			}
+			s.noGuess = true
+		case askPrimary:
+			t.onlyReached = next.onlyReached
+			return next.step, nil
+		case usePrimary:
+			err := c.decidePrimary(r, q, next.reason, p)
+			p.cause = next.cause
+			return next.step, err
+		case useNamedNode, awaitReplica, fail:
+			return next.step, s.obstacle
+		}
+	}
+}
+
+func (c *chooser) newRouting(r *nodes.Routes, q *query) routing {
+	return routing{config: c.config, routes: r, q: q, catalogFull: c.catalog.Full(), serializable: c.serializable()}
+}
+
+// checkSession returns an error if no node may execute q, because of what its session has seen before a failover.
+func (c *chooser) checkSession(r *nodes.Routes, q *query) error {
+	seesSession := q.level.Kind != LevelEventual || !q.onlyReads()
+	if seesSession && q.session.Ahead(r.View) {
 		return fault.Unsent("", fmt.Errorf("%w: the session has seen a newer timeline than %s", fault.ErrNoPrimary, r.View.Timeline))
 	}
 	if q.reportsLoss() { // also before a statement on the primary, which may be a new primary
-		if err := c.ledger.Lost(r.View, q.session); err != nil {
-			return err
-		}
+		return c.ledger.Lost(r.View, q.session)
 	}
-	if t.strong != nil {
-		if err := c.decideStrong(r, q, t, p); err == nil || t.canWait(q, err) {
-			return err
-		}
-		t.strong = nil
-	}
-	why, cause := c.needsPrimary(r, q, t)
-	if cause == offload.None {
-		err := c.decideReplica(r, q, t, p)
-		if err == nil || errors.Is(err, errMustAsk) || errors.Is(err, fault.ErrWriteLost) || errors.Is(err, ledger.ErrNewerTimeline) {
-			return err
-		}
-		if errors.Is(err, errStillBehind) {
-			c.ledger.CompleteRecord(p.minLSN)
-		}
-		if t.canWait(q, err) || c.config.ReplicasOnly || c.config.NoFallback {
-			return err
-		}
-		if why, cause = whyPrimary(err); len(r.Replicas) == 0 {
-			cause = offload.NoReplica
-		}
-	}
-	err := c.decidePrimary(r, q, why, p)
-	p.cause = cause
-	return err
-}
-
-// needsPrimary returns why q must run on the primary, as a text and for the counters. The result is
-// offload.None if q may use a replica.
-func (c *chooser) needsPrimary(r *nodes.Routes, q *query, t *tries) (string, offload.Reason) {
-	switch {
-	case c.config.ReplicasOnly:
-		return "", offload.None
-	case c.config.PrimaryOnly:
-		return reasonTarget, offload.Requested
-	case q.hint() == router.HintPrimary:
-		return reasonHint, offload.Requested
-	case q.readOnlyTx && q.hint() != router.HintReplica && c.catalog.Full():
-		return reasonUnknown, offload.UnknownName // a later statement could not be looked up
-	case q.writingTx:
-		return reasonWritingTx, offload.Transaction
-	case c.serializable() && !q.namesLevel:
-		return "sessions are serializable by default, which standbys refuse", offload.Serializable
-	case t.toPrimary:
-		return reasonRefused, offload.Statement
-	case q.beginsOnReplica() && q.level.Kind == LevelStrong:
-		return reasonStrong, offload.Requested
-	case q.snapshotPerStmt && q.level.Kind == LevelGlobal: // its replica could fall behind between two statements
-		return reasonReadCommitted, offload.Transaction
-	case q.defaultLevel && r.TakesNoWrites && r.ReadablePrimary != nil && c.config.Level.seesAllPrograms():
-		return "no node takes writes", offload.UnknownLSN
-	case q.beginsOnReplica():
-		return "", offload.None
-	case q.hint() == router.HintReplica && q.stmt.Class <= router.Write:
-		return "", offload.None
-	case q.stmt.Class != router.Read:
-		return q.stmt.Reason, offload.Statement
-	case q.treatAsWrite && q.stmt.Learned():
-		return reasonRefusedOnce, offload.Statement
-	case q.treatAsWrite:
-		return reasonMayWrite, offload.Statement
-	case q.stmt.HasUnknown() && len(r.Replicas) > 0: // without replicas, names are not looked up
-		return reasonUnknown, offload.UnknownName
-	case q.level.Kind == LevelStrong:
-		return reasonStrong, offload.Requested
-	default:
-		return "", offload.None
-	}
+	return nil
 }
 
 // serializableFor is the time for which reads stay on the primary after a standby has refused a
@@ -210,16 +197,11 @@ const serializableFor = time.Second
 // default.
 func (c *chooser) serializable() bool {
 	until := c.serialUntil.Load()
-	return until != 0 && !c.endSerializable(until)
-}
-
-// endSerializable reports whether the Unix time until is in the past. If so, it clears serialUntil.
-func (c *chooser) endSerializable(until int64) bool {
-	if time.Now().UnixNano() < until {
+	if until != 0 && time.Now().UnixNano() >= until {
+		c.serialUntil.CompareAndSwap(until, 0)
 		return false
 	}
-	c.serialUntil.CompareAndSwap(until, 0)
-	return true
+	return until != 0
 }
 
 // decideNode returns the node that the caller has named.
@@ -232,7 +214,7 @@ func (c *chooser) decideNode(r *nodes.Routes, name string, p *place) error {
 	if v != nil && v.State == topology.StateRefused {
 		return fault.Unsent(n.Name(), errors.New(v.Reason))
 	}
-	p.node, p.reason = n, reasonNamed
+	*p = place{node: n, reason: reasonNamed}
 	if v == nil || v.Role != topology.RoleReplica {
 		p.cause = offload.Requested
 	}
@@ -266,20 +248,23 @@ func (c *chooser) decidePrimary(r *nodes.Routes, q *query, why string, p *place)
 	return nil
 }
 
-// decideReplica returns a replica for a read.
-func (c *chooser) decideReplica(r *nodes.Routes, q *query, t *tries, p *place) (err error) {
+// findRequiredLSN sets p.minLSN to what a replica must have replayed at the level of the read. The error says why no replica can answer.
+func (c *chooser) findRequiredLSN(s *routing, t *tries, p *place) (err error) {
+	r, q := s.routes, s.q
 	lsn, known := t.awaited(r)
 	switch q.level.Kind {
 	case LevelEventual:
-		lsn, p.reason = c.catalog.MinLSN(r.View, q.stmt), "read"
+		p.reason = "read"
+		lsn = c.catalog.MinLSN(r.View, q.stmt)
 	case LevelBounded:
+		p.reason = "bounded read"
 		if !known {
 			lsn, known = c.nodes.PrimaryAt(time.Now().Add(-q.level.Bound))
 		}
 		if !known {
 			return errNoBound
 		}
-		lsn, p.reason = max(lsn, c.catalog.MinLSN(r.View, q.stmt)), "bounded read"
+		lsn = max(lsn, c.catalog.MinLSN(r.View, q.stmt))
 	case LevelSession, LevelStrong:
 		p.reason = "session read"
 		if !known {
@@ -287,23 +272,81 @@ func (c *chooser) decideReplica(r *nodes.Routes, q *query, t *tries, p *place) (
 		}
 	case LevelGlobal:
 		p.reason = "global read"
+		c.addCosts(s)
+		lsn, known = q.global.evidence.requiredLSN(r.View.Timeline)
 		if !known {
-			return c.decideGlobal(r, q, t, p)
+			lsn, err = c.describeUnconfirmed(s, t)
 		}
 	}
-	if err != nil {
-		return err
-	}
 	p.minLSN = lsn
-	return c.pickFresh(r, p, q, t)
+	return err
 }
 
-// decideStrong chooses a replica that has replayed the position in t.strong.
-func (c *chooser) decideStrong(r *nodes.Routes, q *query, t *tries, p *place) error {
+// describeUnconfirmed adds the facts of a global read whose position is not known yet. It returns what its session must see.
+func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN, err error) {
+	r, q := s.routes, s.q
+	s.unconfirmed = true
+	if c.config.ReplicasOnly {
+		return 0, fault.Unsent("", fmt.Errorf("consistency=global must ask the primary, which target_session_attrs=%s excludes", c.config.Target))
+	}
+	located := t.located || (!q.hasSession() && ledger.CoveredByPosition(q.session))
+	sessionLSN, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: located})
+	switch {
+	case err != nil:
+		return 0, err
+	case len(r.Replicas) == 0:
+		return 0, errNoneSuitable
+	case c.nodes.Proof() == front.NoProof:
+		return 0, errNoBound
+	case len(r.Current) == 0:
+		return 0, errOffTimeline
+	case r.Primary == nil || q.global.state == unanswered:
+		return 0, errUnanswered
+	}
+	s.trackedFresh = q.global.estimate(c, r, q, sessionLSN)
+	s.guessesPay = c.costs.guessesPay(q.global.begunAt)
+	s.noGuess = t.behind > 0
+	s.asksFirst = t.asksFirst
+	return sessionLSN, nil
+}
+
+// addCosts adds what a global read would cost on the primary.
+func (c *chooser) addCosts(s *routing) {
+	crowd, primary := c.config.crowd(), s.routes.Primary
+	s.primaryBusy = int(c.costs.reads.Load()) > crowd || (primary != nil && primary.Running() >= crowd)
+	s.expensive = c.costs.isExpensive(s.q.stmt)
+}
+
+// waitPays is [routing.waitPays] with the present costs.
+func (c *chooser) waitPays(q *query) bool {
+	s := c.newRouting(c.nodes.Routes(), q)
+	c.addCosts(&s)
+	return s.waitPays()
+}
+
+// pickGuessed chooses a replica for a global read that will probably have enough, and reports whether there is one.
+func (c *chooser) pickGuessed(s *routing, t *tries, p *place) bool {
+	g := &s.q.global
+	if !s.trackedFresh {
+		c.costs.noteGuess(g.begunAt)
+	}
+	need := nodes.Need{OnTimeline: true, MinLSN: g.guessLSN, Prove: true, Reached: s.trackedFresh, FallsBack: true, Tried: t.tried}
+	n := c.nodes.Pick(s.routes, &need, s.q.seed)
+	if n == nil {
+		return false
+	}
+	*p = place{node: n, replica: true, mustProve: true, minLSN: max(g.guessLSN, 1), reason: p.reason}
+	g.guess(c, !s.trackedFresh)
+	return true
+}
+
+// pickForStrongRead chooses a replica that has replayed the position in t.strong.
+func (c *chooser) pickForStrongRead(r *nodes.Routes, q *query, t *tries, p *place) error {
 	if t.toPrimary || !t.strong.Leads(r) {
 		return errNoneSuitable
 	}
-	p.minLSN, p.reason = t.strong.Inserted(), "strong read"
+	p.minLSN = t.strong.Inserted()
+	p.reason = "strong read"
 	return c.pickFresh(r, p, q, t)
 }
 
@@ -314,15 +357,19 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 	// A tracked read needs the timeline of the data that it sees.
 	need := nodes.Need{OnTimeline: p.minLSN != 0 || (q.tracked && len(r.Current) > 0), MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
 	p.node = c.nodes.Pick(r, &need, q.seed)
-	switch {
-	case p.node != nil:
-	case p.minLSN == 0:
-		return errNoneSuitable
-	case len(r.Current) == 0:
-		return errOffTimeline
-	case c.pickSame(r, p, q, t):
-	case t.behind < maxBehind:
-		p.mustProve, need.Prove, need.Reached = true, true, t.onlyReached
+	if p.node == nil {
+		if p.minLSN == 0 {
+			return errNoneSuitable
+		}
+		if len(r.Current) == 0 {
+			return errOffTimeline
+		}
+		c.pickSame(r, p, q, t)
+	}
+	if p.node == nil && t.behind < maxBehind {
+		p.mustProve = true
+		need.Prove = true
+		need.Reached = t.onlyReached || q.global.missed
 		p.node = c.nodes.Pick(r, &need, q.seed)
 	}
 	if p.node == nil {
@@ -332,15 +379,14 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 	return nil
 }
 
-// pickSame chooses the replica that has shown p.minLSN to the session, and reports whether it is available.
-func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) bool {
-	need := nodes.Need{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Generation: q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})}
-	if need.Generation == 0 {
-		return false
+// pickSame chooses the replica that has shown p.minLSN to the session, if it is available.
+func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) {
+	shownBy := q.session.ShownBy(wal.Position{Timeline: r.View.Timeline, LSN: p.minLSN})
+	if shownBy == 0 {
+		return
 	}
-	p.node = c.nodes.Pick(r, &need, q.seed)
+	p.node = c.nodes.Pick(r, &nodes.Need{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Generation: shownBy}, q.seed)
 	if p.node != nil {
-		p.shownBy = need.Generation
+		p.shownBy = shownBy
 	}
-	return p.node != nil
 }

@@ -23,22 +23,20 @@ import (
 type run struct {
 	dc            *Conn
 	q             query
-	place         place                  // the node, from decide
-	conn          *pool.Conn             // the physical connection
-	prepared      *pool.Prepared         // the prepared statement; nil for a text with several statements
-	released      bool                   // whether the connection was given back
-	sentAt        int64                  // Unix time in ns before sending; 0 if the balancer does not measure
-	confirm       func(had wal.LSN) bool // see chooser.confirmBeside; nil unless place.beside is set
-	globalAt      int64                  // nodes.Set.Elapsed before a global read was sent, without its waits; 0 for other statements
-	listedFrom    time.Time              // when a read was sent to the primary; zero for other statements
-	generation    uint64                 // of the node, before the statement was sent
-	stamp         ledger.QueryStamp      // about the WAL position, sent with this call
-	deferredOn    wal.Timeline           // set if this write does not ask for its WAL position: the timeline of the primary
-	touchedBefore bool                   // whether earlier statements had changed the session state on conn
-	inBlock       bool                   // whether a transaction block was open before this statement
-	trace         *trace                 // for WithTracer and the log; nil if neither needs it
-	watchdog      *nodes.Watchdog        // watches conn if the node is down; nil if the node is up
-	shared        *sharedRead            // nil unless the read has tried to join a group
+	place         place             // the node, from decide
+	conn          *pool.Conn        // the physical connection
+	prepared      *pool.Prepared    // the prepared statement; nil for a text with several statements
+	released      bool              // whether the connection was given back
+	sentAt        int64             // Unix time in ns before sending; 0 if the balancer does not measure
+	listedFrom    time.Time         // when a read was sent to the primary; zero for other statements
+	generation    uint64            // of the node, before the statement was sent
+	stamp         ledger.QueryStamp // about the WAL position, sent with this call
+	deferredOn    wal.Timeline      // set if this write does not ask for its WAL position: the timeline of the primary
+	touchedBefore bool              // whether earlier statements had changed the session state on conn
+	inBlock       bool              // whether a transaction block was open before this statement
+	trace         *trace            // for WithTracer and the log; nil if neither needs it
+	watchdog      *nodes.Watchdog   // watches conn if the node is down; nil if the node is up
+	shared        *sharedRead       // nil unless the read has tried to join a group
 
 	tag        string           // the command tag, for heliospgx and the tracers; set by finish
 	committed  bool             // whether the statement has committed although its answer was lost
@@ -103,12 +101,14 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			return pool.EventEnd, fault.Unknown(n.Name(), outcome.ErrOtherHistory)
 		}
 		severalInText := r.q.stmt.Count > 1 && r.q.batch == nil
-		if severalInText && r.place.replica && r.place.minLSN != 0 && r.place.node.Path().Shares() {
+		needsProof := r.place.replica && r.place.minLSN != 0
+		if severalInText && needsProof && r.place.node.Path().Shares() {
 			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
 			continue
 		}
 		r.q.placed(r.place.replica)
-		if s := &dc.cluster.sharing; t.attempts == 0 && !t.alone && t.strong == nil && s.worthTrying(r, t) {
+		mayJoinGroup := t.attempts == 0 && !t.alone && t.strong == nil
+		if s := &dc.cluster.sharing; mayJoinGroup && s.worthTrying(r) {
 			result := s.try(ctx, r, t)
 			if result == share.Answered {
 				return pool.EventEnd, nil
@@ -176,13 +176,16 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		r.conn = nil
 		return pool.EventEnd, fault.Unsent(n.Name(), err)
 	}
-	r.conn, r.released, r.sentAt = conn, false, 0
+	r.conn = conn
+	r.released = false
+	r.sentAt = 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
 	conn.UseSchema(r.dc.cluster.catalog.Version())
 	if r.place.shownBy != 0 && r.place.shownBy == n.Generation() { // after acquire, because a new connection ends the generation
 		r.place.minLSN--
 	}
-	if tx := r.dc.tx; tx != nil && r.place.replica && r.q.level.Kind == LevelGlobal && !tx.repeatableRead {
+	levelUnknown := r.dc.tx != nil && !r.dc.tx.repeatableRead
+	if levelUnknown && r.place.replica && r.q.level.Kind == LevelGlobal {
 		r.place.mustProve = true // the proof also tells the default isolation level
 	}
 	if r.place.replica && r.place.minLSN > n.Replayed() {
@@ -204,10 +207,10 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		tx.place(r)
 	}
 	f := r.chooseFrame()
-	if r.q.level.Kind != LevelGlobal || (!r.q.repeatable() && !r.place.beside) {
-		return r.send(ctx, &f)
+	if r.q.level.Kind == LevelGlobal && r.q.repeatable() {
+		r.q.global.startClock(&r.dc.cluster.chooser)
 	}
-	return r.sendGlobal(ctx, t, &f)
+	return r.send(ctx, &f)
 }
 
 // acquire takes a connection to the node in r.place.
@@ -273,10 +276,7 @@ func (r *run) release() {
 	}
 	r.place.node.End(took)
 	dc := r.dc
-	if c := dc.cluster; r.globalAt != 0 {
-		c.chooser.costs.took(r.q.stmt, time.Duration(c.nodes.Elapsed()-r.globalAt), c.ledger.Trip())
-		r.globalAt = 0
-	}
+	r.q.global.stopClock(&dc.cluster.chooser, &r.q)
 	if dc.held == r.conn {
 		dc.busy = false
 		dc.unpin(r.conn.Result())

@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/wal"
 )
 
 // chooseFrame returns the frame of the statement on r.conn.
@@ -33,7 +34,9 @@ func (r *run) chooseFrame() frame {
 		ownSession:     q.session != c.ledger.Shared(),
 	}
 	if tx != nil {
-		s.inTx, s.readOnlyTx, s.identifies = true, tx.mayUseReplica, tx.asksIdentity(q)
+		s.inTx = true
+		s.readOnlyTx = tx.mayUseReplica
+		s.identifies = tx.asksIdentity(q)
 		if !tx.begun {
 			s.begin = tx.beginOn(r.conn)
 		}
@@ -52,12 +55,16 @@ func (r *run) chooseFrame() frame {
 	s.warns = r.conn.Warns() && !r.conn.Touched()
 	s.wantSnapshot = c.nodes.PrimarySnapshot().Requested()
 	f := s.frame()
-	// The ledger also notes the queries that cannot be deferred.
-	if (f.mayDefer || f.Committed) && !c.ledger.WriteAsksPosition(q.session) && f.mayDefer {
-		r.deferredOn, s.deferred = routes.View.Timeline, true
-		f = s.frame()
+	if !f.mayDefer && !f.Committed {
+		return f
 	}
-	return f
+	asks := c.ledger.WriteAsksPosition(q.session) // the ledger also notes the queries that cannot be deferred
+	if asks || !f.mayDefer {
+		return f
+	}
+	r.deferredOn = routes.View.Timeline
+	s.deferred = true
+	return s.frame()
 }
 
 // fitsBlock reports whether a write that is not atomic() does the same between BEGIN and COMMIT, as most DDL
@@ -136,9 +143,11 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	r.generation = r.place.node.Generation()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
-	call.Whole, call.CommitsNothing = r.keepsResults(), r.commitsNothing()
+	call.Whole = r.keepsResults()
+	call.CommitsNothing = r.commitsNothing()
 	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the query for the durability switches warnings on
-		call.MaySilence, call.RunsCode = q.stmt.SetsLocal && q.maySilence(), q.maySetInCode()
+		call.MaySilence = q.stmt.SetsLocal && q.maySilence()
+		call.RunsCode = q.maySetInCode()
 	}
 	switch {
 	case q.batch != nil:
@@ -163,7 +172,8 @@ func (r *run) meantForPrimary() bool { return !r.place.replica && r.q.options.No
 // called before the statement is sent, because the answer may not arrive.
 func (r *run) markState() {
 	stmt := r.q.stmt
-	r.touchedBefore, r.inBlock = r.conn.Touched(), r.conn.TxStatus() != 'I'
+	r.touchedBefore = r.conn.Touched()
+	r.inBlock = r.conn.TxStatus() != 'I'
 	if r.q.writes() {
 		r.dc.writes.note(r.conn, r.dc.number)
 	}
@@ -207,9 +217,10 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	case q.oneShot():
 		r.prepared = pool.OneShot(q.stmt.SQL)
 	case f.Check && !r.conn.Known(q.stmt.SQL):
-		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), r.provedFresh)
+		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), func(call *pool.Call) bool { return r.provedFresh(ctx, call) })
 		if err == nil && !r.conn.Pooled() {
-			f.Check, r.place.mustProve = false, false
+			f.Check = false
+			r.place.mustProve = false
 		}
 	default:
 		r.prepared, err = r.conn.Prepare(ctx, q.stmt.SQL, q.unnamed())
@@ -261,9 +272,10 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 		if err := r.conn.AwaitPosition(ctx); err != nil {
 			return pool.EventEnd, err
 		}
-		if call.HasPosition && !r.provedFresh(call) {
-			// Do not wait for the statement: it may need a lock that replay holds.
-			return pool.EventEnd, errBehind
+		if call.HasPosition {
+			if fresh := r.provedFresh(ctx, call); !fresh {
+				return pool.EventEnd, errBehind // at once, because the statement may need a lock that replay holds
+			}
 		}
 	}
 	event, err := r.conn.Next(ctx)
@@ -277,9 +289,9 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 		return event, err
 	}
 	switch {
-	case call.HasPosition && proved:
+	case call.HasPosition && proved: // checked above
 	case call.HasPosition && r.place.minLSN != 0:
-		if !r.provedFresh(call) {
+		if fresh := r.provedFresh(ctx, call); !fresh {
 			return event, errBehind
 		}
 	case r.place.mustProve && (call.Err == nil || event != pool.EventEnd):
@@ -309,7 +321,7 @@ var errBehind = errors.New("replica is behind")
 
 // provedFresh reports whether the node has proved that it has replayed r.place.minLSN. A node that
 // has left recovery was promoted. Its position is on a newer timeline and proves nothing.
-func (r *run) provedFresh(call *pool.Call) bool {
+func (r *run) provedFresh(ctx context.Context, call *pool.Call) bool {
 	n := r.place.node
 	if !call.HasPosition {
 		return false
@@ -321,8 +333,22 @@ func (r *run) provedFresh(call *pool.Call) bool {
 	if !n.Vouches(r.conn, call) || (r.conn.OneSnapshot() && !call.CheckApart) {
 		return false // or the read's snapshot was taken before the position was read
 	}
-	known := !r.place.beside || r.confirm(call.Position)
-	return n.Proved(call.Position, r.place.minLSN) && known
+	known := r.settleMinLSN(ctx, call.Position)
+	enough := n.Proved(call.Position, r.place.minLSN)
+	return known && enough
+}
+
+// settleMinLSN replaces a guess in r.place.minLSN by what the read needs. If it returns false, that is not known, and the rows
+// must be dropped. replayLSN is what the replica had replayed before the read.
+func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
+	if r.q.global.state != guessed {
+		return true
+	}
+	requiredLSN, known := r.q.global.checkGuess(ctx, &r.dc.cluster.chooser, &r.q, replayLSN)
+	if known {
+		r.place.minLSN = requiredLSN
+	}
+	return known
 }
 
 // checkApart reports whether the query for the replica's position needs its own Sync. There are

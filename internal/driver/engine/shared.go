@@ -26,8 +26,8 @@ type sharing struct {
 }
 
 // worthTrying reports whether r should try to join a group, before its first attempt.
-func (s *sharing) worthTrying(r *run, t *tries) bool {
-	if s.Sharer == nil || (!t.inBatch && !s.Crowded(r.place.node)) {
+func (s *sharing) worthTrying(r *run) bool {
+	if s.Sharer == nil || (!r.q.global.inBatch() && !s.Crowded(r.place.node)) {
 		return false
 	}
 	// Without replicas, nothing else has the names looked up. The answer serves the next reads of this text.
@@ -75,13 +75,17 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if result == share.Left {
 		return result
 	}
-	if result == share.Answered && r.place.beside && (!c.chooser.confirmBeside(ctx, &r.q, t, &r.place, read.Proved) || read.Proved < r.place.minLSN) {
-		t.behind++
-		c.counts.behind.Add(1)
-		s.recycle(a)
-		return share.Behind
+	if result == share.Answered && r.q.global.state == guessed { // the group has checked its proof only against the guess
+		known := r.settleMinLSN(ctx, read.Proved)
+		if !known || read.Proved < r.place.minLSN {
+			t.behind++
+			c.counts.behind.Add(1)
+			s.recycle(a)
+			return share.Behind
+		}
 	}
-	r.shared, a.answered = a, result == share.Answered
+	r.shared = a
+	a.answered = result == share.Answered
 	if !a.answered {
 		return result
 	}

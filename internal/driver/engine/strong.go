@@ -14,8 +14,8 @@ func (c *Cluster) offloads(q *query) bool {
 	if !c.checkable(q) || q.options.Node != "" || !c.strong.WorthTrying(q.catchUp > 0) {
 		return false
 	}
-	why, _ := c.chooser.needsPrimary(c.nodes.Routes(), q, &tries{})
-	return why == reasonStrong
+	s := c.chooser.newRouting(c.nodes.Routes(), q)
+	return s.choose().reason == reasonStrong
 }
 
 // checkable reports whether the read q is known to use only replicated data, and to have taken its only

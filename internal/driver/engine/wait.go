@@ -25,18 +25,16 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 			}
 			continue
 		}
-		err := c.decide(r, q, t, p)
-		if err == nil {
-			return nil
-		}
-		if errors.Is(err, errMustAsk) {
-			c.finishInquiry(ctx, q, t, 0)
-			t.doneWaiting = t.doneWaiting || !c.waitPays(r, q)
+		next, err := c.decide(r, q, t, p)
+		switch {
+		case next == askPrimary:
+			q.global.confirm(ctx, c, q, 0)
 			continue
-		}
-		if t.canWait(q, err) {
+		case next == awaitReplica:
 			c.catchUp(ctx, r, q, t, p.minLSN, err)
 			continue
+		case err == nil:
+			return nil
 		}
 		if errors.Is(err, ledger.ErrUnknownPosition) {
 			t.located = c.ledger.Locate(ctx, q.session, ledger.QueueTimeout)
@@ -44,8 +42,11 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 				continue // the read can use a replica
 			}
 		}
-		if errors.Is(err, fault.ErrNoPrimary) && c.learnedNames(ctx, q) {
-			continue
+		if errors.Is(err, fault.ErrNoPrimary) {
+			if read := c.lookUpAgain(ctx, q); read != nil {
+				q.stmt = read
+				continue
+			}
 		}
 		if !c.worthWaiting(r, q, err) {
 			return withNodes(err, r)
@@ -60,23 +61,26 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		if err := c.nodes.Wait(ctx, &t.WaitState, news, err); err != nil {
 			return withNodes(err, r)
 		}
-		t.behind, t.tried, t.onlyReached, t.unanswered = 0, t.tried[:0], false, false
+		t.behind = 0
+		t.tried = t.tried[:0]
+		t.onlyReached = false
+		q.global.beginAgain()
 	}
 }
 
-// learnedNames is for a read that needs the primary because the catalog has not answered in time. It reports whether the
-// catalog knows by now that a replica can answer q.
-func (c *chooser) learnedNames(ctx context.Context, q *query) bool {
+// lookUpAgain is for a read that needs the primary because the catalog has not answered in time. It returns the statement if the
+// catalog knows by now that a replica can answer it, and otherwise nil.
+func (c *chooser) lookUpAgain(ctx context.Context, q *query) *router.Statement {
 	oneRead := q.stmt.Class == router.Read && q.batch == nil && !q.treatAsWrite
 	if !oneRead || q.writingTx || !q.stmt.HasUnknown() {
-		return false
+		return nil
 	}
 	answer := c.catalog.Check(ctx, q.stmt.SQL, q.ownPath, catalog.AnyNode)
-	if known := answer.Stmt; answer.MayWrite || known.HasUnknown() || known.Class != router.Read || known.Learned() {
-		return false
+	isRead := answer.Stmt.Class == router.Read && !answer.MayWrite && !answer.Stmt.Learned()
+	if !isRead || answer.Stmt.HasUnknown() {
+		return nil
 	}
-	q.stmt = answer.Stmt
-	return true
+	return answer.Stmt
 }
 
 // withNodes adds the states of all nodes to an error that means that no replica is suitable.
@@ -102,12 +106,6 @@ func (c *chooser) worthWaiting(r *nodes.Routes, q *query, err error) bool {
 	return errors.Is(err, fault.ErrNoPrimary) || errors.Is(err, fault.ErrNoReplica) || errors.Is(err, fault.ErrSplitBrain)
 }
 
-// canWait reports whether q may wait for a replica after decideReplica has returned err.
-func (t *tries) canWait(q *query, err error) bool {
-	waits := q.catchUp > 0 || q.level.Kind == LevelGlobal // a global read at least starts a measurement of the delay
-	return waits && !t.doneWaiting && (errors.Is(err, errStillBehind) || errors.Is(err, ledger.ErrUnknownPosition))
-}
-
 // awaited returns the position that t has waited for. It returns false if t has not waited, or if
 // the cluster has left the timeline of this position.
 func (t *tries) awaited(r *nodes.Routes) (lsn wal.LSN, known bool) {
@@ -121,14 +119,15 @@ func (t *tries) limitCatchUp(ctx context.Context, now time.Time, catchUp time.Du
 	if deadline, ok := ctx.Deadline(); ok && fallsBack {
 		limit = max(min(limit, deadline.Sub(now)/2), 0)
 	}
-	t.catchUpBy, t.catchUp = now.Add(limit), catchUp
+	t.catchUpBy = now.Add(limit)
+	t.catchUp = catchUp
 	for t.catchUp > limit {
 		t.catchUp /= 2
 	}
 }
 
 // catchUp waits until a replica can answer q, for catch_up at most. The parameter why is the error
-// that decideReplica has returned for q. The parameter lsn is the position that q must see; it is
+// that decide has returned for q. The parameter lsn is the position that q must see; it is
 // ignored if why is ledger.ErrUnknownPosition. If the wait fails, catchUp sets t.doneWaiting, so that q does
 // not wait again.
 func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tries, lsn wal.LSN, why error) {
@@ -144,5 +143,7 @@ func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tri
 	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
 	t.doneWaiting = !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp)
 	// Use only a replica that has told the position. Behind a pooler, it must still prove it.
-	t.onlyReached, t.behind, t.tried = true, min(t.behind, maxBehind-1), t.tried[:0]
+	t.onlyReached = true
+	t.behind = min(t.behind, maxBehind-1)
+	t.tried = t.tried[:0]
 }

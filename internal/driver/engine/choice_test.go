@@ -1,0 +1,74 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/wal"
+)
+
+func TestChoices(t *testing.T) {
+	type with = func(s *routing)
+	lookedUp := func(s *routing) { s.lookedUp = true }
+	behind := func(s *routing) { s.lookedUp, s.obstacle = true, errAllBehind }
+	global := func(s *routing) { s.q.level.Kind, s.q.catchUp = LevelGlobal, time.Millisecond }
+	unconfirmed := func(s *routing) { s.lookedUp, s.unconfirmed, s.guessesPay, s.hasOutlook = true, true, true, true }
+	busy := func(s *routing) { s.primaryBusy = true }
+	missing := func(s *routing) { s.guessesPay = false }
+	farBehind := func(s *routing) { s.outlook = nodes.FarBehind }
+	noFallback := func(s *routing) { s.config.NoFallback = true }
+	behindOnPrimary := onPrimary(errStillBehind.Error(), offload.Behind)
+	for name, tt := range map[string]struct {
+		with []with
+		want choice
+	}{
+		"a read":                    {nil, choice{step: findRequiredLSN}},
+		"with a hint":               {[]with{func(s *routing) { s.q.options.Hint = router.HintPrimary }}, onPrimary(reasonHint, offload.Requested)},
+		"that a replica refused":    {[]with{func(s *routing) { s.refused = true }}, onPrimary(reasonRefused, offload.Statement)},
+		"with its position":         {[]with{lookedUp}, choice{step: useFreshReplica}},
+		"that replicas lack":        {[]with{behind}, behindOnPrimary},
+		"with catch_up":             {[]with{behind, func(s *routing) { s.q.catchUp = 1 }}, choice{step: awaitReplica}},
+		"without a fallback":        {[]with{behind, noFallback}, choice{step: fail}},
+		"after a lost write":        {[]with{lookedUp, func(s *routing) { s.obstacle = fault.ErrWriteLost }}, choice{step: fail}},
+		"a global read":             {[]with{global, unconfirmed}, choice{step: useGuessedReplica}},
+		"after many misses":         {[]with{global, unconfirmed, missing}, behindOnPrimary},
+		"of a quiet table":          {[]with{global, unconfirmed, missing, busy, func(s *routing) { s.trackedFresh = true }}, choice{step: useGuessedReplica}},
+		"on a busy primary":         {[]with{global, unconfirmed, busy}, choice{step: askPrimary, onlyReached: true}},
+		"before the outlook":        {[]with{global, unconfirmed, busy, func(s *routing) { s.hasOutlook = false }}, choice{step: findOutlook}},
+		"with replicas far behind":  {[]with{global, unconfirmed, busy, farBehind}, behindOnPrimary},
+		"the same without fallback": {[]with{global, unconfirmed, farBehind, noFallback}, choice{step: askPrimary}},
+		"confirmed and cheap":       {[]with{global, behind}, behindOnPrimary},
+		"confirmed and expensive":   {[]with{global, behind, func(s *routing) { s.expensive = true }}, choice{step: awaitReplica}},
+		"after its wait":            {[]with{global, behind, busy, func(s *routing) { s.doneWaiting = true }}, behindOnPrimary},
+	} {
+		q := &query{stmt: router.Classify("SELECT 1"), level: Level{Kind: LevelSession}}
+		s := routing{config: &Config{CatchUpByDefault: true}, routes: &nodes.Routes{Replicas: make([]*nodes.Node, 1)}, q: q}
+		for _, change := range tt.with {
+			change(&s)
+		}
+		if got := s.choose(); got != tt.want {
+			t.Errorf("%s: choose() = %+v, want %+v", name, got, tt.want)
+		}
+	}
+}
+
+func TestWhatAGlobalReadRequires(t *testing.T) {
+	primary := wal.Position{Timeline: 2, LSN: 500}
+	for e, want := range map[evidence]wal.LSN{
+		{sessionLSN: 300}: 0,
+		{primary: wal.Position{Timeline: 1, LSN: 500}}: 0,
+		{primary: primary, sessionLSN: 300}:            500,
+		{primary, 600, 700, 100}:                       600,
+		{primary, 300, 499, 100}:                       500,
+		{primary, 300, 500, 100}:                       100,
+		{primary, 300, 700, 650}:                       500,
+	} {
+		if got, known := e.requiredLSN(2); got != want || known != (want != 0) {
+			t.Errorf("%+v: requiredLSN = %d, %t; want %d", e, got, known, want)
+		}
+	}
+}

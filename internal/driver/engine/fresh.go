@@ -1,0 +1,33 @@
+package engine
+
+import "github.com/heliosdb/helios/wal"
+
+// This file has the two rules that keep a global read from being stale. All other rules only make it fast.
+//
+//  1. The read needs the position that requiredLSN returns.
+//  2. Its replica has replayed that position before the read takes its snapshot. Either the driver knows so from an earlier answer, or
+//     the replica proves it in the same round trip (run.provedFresh). No row reaches the application before that.
+
+// evidence is what a global read has learned. Its zero value requires nothing that a replica could prove.
+type evidence struct {
+	// primary is the answer to a position query that was sent after the read had begun. So it is after every commit that the read must see.
+	primary    wal.Position
+	sessionLSN wal.LSN // what the read's session has seen
+
+	// A tracker has decoded the WAL up to decodedLSN. Up to there, no commit after lastCommitLSN can affect the read. Both are 0 without a tracker.
+	decodedLSN, lastCommitLSN wal.LSN
+}
+
+// requiredLSN returns the position that a replica on the cluster's timeline must have replayed. If known is false, no replica may answer.
+func (e *evidence) requiredLSN(timeline wal.Timeline) (lsn wal.LSN, known bool) {
+	if e.primary.LSN == 0 || e.primary.Timeline != timeline {
+		return 0, false // there is no answer, or a failover has made it meaningless
+	}
+	if e.sessionLSN > e.primary.LSN {
+		return e.sessionLSN, true // the session has seen a commit that is not flushed yet
+	}
+	if e.decodedLSN < e.primary.LSN {
+		return e.primary.LSN, true // a commit that the tracker has not decoded may affect any table
+	}
+	return min(e.lastCommitLSN, e.primary.LSN), true // the rows are then those at the primary's position
+}
