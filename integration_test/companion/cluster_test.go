@@ -150,6 +150,12 @@ const insertRowSQL = "INSERT INTO ledger (id) VALUES ($1) RETURNING ('x' || left
 // strings in params are added to the handle's DSN.
 func startLedgerWriters(t testing.TB, c *companions.Cluster, writers int, params ...string) *ledgerWriters {
 	t.Helper()
+	return startPacedWriters(t, c, writers, 5*time.Millisecond, params...)
+}
+
+// startPacedWriters is like startLedgerWriters, with another time between two rows.
+func startPacedWriters(t testing.TB, c *companions.Cluster, writers int, every time.Duration, params ...string) *ledgerWriters {
+	t.Helper()
 	db, err := helios.Open(strings.Join(append([]string{c.DSN()}, params...), "&"), helios.WithDialFunc(c.Dial))
 	pgtest.OK(t, err)
 	k := &ledgerWriters{t: t, c: c, db: db, ledger: histcheck.NewLedger(), errs: map[string]int{}, unknowns: map[string]int{}}
@@ -162,7 +168,7 @@ func startLedgerWriters(t testing.TB, c *companions.Cluster, writers int, params
 		k.primaries.listen(ctx, t, n)
 	}
 	for range writers {
-		k.running.Go(func() { k.work(ctx, time.Duration(writers)*5*time.Millisecond) })
+		k.running.Go(func() { k.work(ctx, time.Duration(writers)*every) })
 	}
 	t.Cleanup(func() {
 		k.stopWriters()
