@@ -98,8 +98,7 @@ func (l *life) startConsumers() {
 	}
 	conninfo := fmt.Sprintf("host=%s port=%s user=consumer password=secret dbname=postgres sslmode=require", strings.Join(hosts, ","), strings.Join(ports, ","))
 	l.consumers = startConsumers(&slotCluster{Cluster: l.Cluster, t: l.t, conninfo: conninfo})
-	l.consumers.awaitCopies(2)
-	l.awaitHealthy()
+	l.awaitCopies()
 }
 
 // stopOneConsumer stops pg_recvlogical. The subscriber continues.

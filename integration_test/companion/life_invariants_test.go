@@ -29,8 +29,8 @@ var lifeInvariants = []struct {
 	{"the application writes", func(l *life) { l.writers.await(5) }},
 	{"the running consumer gets new rows", (*life).consumersGetRows},
 	{"dead rows can be removed", (*life).awaitVacuum},
-	{"both consumers miss nothing", func(l *life) { l.consumers.resume(); l.consumers.check("after the step " + l.step.name) }},
-	{"each replica has copies of the slots", func(l *life) { l.consumers.awaitCopies(2); l.awaitHealthy() }},
+	{"both consumers miss nothing", (*life).checkConsumers},
+	{"each replica has copies of the slots", (*life).awaitCopies},
 	{"no slot is left over", func(l *life) { l.eventually(l.straySlot) }},
 	{"no WAL is left over", (*life).awaitRemovalOfWAL},
 	{"the archive is complete", (*life).awaitArchive},
@@ -88,6 +88,17 @@ func (l *life) awaitVacuum() {
 		}
 		return nil
 	})
+}
+
+// checkConsumers starts the stopped consumer, and compares both with the primary.
+func (l *life) checkConsumers() {
+	l.consumers.resume()
+	l.consumers.check("after the step " + l.step.name)
+}
+
+func (l *life) awaitCopies() {
+	l.consumers.awaitCopies(2)
+	l.awaitHealthy()
 }
 
 // straySlot returns an error for a slot that its node does not need in its present role.

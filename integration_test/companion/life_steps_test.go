@@ -25,7 +25,7 @@ type lifeStep struct {
 }
 
 var lifeSteps = []lifeStep{
-	{name: "companion", take: func(l *life) { l.restartCompanion(l.replica()); l.restartCompanion(l.primary()) }},
+	{name: "companion", take: (*life).restartCompanions},
 	{name: "restart", take: func(l *life) { l.restart(api.Restart{All: true}) }, switchesOver: true},
 	{name: "switchover", take: (*life).switchOver, switchesOver: true},
 	{name: "crash", take: (*life).crash, failsOver: true},
@@ -57,6 +57,11 @@ func (l *life) restartCompanion(n *companions.Node) {
 	pgtest.OK(l.t, n.StopCompanion())
 	pgtest.OK(l.t, n.Start())
 	l.awaitHealthy()
+}
+
+func (l *life) restartCompanions() {
+	l.restartCompanion(l.replica())
+	l.restartCompanion(l.primary())
 }
 
 // restart orders a restart of all nodes, and waits for it.

@@ -183,7 +183,8 @@ func (l *life) take(step lifeStep) {
 	taken := time.Since(began)
 	for _, invariant := range lifeInvariants {
 		l.t.Logf("LIFE checking that %s", invariant.name)
-		if invariant.check(l); l.t.Failed() {
+		invariant.check(l)
+		if l.t.Failed() {
 			l.t.Fatalf("after the step %s, it is not true that %s", step.name, invariant.name)
 		}
 	}
