@@ -125,7 +125,7 @@ func (a *Agent) promoteClosed(ctx context.Context, p failover.Promote, own wal.T
 	if err := a.requireMarks(p.Marks); err != nil {
 		return err
 	}
-	if err := a.skipTimelines(ctx, p, own); err != nil {
+	if err := a.archiveWait.skipTimelines(ctx, a.checks, p, own); err != nil {
 		return err
 	}
 	a.log.InfoContext(ctx, "the delayed replica admits no session: promoting it without one")

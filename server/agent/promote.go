@@ -133,7 +133,7 @@ func (a *Agent) prepareStandby(ctx context.Context, p failover.Promote) error {
 	a.mu.Lock()
 	own := max(a.facts.Timeline, p.Until.Timeline)
 	a.mu.Unlock()
-	return a.skipTimelines(ctx, p, own)
+	return a.archiveWait.skipTimelines(ctx, a.checks, p, own)
 }
 
 // prepareStandbyStart makes a stopped server start as a standby, so that it can be promoted. A

@@ -128,36 +128,37 @@ func (a *Agent) awaitArchive(ctx context.Context, p failover.Promote) error {
 	})
 }
 
-// skipTimelines makes the promotion of a standby on timeline own choose a number that neither the cluster nor the archive
+// skipTimelines makes the promotion of a standby on the timeline current choose a number that neither the cluster nor the archive
 // has used. PostgreSQL's own search is not enough: the wrapped command may not ask the archive at all.
-func (a *Agent) skipTimelines(ctx context.Context, p failover.Promote, own wal.Timeline) error {
-	w, last := &a.archiveWait, max(own, p.Timeline, a.checks.archivedTimeline())
+func (w *archiveWait) skipTimelines(ctx context.Context, ck *checks, p failover.Promote, current wal.Timeline) error {
+	last := max(current, p.Timeline, ck.archivedTimeline())
 	if w.searchedIn != p.Epoch {
-		w.searchedIn, w.found = p.Epoch, a.newestTimeline(context.WithoutCancel(ctx), last) // the next order may use the result
+		w.active.Store(true)
+		defer w.active.Store(false)
+		w.found = ck.newestTimeline(context.WithoutCancel(ctx), last) // the next order may use the result
+		w.searchedIn = p.Epoch
 	}
-	return a.pg.WAL().SkipTimelines(own, max(last, w.found), p.Skipped)
+	return ck.pg.WAL().SkipTimelines(current, max(last, w.found), p.Skipped)
 }
 
 // newestTimeline returns the highest timeline in the archive, and at least from. If the archive is silent, it returns the
 // highest one that is known without it.
-func (a *Agent) newestTimeline(ctx context.Context, from wal.Timeline) wal.Timeline {
-	if command, _ := a.pg.Conf().RestoreCommand(); command == "" || a.cfg.State == nil { // with an error in its files, it is not known
+func (ck *checks) newestTimeline(ctx context.Context, from wal.Timeline) wal.Timeline {
+	if command, _ := ck.pg.Conf().RestoreCommand(); command == "" || ck.cfg.State == nil { // with an error in its files, it is not known
 		return from
 	}
-	state, limit := a.cfg.State(), silentArchive
-	if a.checks.latest().archive.slow {
+	state, limit := ck.cfg.State(), silentArchive
+	if ck.latest().archive.slow {
 		limit = max(limit, state.Settings.PromoteBudget)
 	}
-	a.archiveWait.active.Store(true)
-	defer a.archiveWait.active.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	newest, complete := a.pg.WAL().SearchTimelines(ctx, from)
+	newest, complete := ck.pg.WAL().SearchTimelines(ctx, from)
 	if complete {
 		return newest.Timeline
 	}
-	known := max(newest.Timeline, a.cfg.highestReported())
-	a.log.WarnContext(ctx, "the WAL archive has not answered: the new timeline is above all known ones, but the archive may have its number",
+	known := max(newest.Timeline, ck.cfg.highestReported())
+	ck.log.WarnContext(ctx, "the WAL archive has not answered: the new timeline is above all known ones, but the archive may have its number",
 		"known", known, "waited", limit)
 	return known
 }
