@@ -92,6 +92,30 @@ func TestAStoppedConsumerHoldsBackOnlyTheCatalogAndLeavesNothing(t *testing.T) {
 	}
 }
 
+// PostgreSQL 17 copies slots only with hot_standby_feedback, which the operator has not asked for.
+func TestASlotDoesNotMakeAReportOrADelayHoldBackTheVacuum(t *testing.T) {
+	tier.Nightly(t)
+	c, ctx := startSlotCluster(t, 2), pgtest.Context(t)
+	primary, replica := c.primary(), standbyOf(t, c.Cluster)
+	c.createCopiedSlot("feed")
+	delayed, err := c.Add("n3", false, "--apply_delay=10m")
+	pgtest.OK(t, err)
+	harness.Await(t, "the delayed replica", func() bool { return valueOn(t, delayed, "SELECT pg_is_in_recovery()::text") == "true" })
+	report := connectTo(t, replica)
+	defer report.Close(ctx)
+	_, err = report.Exec(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM events")
+	pgtest.OK(t, err)
+	<-time.After(3 * time.Second) // for the surveys, and for wal_receiver_status_interval
+	execOn(t, primary, "CREATE TABLE unrelated AS SELECT generate_series(1, 10000)", "DELETE FROM unrelated")
+	harness.Await(t, "VACUUM to remove the dead rows", func() bool {
+		execOn(t, primary, "VACUUM unrelated")
+		return valueOn(t, primary, "SELECT pg_relation_size('unrelated')::text") == "0"
+	})
+	if got := queryOn[string](t, delayed, "SHOW hot_standby_feedback"); got != "off" {
+		t.Errorf("hot_standby_feedback of the delayed replica is %s", got)
+	}
+}
+
 func TestOnlyALastingSlotRestartsAReplicaThatNeedsIt(t *testing.T) {
 	tier.Nightly(t)
 	skipIfServersCopySlots(t)

@@ -139,7 +139,7 @@ func (a *Agent) makeRelay() error {
 	r.WALDir, r.WALOwner = cmp.Or(r.WALDir, filepath.Join(a.cfg.DataDir, "pg_wal")), a.cfg.Name
 	a.gate = &gate{clock: a.clock, lease: a.lease, onSettled: a.notifyLeader, onConfirmed: a.cfg.Metrics.GateConfirmed}
 	r.Gate, r.NameAt = a.gate.confirm, a.gate.nameAt
-	r.OwnerKeepsCatalog = func() bool { return a.slots.logical.keeper.HoldsCatalog() }
+	r.OmitFeedback = func() (bool, bool) { return a.slots.logical.needlessFeedback() }
 	made, err := relay.New(r)
 	if err != nil {
 		return err

@@ -31,6 +31,8 @@ type logicalSlots struct {
 	checks *checks
 	keeper *logical.Keeper
 
+	forcedFeedback atomic.Bool // hot_standby_feedback is on only because PostgreSQL needs that to copy slots
+
 	port     *logical.Gate
 	portConn *sharedConn // to the local server
 
@@ -73,6 +75,12 @@ func (l *logicalSlots) connectForReplication(ctx context.Context, parameters map
 	return replication.Connect(ctx, cfg)
 }
 
+// needlessFeedback says which parts of the standby's feedback the primary need not get, because it holds the catalog.
+func (l *logicalSlots) needlessFeedback() (xmin, catalogXmin bool) {
+	held := l.keeper.HoldsCatalog()
+	return held && l.forcedFeedback.Load(), held
+}
+
 // logged returns what this companion's copy of the log knows about slots.
 func (l *logicalSlots) logged() failover.Slots {
 	if l.cfg.State == nil {
@@ -111,7 +119,7 @@ func (l *logicalSlots) follow(ctx context.Context, own *sharedConn) error {
 	}
 	self, _ := l.cfg.State().Member(l.cfg.Name)
 	on := logical.Standby{
-		Logged: l.logged(), Candidate: self.Candidate(),
+		Logged: l.logged(), Candidate: self.Candidate(), ForcedFeedback: l.forcedFeedback.Load(),
 		Timeline: node.assignment.Timeline, Delayed: l.cfg.delay(node.facts) != "",
 		LowDisk: slices.ContainsFunc(l.checks.latest().disks.problems, func(p topology.Problem) bool { return p.Code == "disk_space" }),
 	}

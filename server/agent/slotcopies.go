@@ -10,9 +10,19 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/internal/companion/datadir"
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/server/internal/logical"
 )
+
+// copiesSQL returns whether a standby has copies, and whether hot_standby_feedback would be on without the file $1.
+const copiesSQL = `
+SELECT EXISTS (SELECT FROM pg_replication_slots WHERE synced AND NOT temporary),
+       CASE WHEN right(sourcefile, length($1)) = $1
+            THEN coalesce((SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings f
+                            WHERE f.name = s.name AND f.sourcefile <> s.sourcefile ORDER BY seqno DESC LIMIT 1), false)
+            ELSE setting = 'on' END
+  FROM pg_settings s WHERE name = 'hot_standby_feedback'`
 
 // synchronize makes a standby copy the logical slots of the primary while there are any. Only that same process
 // can drop a copy, so it runs until the last one is gone (ReplicationSlotDrop in slot.c).
@@ -20,9 +30,13 @@ func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary fa
 	if err := dropStandbySlots(ctx, conn, "true"); err != nil { // from its time as the primary
 		return err
 	}
-	var hasCopies bool
-	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE synced)").Scan(&hasCopies); err != nil {
+	var hasCopies, wantsFeedback bool
+	if err := conn.QueryRow(ctx, copiesSQL, datadir.SettingsFile).Scan(&hasCopies, &wantsFeedback); err != nil {
 		return err
+	}
+	k.logical.forcedFeedback.Store(!wantsFeedback)
+	if delayed := k.cfg.delay(k.host.current().facts) != ""; delayed && !hasCopies {
+		return k.stopSynchronizing(ctx)
 	}
 	there, ready, err := k.preparePrimary(ctx, hasCopies)
 	if err != nil || !ready {
@@ -142,21 +156,34 @@ func (k *slotKeeper) tidyAfterStart(ctx context.Context, conn *pgx.Conn) error {
 	return errors.Join(dropStandbySlots(ctx, conn, "true"), k.stopSynchronizing(ctx))
 }
 
-// beforeStart drops the copies of a standby whose wal_level was lowered while it was away. PostgreSQL would not
-// start with them (RestoreSlotFromDisk in slot.c).
+// beforeStart looks after the logical slots of a server that is about to start as a standby.
 func (k *slotKeeper) beforeStart(ctx context.Context) {
-	if !k.cfg.isReplica() || len(k.logical.keeper.Copies()) == 0 {
+	if !k.cfg.isReplica() || len(k.logical.keeper.Stored()) == 0 {
 		return
 	}
-	ctx = context.WithoutCancel(ctx) // it limits only the wait for the server
-	level, err := k.pg.Conf().Configured(ctx, "wal_level")
-	if err == nil && level != "logical" {
-		_, err = removeSyncSettings(k.pg)
-		err = errors.Join(err, k.logical.keeper.DropCopyFiles(ctx))
-	}
-	if err != nil {
+	if err := k.prepareStoredSlots(context.WithoutCancel(ctx)); err != nil { // ctx limits only the wait for the server
 		k.log.WarnContext(ctx, "a step failed and will be repeated", "step", "slots", "error", err)
 	}
+}
+
+// prepareStoredSlots makes the slots of a former primary count as copies. It drops the copies of a delayed standby, and of one
+// whose wal_level was lowered while it was away. PostgreSQL would not start with them (RestoreSlotFromDisk in slot.c).
+func (k *slotKeeper) prepareStoredSlots(ctx context.Context) error {
+	control, err := k.pg.ControlData(ctx)
+	if err != nil {
+		return err
+	}
+	if !control.State.Replica() {
+		if err := k.logical.keeper.MarkStored(); err != nil {
+			return err
+		}
+	}
+	level, err := k.pg.Conf().Configured(ctx, "wal_level")
+	if err != nil || (level == "logical" && k.cfg.ApplyDelay == 0) {
+		return err
+	}
+	_, err = removeSyncSettings(k.pg)
+	return errors.Join(err, k.logical.keeper.DropCopyFiles(ctx))
 }
 
 // withdrawSlots removes what the companions have made for logical slots from a server that leaves them. Nothing would

@@ -46,10 +46,9 @@ type Config struct {
 	// serve this server from WALDir, because the server would get its own files back and confirm WAL
 	// that it does not have.
 	WALOwner string
-	// OwnerKeepsCatalog, if set, reports whether the primary keeps the catalog for the slots of WALOwner in another way. The
-	// relay then leaves their catalog_xmin out of its feedback. It streams without a slot, so PostgreSQL would apply that
-	// value to all tables (ProcessStandbyHSFeedbackMessage in walsender.c).
-	OwnerKeepsCatalog func() bool
+	// OmitFeedback, if set, says which parts of the hot standby feedback of WALOwner the relay does not pass on. The relay streams
+	// without a slot, so PostgreSQL applies both to all tables (ProcessStandbyHSFeedbackMessage in walsender.c).
+	OmitFeedback func() (xmin, catalogXmin bool)
 	// SpoolDir is where the relay stores WAL on disk, up to Keep bytes. Empty for none.
 	SpoolDir string
 	Keep     int64 // wal_keep

@@ -471,8 +471,8 @@ func (st *stream) handle(payload []byte) error {
 			return err
 		}
 		f.SentAt = time.Time{}
-		if keeps := st.r.cfg.OwnerKeepsCatalog; keeps != nil && s.sub.name == st.r.cfg.WALOwner && keeps() {
-			f.CatalogXmin = 0
+		if omit := st.r.cfg.OmitFeedback; omit != nil && s.sub.name == st.r.cfg.WALOwner {
+			f = f.Without(omit())
 		}
 		s.sub.setFeedback(f)
 		return nil

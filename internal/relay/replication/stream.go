@@ -22,6 +22,17 @@ type Feedback struct {
 	Xmin, CatalogXmin uint64
 }
 
+// Without returns f without the chosen parts.
+func (f Feedback) Without(xmin, catalogXmin bool) Feedback {
+	if xmin {
+		f.Xmin = 0
+	}
+	if catalogXmin {
+		f.CatalogXmin = 0
+	}
+	return f
+}
+
 // Kinds of messages in a stream: the first byte of the payload.
 const (
 	KindData      = 'w' // WAL

@@ -156,23 +156,37 @@ func (k *Keeper) Install(ctx context.Context, f Files) error {
 	return nil
 }
 
-// databaseOffset is where a slot's state file has the OID of its database, which is 0 for a physical slot. Four
-// words and the name come before it (ReplicationSlotOnDisk in slot.c, and ReplicationSlotPersistentData in slot.h).
+// databaseOffset is where a slot's state file has the OID of its database, which is 0 for a physical slot. Four words and the name
+// come before it. The next word is 0 for a permanent slot (ReplicationSlotOnDisk in slot.c, ReplicationSlotPersistentData in slot.h).
 const databaseOffset = 4*4 + 64
 
-// Copies returns the names of the logical slots that came from a primary. It reads only the data directory.
-func (k *Keeper) Copies() (names []string) {
+// Stored returns the names of the permanent logical slots. It reads only the data directory.
+func (k *Keeper) Stored() (names []string) {
 	dirs, _ := os.ReadDir(k.slotDir("")) // an error means none
 	for _, dir := range dirs {
 		state, err := os.ReadFile(filepath.Join(k.slotDir(dir.Name()), "state"))
-		if err != nil || len(state) < databaseOffset+4 || filepath.Ext(dir.Name()) != "" {
+		if err != nil || len(state) < databaseOffset+8 || filepath.Ext(dir.Name()) != "" {
 			continue
 		}
-		if binary.NativeEndian.Uint32(state[databaseOffset:]) != 0 && k.cameFromPrimary(dir.Name()) {
+		database, persistency := binary.NativeEndian.Uint32(state[databaseOffset:]), binary.NativeEndian.Uint32(state[databaseOffset+4:])
+		if database != 0 && persistency == 0 {
 			names = append(names, dir.Name())
 		}
 	}
 	return names
+}
+
+// MarkStored marks all slots of a server that was a primary until its stop. The last survey may have missed one.
+func (k *Keeper) MarkStored() (err error) {
+	for _, name := range k.Stored() {
+		err = errors.Join(err, k.mark(name))
+	}
+	return err
+}
+
+// Copies returns those of the stored slots that came from a primary.
+func (k *Keeper) Copies() []string {
+	return slices.DeleteFunc(k.Stored(), func(name string) bool { return !k.cameFromPrimary(name) })
 }
 
 // DropCopyFiles drops the copies of a standby that does not run.

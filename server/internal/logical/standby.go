@@ -18,13 +18,14 @@ import (
 
 // A Standby is what a survey needs to know about the node.
 type Standby struct {
-	Conn      *pgx.Conn // to its own server
-	Primary   *pgx.Conn // nil if the primary cannot be asked
-	Timeline  wal.Timeline
-	Logged    failover.Slots
-	Candidate bool // a failover may elect it now, so it needs the copies
-	Delayed   bool // it keeps no copies, because it is not promoted without an operator
-	LowDisk   bool // it keeps no copies, because they retain WAL
+	Conn           *pgx.Conn // to its own server
+	Primary        *pgx.Conn // nil if the primary cannot be asked
+	Timeline       wal.Timeline
+	Logged         failover.Slots
+	Candidate      bool // a failover may elect it now, so it needs the copies
+	ForcedFeedback bool // the operator has not asked for hot_standby_feedback
+	Delayed        bool // it keeps no copies, because it is not promoted without an operator
+	LowDisk        bool // it keeps no copies, because they retain WAL
 }
 
 // A survey has the facts of a standby's server.
@@ -91,7 +92,8 @@ func (k *Keeper) Follow(ctx context.Context, on Standby) error {
 	if on.Primary == nil {
 		return failed
 	}
-	return errors.Join(failed, k.hold.set(ctx, on.Primary, k.hold.needed(s.Xmin, k.wantedXmin(on), s.Feedback)))
+	xmin := k.hold.needed(s.Xmin, k.wantedXmin(on), s.Feedback && !on.ForcedFeedback)
+	return errors.Join(failed, k.hold.set(ctx, on.Primary, xmin))
 }
 
 // wantedXmin returns the oldest catalog_xmin of the slots that the standby is to copy; 0 for none. The hold begins before a
