@@ -188,3 +188,28 @@ func TestAConsumerThatMayBeAheadIsReported(t *testing.T) {
 	awaitBulletin(t, c.Cluster, "the replica without the row is the primary", func(b *topology.Bulletin) bool { return b.Primary == replicas[1].Name })
 	awaitFinding(t, c.Cluster, "slot_ahead", replicas[1], "feed")
 }
+
+// The target waits for a copy, so that the test can create a slot after the primary was prepared. PostgreSQL 17 may also
+// still have the copy of a slot that is gone.
+func TestSlotsThatChangeDuringASwitchoverAreNeitherLostNorRevived(t *testing.T) {
+	tier.Nightly(t)
+	c, ctx := startSlotCluster(t, 2), pgtest.Context(t)
+	first, second := c.primary(), standbyOf(t, c.Cluster)
+	c.createCopiedSlot("gone")
+	const checkpoint = "SELECT checkpoint_lsn::text FROM pg_control_checkpoint()"
+	execOn(t, first, "SELECT pg_create_logical_replication_slot('uncopied', 'test_decoding')")
+	before := queryOn[string](t, first, checkpoint)
+	result := make(chan error, 1)
+	go func() {
+		_, err := operator(t, c.Nodes...).ForceSwitchover(ctx, second.Name)
+		result <- err
+	}()
+	harness.Await(t, "the checkpoint of the switchover", func() bool { return valueOn(t, first, checkpoint) != before })
+	<-time.After(time.Second)
+	c.createSlot("late", "test_decoding")
+	execOn(t, first, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('gone', 'uncopied')")
+	pgtest.OK(t, <-result)
+	awaitFinding(t, c.Cluster, "slot_dropped", second, "late")
+	awaitSlots(t, second, "")
+	awaitSlots(t, first, "")
+}

@@ -31,7 +31,8 @@ type logicalSlots struct {
 	checks *checks
 	keeper *logical.Keeper
 
-	forcedFeedback atomic.Bool // hot_standby_feedback is on only because PostgreSQL needs that to copy slots
+	switchover     atomic.Pointer[begunSwitchover] // nil before the first
+	forcedFeedback atomic.Bool                     // hot_standby_feedback is on only because PostgreSQL needs that to copy slots
 
 	port     *logical.Gate
 	portConn *sharedConn // to the local server
@@ -177,6 +178,41 @@ func (l *logicalSlots) surveyUncopied(ctx context.Context, own *sharedConn) (unc
 		}
 	}
 	return uncopied, []string{"their copies cannot be checked: " + firstLine(err)}
+}
+
+// beginSwitchover is called on the primary, just before the target of a switchover checks its copies.
+func (l *logicalSlots) beginSwitchover(ctx context.Context) {
+	if l.cfg.State == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, logLag)
+	defer cancel()
+	wait.Until(ctx, drainPoll, func() (bool, error) { return l.cfg.State().Switchover != nil, nil }) // without it, the switchover counts as not forced
+	s := l.cfg.State()
+	l.keeper.NoteSwitchover()
+	l.switchover.Store(&begunSwitchover{epoch: s.Epoch + 1, force: s.Switchover != nil && s.Switchover.Force})
+}
+
+// A begunSwitchover is a switchover for which the primary has been prepared.
+type begunSwitchover struct {
+	epoch failover.Epoch // that it begins
+	force bool
+}
+
+// checkNewSlots returns an error if the stopped primary has a slot that the target has not checked, unless the switchover is forced.
+func (l *logicalSlots) checkNewSlots(ctx context.Context, epoch failover.Epoch) error {
+	begun := l.switchover.Load()
+	if begun == nil || begun.epoch != epoch {
+		return nil
+	}
+	names := l.keeper.NewSinceSwitchover()
+	if len(names) > 0 && !begun.force {
+		return fmt.Errorf("the replication slots %s were created meanwhile, and would be lost; repeat the switchover", strings.Join(names, ", "))
+	}
+	for _, name := range names {
+		l.keeper.NoteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: "it was created during a forced switchover"})
+	}
+	return nil
 }
 
 // fetch returns the files for the copies that a restart of the standby can add.

@@ -28,6 +28,7 @@ func (a *Agent) Prepare(ctx context.Context) error {
 			return err
 		}
 		_ = a.probeConn.do(ctx, func(conn *pgx.Conn) error { return a.slots.recount(ctx, conn) }) // it marks new slots, as the next survey would
+		defer a.slots.logical.beginSwitchover(ctx)
 		return checkpoint(ctx, a.pg)
 	}
 	if err := a.slots.logical.awaitCopies(ctx, a.actionConn); err != nil {
@@ -61,6 +62,9 @@ func (a *Agent) Stop(ctx context.Context, epoch failover.Epoch) failover.Stopped
 	limited, cancel := context.WithTimeoutCause(ctx, limit, errStopTooSlow)
 	defer cancel()
 	at, err := a.stop(limited, epoch, stays)
+	if err == nil && !stays {
+		err = a.slots.logical.checkNewSlots(ctx, epoch)
+	}
 	if err != nil {
 		done.Err = err.Error()
 		return done

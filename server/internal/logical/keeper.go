@@ -37,10 +37,12 @@ type Keeper struct {
 
 	working   sync.Mutex           // held for each survey and promotion; it guards the fields up to mu
 	originals []slot               // of the primary, when it was last asked
-	firstSeen map[string]time.Time // of each original
+	firstSeen map[string]time.Time // of each original; nil before the first answer
 	horizon   uint32               // by that answer, the primary has all rows of the catalog from this transaction on
 	unusable  map[string]string    // why each slot had no usable copy at the last survey
 	inherited []string             // the slots that the promotion in progress keeps
+	obsolete  []string             // the copies that it has to drop afterwards
+	counted   []string             // the slots of a primary at the beginning of its last switchover
 	advanceAt time.Time            // no copy is advanced before
 	restarts  restarts
 	hold      hold
@@ -113,7 +115,8 @@ func (k *Keeper) wanted(slots []slot) []slot {
 	return slices.DeleteFunc(k.watched(slots), func(s slot) bool { return !s.lasts() })
 }
 
-func (k *Keeper) noteLoss(ctx context.Context, l failover.SlotLoss) {
+// NoteLoss reports a loss until the log has it.
+func (k *Keeper) NoteLoss(ctx context.Context, l failover.SlotLoss) {
 	if l.Possible {
 		k.cfg.Log.WarnContext(ctx, "the consumer of a logical replication slot may be ahead", "slot", l.Slot, "because", l.Reason)
 	} else {

@@ -27,7 +27,7 @@ func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn, logged []f
 	k.mu.Unlock()
 	k.working.Lock()
 	defer k.working.Unlock()
-	if len(k.originals) == 0 && len(logged) == 0 {
+	if len(k.originals)+len(logged)+len(k.Copies()) == 0 {
 		return nil
 	}
 	on := Standby{Conn: conn}
@@ -50,8 +50,13 @@ func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn, logged []f
 		}
 	}
 	k.inherited = nil
+	k.obsolete = nil
 	for _, own := range s.own {
-		if k.isCopy(&own) && own.lasts() && k.unusable[own.Name] == "" {
+		isLogged := slices.ContainsFunc(logged, func(known failover.Slot) bool { return known.Name == own.Name })
+		originalIsGone := k.firstSeen != nil && find(k.originals, own.Name) == nil && !isLogged
+		if own.Synced && originalIsGone {
+			k.obsolete = append(k.obsolete, own.Name)
+		} else if k.isCopy(&own) && own.lasts() && k.unusable[own.Name] == "" {
 			k.inherited = append(k.inherited, own.Name)
 		}
 	}
@@ -91,6 +96,19 @@ func (k *Keeper) catchUp(ctx context.Context, on Standby) error {
 	return err
 }
 
+// dropObsolete drops the copies whose originals were gone before the promotion. PostgreSQL may need 30 s to notice that, and
+// lets only a primary drop them (MAX_SLOTSYNC_WORKER_NAPTIME_MS in slotsync.c).
+func (k *Keeper) dropObsolete(ctx context.Context, conn *pgx.Conn) error {
+	if len(k.obsolete) == 0 {
+		return nil
+	}
+	_, err := conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = ANY ($1) AND synced AND NOT active", k.obsolete)
+	if err == nil {
+		k.obsolete = nil
+	}
+	return err
+}
+
 // Promoted notes that the standby has become the primary of an epoch. fork is the switch point, or 0 if it has all WAL of
 // the old primary.
 func (k *Keeper) Promoted(ctx context.Context, epoch failover.Epoch, fork wal.LSN) {
@@ -101,7 +119,7 @@ func (k *Keeper) Promoted(ctx context.Context, epoch failover.Epoch, fork wal.LS
 		if tableSync.MatchString(name) {
 			reason = "a subscriber was copying a table with it"
 		}
-		k.noteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: reason})
+		k.NoteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: reason})
 	}
 	k.returns = newReturnChecker(k.inherited, fork)
 	k.unusable = nil
