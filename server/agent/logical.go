@@ -200,7 +200,7 @@ type begunSwitchover struct {
 }
 
 // checkNewSlots returns an error if the stopped primary has a slot that the target has not checked, unless the switchover is forced.
-func (l *logicalSlots) checkNewSlots(ctx context.Context, epoch failover.Epoch) error {
+func (l *logicalSlots) checkNewSlots(epoch failover.Epoch) error {
 	begun := l.switchover.Load()
 	if begun == nil || begun.epoch != epoch {
 		return nil
@@ -209,9 +209,7 @@ func (l *logicalSlots) checkNewSlots(ctx context.Context, epoch failover.Epoch) 
 	if len(names) > 0 && !begun.force {
 		return fmt.Errorf("the replication slots %s were created meanwhile, and would be lost; repeat the switchover", strings.Join(names, ", "))
 	}
-	for _, name := range names {
-		l.keeper.NoteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: "it was created during a forced switchover"})
-	}
+	l.keeper.ExpectOnNextPrimary(names, epoch)
 	return nil
 }
 

@@ -63,7 +63,7 @@ func (a *Agent) Stop(ctx context.Context, epoch failover.Epoch) failover.Stopped
 	defer cancel()
 	at, err := a.stop(limited, epoch, stays)
 	if err == nil && !stays {
-		err = a.slots.logical.checkNewSlots(ctx, epoch)
+		err = a.slots.logical.checkNewSlots(epoch)
 	}
 	if err != nil {
 		done.Err = err.Error()

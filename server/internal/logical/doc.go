@@ -8,6 +8,7 @@
 //	files.go      a stopped standby gets or loses the files of a copy
 //	promotion.go  a standby decides which copies it keeps as the primary
 //	primary.go    the primary lists its slots for the log
+//	handover.go   the primary finds the slots that are created during a switchover
 //	returns.go    the primary checks the consumers that return after a failover
 //	vacuum.go     the primary finds what holds back VACUUM
 //	gate.go       a port that passes changes to consumers only when a replica has them

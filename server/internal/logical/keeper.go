@@ -42,9 +42,9 @@ type Keeper struct {
 	unusable  map[string]string    // why each slot had no usable copy at the last survey
 	inherited []string             // the slots that the promotion in progress keeps
 	obsolete  []string             // the copies that it has to drop afterwards
-	counted   []string             // the slots of a primary at the beginning of its last switchover
 	advanceAt time.Time            // no copy is advanced before
 	restarts  restarts
+	handover  handover
 	hold      hold
 	returns   returnChecker
 	vacuum    vacuumWatch
@@ -115,8 +115,7 @@ func (k *Keeper) wanted(slots []slot) []slot {
 	return slices.DeleteFunc(k.watched(slots), func(s slot) bool { return !s.lasts() })
 }
 
-// NoteLoss reports a loss until the log has it.
-func (k *Keeper) NoteLoss(ctx context.Context, l failover.SlotLoss) {
+func (k *Keeper) noteLoss(ctx context.Context, l failover.SlotLoss) {
 	if l.Possible {
 		k.cfg.Log.WarnContext(ctx, "the consumer of a logical replication slot may be ahead", "slot", l.Slot, "because", l.Reason)
 	} else {

@@ -26,6 +26,7 @@ func (k *Keeper) Lead(ctx context.Context, on Primary) error {
 	k.working.Lock()
 	defer k.working.Unlock()
 	k.hold.release()
+	k.handover.late = nil // the switchover was given up
 	if err := k.dropObsolete(ctx, on.Conn); err != nil {
 		return err
 	}
@@ -65,20 +66,6 @@ func (k *Keeper) Recount(ctx context.Context, conn *pgx.Conn) error {
 	}
 	k.publish(state)
 	return err
-}
-
-// NoteSwitchover is called on the primary before the target of a switchover checks its copies.
-func (k *Keeper) NoteSwitchover() {
-	k.working.Lock()
-	defer k.working.Unlock()
-	k.counted = k.Stored()
-}
-
-// NewSinceSwitchover returns the slots that were created since then, and that are not excluded. The server need not run.
-func (k *Keeper) NewSinceSwitchover() []string {
-	k.working.Lock()
-	defer k.working.Unlock()
-	return slices.DeleteFunc(k.Stored(), func(name string) bool { return slices.Contains(k.counted, name) || matches(k.cfg.Exclude, name) })
 }
 
 // describeOriginals lists and marks the slots of a primary.
@@ -153,7 +140,7 @@ func (k *Keeper) checkReturns(ctx context.Context, on Primary, consumers []consu
 			}
 			k.originals = slices.DeleteFunc(k.originals, func(s slot) bool { return s.Name == a.slot })
 		}
-		k.NoteLoss(ctx, loss)
+		k.noteLoss(ctx, loss)
 		k.returns.finish(a.slot)
 	}
 	return nil

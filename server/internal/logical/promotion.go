@@ -119,7 +119,7 @@ func (k *Keeper) Promoted(ctx context.Context, epoch failover.Epoch, fork wal.LS
 		if tableSync.MatchString(name) {
 			reason = "a subscriber was copying a table with it"
 		}
-		k.NoteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: reason})
+		k.noteLoss(ctx, failover.SlotLoss{Slot: name, Epoch: epoch, Reason: reason})
 	}
 	k.returns = newReturnChecker(k.inherited, fork)
 	k.unusable = nil

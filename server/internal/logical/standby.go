@@ -116,6 +116,7 @@ func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
 			return s, err
 		}
 		k.setOriginals(originals)
+		k.checkHandover(ctx)
 		k.horizon, err = k.hold.horizon(ctx, on.Primary, originals)
 		if err != nil {
 			return s, err
