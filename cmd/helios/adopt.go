@@ -102,7 +102,7 @@ func leave(ctx context.Context, s cli.Streams, loader *config.Loader, force bool
 	if force {
 		withdraw = server.ForceWithdraw
 	}
-	err = withdraw(ctx, cfg, slog.New(slog.DiscardHandler))
+	err = withdraw(ctx, cfg, newLog(s.Err, cfg.LogFormat, slog.LevelWarn))
 	switch {
 	case errors.Is(err, server.ErrRunning):
 		return cli.Failed(fmt.Errorf("leave: the companion of %s is running: %w", cfg.Name, err), "stop it first")

@@ -2,9 +2,8 @@ package companion_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
-	"log/slog"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,9 +16,7 @@ import (
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
-	"github.com/heliosdb/helios/server"
 	"github.com/heliosdb/helios/server/api"
-	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -171,26 +168,32 @@ func TestAReplicaReturnsAfterTheSlotAndItsWALLevelHaveGone(t *testing.T) {
 	awaitNothingOfSlots(t, replica)
 }
 
-func TestAReplicaThatLeavesDropsItsCopies(t *testing.T) {
+func TestServersThatLeaveKeepNoCopiesAndNoSlotsForThem(t *testing.T) {
 	tier.Nightly(t)
 	c, ctx := startSlotCluster(t, 2), pgtest.Context(t)
-	replica := standbyOf(t, c.Cluster)
+	primary, replica := c.primary(), standbyOf(t, c.Cluster)
 	c.createCopiedSlot("feed")
-	fs := flag.NewFlagSet("leave", flag.ContinueOnError)
-	loader := config.Register(fs)
-	pgtest.OK(t, fs.Parse(leaveCommand(replica)[1:]))
-	effective, err := loader.Load(nil)
-	pgtest.OK(t, err)
-	var log harness.LogText
-	leave := func() { pgtest.OK(t, server.Withdraw(ctx, effective.Config, slog.New(slog.NewTextHandler(&log, nil)))) }
+	leave := func(n *companions.Node) string {
+		out, err := exec.CommandContext(ctx, harness.Helios(t), leaveCommand(n)...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("helios leave on %s: %v\n%s", n.Name, err, out)
+		}
+		return string(out)
+	}
 	pgtest.OK(t, replica.StopCompanion())
-	leave()
-	if harness.Major >= 17 {
-		if !strings.Contains(log.String(), "stop PostgreSQL, and run helios leave again") {
-			t.Errorf("the log does not name the remedy:\n%s", log.String())
+	harness.Await(t, "the replica to stream from the primary's server", func() bool {
+		return valueOn(t, primary, "SELECT count(*)::text FROM pg_stat_replication WHERE application_name = '"+replica.Name+"'") == "1"
+	})
+	pgtest.OK(t, primary.StopCompanion())
+	leave(primary)
+	execOn(t, primary, "SELECT pg_drop_replication_slot('feed')")
+	awaitNothingOfSlots(t, primary)
+	if out := leave(replica); harness.Major >= 17 && disk.Exists(filepath.Join(replica.Dir, "pg_replslot", "feed")) {
+		if !strings.Contains(out, "stop PostgreSQL, and run helios leave again") {
+			t.Errorf("helios leave does not name the remedy:\n%s", out)
 		}
 		pgtest.OK(t, replica.StopPostgres(ctx, pgctl.Fast))
-		leave()
+		leave(replica)
 	}
 	if disk.Exists(filepath.Join(replica.Dir, "pg_replslot", "feed")) {
 		t.Error("the copy has stayed")

@@ -209,8 +209,13 @@ func (c Config) withdrawSlots(ctx context.Context, pg *pgctl.Instance) error {
 		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // nothing is left to be done
-	if err := dropStandbySlots(ctx, conn, "true"); err != nil || !hasCopies {
-		return err
+	for _, dir := range standbySlots { // a standby that uses one streams again when it has left too
+		if err := logical.DropSlot(ctx, conn, filepath.Base(dir)); err != nil {
+			return err
+		}
+	}
+	if !hasCopies {
+		return nil
 	}
 	left, err := keeper.DropCopies(ctx, conn)
 	if len(left) > 0 {

@@ -210,7 +210,7 @@ func (k *Keeper) DropCopies(ctx context.Context, conn *pgx.Conn) (left []string,
 			err = errors.Join(err, k.mark(s.Name))
 		default:
 			k.cfg.Log.InfoContext(ctx, "dropping the copy of a logical replication slot", "slot", s.Name)
-			err = errors.Join(err, dropSlot(ctx, conn, s.Name))
+			err = errors.Join(err, DropSlot(ctx, conn, s.Name))
 		}
 	}
 	return left, err

@@ -126,8 +126,8 @@ func (k *Keeper) noteLoss(ctx context.Context, l failover.SlotLoss) {
 	k.losses = append(k.losses, l)
 }
 
-// dropSlot ends the session that uses a slot, and drops the slot if it exists.
-func dropSlot(ctx context.Context, conn *pgx.Conn, name string) error {
+// DropSlot ends the session that uses a slot, and drops the slot if it exists.
+func DropSlot(ctx context.Context, conn *pgx.Conn, name string) error {
 	for {
 		ended, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid), pg_sleep(0.01) FROM pg_replication_slots WHERE slot_name = $1 AND active", name)
 		if err != nil {

@@ -135,7 +135,7 @@ func (k *Keeper) checkReturns(ctx context.Context, on Primary, consumers []consu
 			loss.Reason = fmt.Sprintf("it has returned with a position after %s, while no companion was watching", a.fork)
 		} else {
 			loss.Reason = fmt.Sprintf("its consumer has received changes after %s, which the failover has lost", a.fork)
-			if err := dropSlot(ctx, on.Conn, a.slot); err != nil {
+			if err := DropSlot(ctx, on.Conn, a.slot); err != nil {
 				return err
 			}
 			k.originals = slices.DeleteFunc(k.originals, func(s slot) bool { return s.Name == a.slot })

@@ -46,7 +46,7 @@ func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn, logged []f
 	}
 	for name, why := range k.unusable {
 		if why != whyTaken && k.cfg.Major() < syncsSince {
-			failed = errors.Join(failed, dropSlot(ctx, conn, name))
+			failed = errors.Join(failed, DropSlot(ctx, conn, name))
 		}
 	}
 	k.inherited = nil

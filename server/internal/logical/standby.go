@@ -149,7 +149,7 @@ func (k *Keeper) tend(ctx context.Context, conn *pgx.Conn, s survey, originals [
 		}
 		if next == drop || cannotDecode(err) {
 			k.cfg.Log.InfoContext(ctx, "dropping a logical replication slot that cannot follow the primary", "slot", copied.Name, "error", err)
-			changed, err = true, dropSlot(ctx, conn, copied.Name)
+			changed, err = true, DropSlot(ctx, conn, copied.Name)
 		}
 		failed = errors.Join(failed, err)
 	}
