@@ -208,7 +208,7 @@ func (c Config) withdrawSlots(ctx context.Context, pg *pgctl.Instance) error {
 	if err != nil {
 		return err
 	}
-	defer conn.Close(ctx) //nolint:errcheck // nothing is left to be done
+	defer conn.Close(ctx)              //nolint:errcheck // nothing is left to be done
 	for _, dir := range standbySlots { // a standby that uses one streams again when it has left too
 		if err := logical.DropSlot(ctx, conn, filepath.Base(dir)); err != nil {
 			return err

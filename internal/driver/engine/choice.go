@@ -10,8 +10,9 @@ import (
 	"github.com/heliosdb/helios/router"
 )
 
-// This file has all rules by which a statement gets the primary or a replica. It does no I/O, and changes nothing. route.go
-// finds the facts, and carries out each choice. No rule here decides whether the rows of a replica are fresh: see fresh.go.
+// This file has the rules by which a statement gets the primary or a replica. It does no I/O, and changes nothing. route.go
+// finds the facts, carries out each choice, and picks among replicas. A transaction keeps its node, see replica_tx.go. No rule
+// here decides whether the rows of a replica are fresh: see fresh.go.
 
 // A step is what the chooser does next for a statement.
 type step uint8
@@ -21,7 +22,7 @@ const (
 	findOutlook                   // find out how long the replicas need, and choose again
 	useFreshReplica               // one that is known to have the required LSN, or proves it; without one, choose again
 	useGuessedReplica             // one that probably has it, while the position query is in flight; without one, choose again
-	askPrimary                    // wait for the answer to the position query, and begin again
+	awaitPosition                 // wait for the answer to the position query, and begin again
 	awaitReplica                  // wait until a replica has caught up, and begin again
 	usePrimary
 	useNamedNode // the caller has chosen it, so no rule applies
@@ -30,10 +31,11 @@ const (
 
 // A choice is a step with its reason.
 type choice struct {
-	step        step
-	reason      string         // with usePrimary: for Explain and the log
-	cause       offload.Reason // with usePrimary: for the counters
-	onlyReached bool           // with askPrimary: the new value of tries.onlyReached
+	step         step
+	reason       string         // with usePrimary: for Explain and the log
+	cause        offload.Reason // with usePrimary: for the counters
+	onlyForLevel bool           // with usePrimary: a replica could answer this strong read, with the checks of package strong
+	onlyReached  bool           // with awaitPosition: the new value of tries.onlyReached
 }
 
 func onPrimary(reason string, cause offload.Reason) choice {
@@ -58,8 +60,8 @@ type routing struct {
 	// The other fields count only for global reads.
 	unconfirmed  bool // whether the primary has not told its position yet
 	trackedFresh bool // whether a replica has all commits to the read's tables that a tracker has decoded so far
-	noGuess      bool // whether a guess has failed, or the caller needs a final choice
-	asksFirst    bool // whether the caller is Explain
+	noGuess      bool // whether a guess has failed
+	forExplain   bool // whether the read is only explained, so that no replica can prove a guess
 	guessesPay   bool // whether replicas have mostly had the commits of recent reads
 	expensive    bool // whether the statement would take much of the primary's time
 	primaryBusy  bool // whether the primary has a queue, or would have one with all global reads
@@ -120,13 +122,13 @@ func (s *routing) byStatement() choice {
 	case q.stmt.HasUnknown() && len(s.routes.Replicas) > 0: // without replicas, names are not looked up
 		return onPrimary(reasonUnknown, offload.UnknownName)
 	case q.level.Kind == LevelStrong:
-		return onPrimary(reasonStrong, offload.Requested)
+		return choice{step: usePrimary, reason: reasonStrong, cause: offload.Requested, onlyForLevel: true}
 	default:
 		return mayUseReplica
 	}
 }
 
-// primaryStandsInForGlobal reports whether a primary that takes no writes can still give what the default level promises.
+// primaryStandsInForGlobal reports whether levelIn has lowered a default level to session, although the primary still answers reads.
 func (s *routing) primaryStandsInForGlobal() bool {
 	return s.routes.ReadablePrimary != nil && s.config.Level.seesAllPrograms()
 }
@@ -142,7 +144,7 @@ func (s *routing) beforePosition() choice {
 		return onPrimary(errStillBehind.Error(), offload.Behind)
 	}
 	// A poll serves all waiting reads. Each failed proof would waste a read, or a whole group of them.
-	return choice{step: askPrimary, onlyReached: s.outlook == nodes.InTime && s.q.catchUp > 0}
+	return choice{step: awaitPosition, onlyReached: s.outlook == nodes.InTime && s.q.catchUp > 0}
 }
 
 // mayGuess reports whether the read should be sent at the same time as its position query. That saves a round trip, but
@@ -160,7 +162,7 @@ func (s *routing) mayGuess() bool {
 
 // mustNotBeWasted reports whether the read is too costly to be sent twice, or cannot simply go to the primary instead.
 func (s *routing) mustNotBeWasted() bool {
-	return s.expensive || s.asksFirst || !s.fallsBackFreely()
+	return s.expensive || s.forExplain || !s.fallsBackFreely()
 }
 
 func (s *routing) fallsBackFreely() bool { return s.config.fallsBack() && !s.q.readOnlyTx }
@@ -173,7 +175,7 @@ func (s *routing) replicaIsWorthAsking() bool {
 	case s.outlook == nodes.FarBehind:
 		return false
 	default:
-		return s.asksFirst || s.waitPays()
+		return s.forExplain || s.waitPays()
 	}
 }
 
@@ -205,8 +207,8 @@ func (s *routing) withoutReplica() choice {
 	return onPrimary(reason, cause)
 }
 
-// mayWait reports whether the read waits until the obstacle has passed. A global read does so even without a catch_up,
-// which starts a measurement of the delay.
+// mayWait reports whether the read waits until the obstacle has passed. A global read does so even without a catch_up. That
+// wait ends at once, but makes nodes.ReplayWaiters measure the delay of the replicas for later outlooks.
 func (s *routing) mayWait() bool {
 	global := s.q.level.Kind == LevelGlobal
 	switch {

@@ -34,7 +34,7 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Choice, error) {
 	}
 	q.session = q.session.Clone() // ErrWriteLost is returned once: leave it to a statement of the session
 	var p place
-	t := tries{asksFirst: true}
+	t := tries{forExplain: true}
 	if c.offloads(&q) {
 		t.strong = c.strong.CurrentState(ctx)
 	}

@@ -2,15 +2,16 @@ package engine
 
 import "github.com/heliosdb/helios/wal"
 
-// This file has the two rules that keep a global read from being stale. All other rules only make it fast.
+// A global read runs on the present primary, or on a replica by two rules. They keep it from being stale, however the replica was chosen.
 //
 //  1. The read needs the position that requiredLSN returns.
 //  2. Its replica has replayed that position before the read takes its snapshot. Either the driver knows so from an earlier answer, or
 //     the replica proves it in the same round trip (run.provedFresh). No row reaches the application before that.
 
-// evidence is what a global read has learned. Its zero value requires nothing that a replica could prove.
+// evidence is what a global read has learned. With the zero value, no replica may answer.
 type evidence struct {
-	// primary is the answer to a position query that was sent after the read had begun. So it is after every commit that the read must see.
+	// primary is the answer to a position query that was sent after the read had begun. So it covers every earlier commit, unless
+	// another program has set synchronous_commit = off for its own connection.
 	primary    wal.Position
 	sessionLSN wal.LSN // what the read's session has seen
 
@@ -29,5 +30,5 @@ func (e *evidence) requiredLSN(timeline wal.Timeline) (lsn wal.LSN, known bool) 
 	if e.decodedLSN < e.primary.LSN {
 		return e.primary.LSN, true // a commit that the tracker has not decoded may affect any table
 	}
-	return min(e.lastCommitLSN, e.primary.LSN), true // the rows are then those at the primary's position
+	return min(e.lastCommitLSN, e.primary.LSN), true // the read's tables have not changed since
 }

@@ -90,7 +90,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 	return false
 }
 
-// ask sends the position query, unless it is in flight. A query that another read has sent earlier is never used.
+// ask sends the position query, unless it is in flight. Reads share only a query that is not sent yet.
 func (g *globalRead) ask(c *chooser) {
 	if !g.inFlight() {
 		g.pending = c.ledger.RequestPosition()

@@ -37,7 +37,7 @@ type place struct {
 	replica      bool    // whether the node was chosen as a replica
 	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
 	minLSN       wal.LSN // position the read must see; 0 for any; only a guess while a global read is in the state guessed
-	shownBy      uint64  // while the node has this generation, it need not have replayed the last byte of minLSN; 0 for none
+	shownBy      uint64  // generation of the replica that has shown minLSN to the session, see run.attempt; 0 for none
 	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
 	unflushed    bool    // whether these writes may have been committed without waiting for their flush
 	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
@@ -64,7 +64,7 @@ type tries struct {
 	catchUp          time.Duration // length of this wait, rounded down to catch_up/2ⁿ, so that reads with similar deadlines learn from each other
 	doneWaiting      bool          // whether the statement does not wait any more for a replica to catch up
 	onlyReached      bool          // whether only a replica that has told the position is asked for a proof
-	asksFirst        bool          // whether a global read must not be sent to a guessed replica, because Explain sends none
+	forExplain       bool          // whether a global read must not be sent to a guessed replica, because Explain sends none
 
 	strong *strong.State // what a strong read must see on a replica; nil if it runs on the primary, and for other statements
 }
@@ -107,7 +107,7 @@ func whyPrimary(err error) (string, offload.Reason) {
 var errWritesOnHold = errors.New("companions have writes on hold until the primary has changed")
 
 // decide carries out the choices of [routing.choose] until q has a node, which it stores in p, or until q must wait. The result is
-// askPrimary or awaitReplica if it must. decide is not called while the Conn keeps a physical connection, as in a transaction.
+// awaitPosition or awaitReplica if it must. decide is not called while the Conn keeps a physical connection, as in a transaction.
 //
 // If the error wraps ErrNoPrimary, ErrNoReplica or ErrSplitBrain, a later call may succeed. After an
 // error, p has no node, but it has the position that the statement must see, if that is known.
@@ -159,7 +159,7 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) (step, e
 				return next.step, nil
 			}
 			s.noGuess = true
-		case askPrimary:
+		case awaitPosition:
 			t.onlyReached = next.onlyReached
 			return next.step, nil
 		case usePrimary:
@@ -306,7 +306,7 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 	s.trackedFresh = q.global.estimate(c, r, q, sessionLSN)
 	s.guessesPay = c.costs.guessesPay(q.global.begunAt)
 	s.noGuess = t.behind > 0
-	s.asksFirst = t.asksFirst
+	s.forExplain = t.forExplain
 	return sessionLSN, nil
 }
 

@@ -181,7 +181,9 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	r.sentAt = 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
 	conn.UseSchema(r.dc.cluster.catalog.Version())
-	if r.place.shownBy != 0 && r.place.shownBy == n.Generation() { // after acquire, because a new connection ends the generation
+	// A session's position may be one byte after a replica's, for a record that it was replaying (pool.Sight). That same server shows no
+	// less now. The generation is read after acquire, because a new connection ends it.
+	if r.place.shownBy != 0 && r.place.shownBy == n.Generation() {
 		r.place.minLSN--
 	}
 	levelUnknown := r.dc.tx != nil && !r.dc.tx.repeatableRead

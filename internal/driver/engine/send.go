@@ -267,8 +267,8 @@ func (e *argumentError) Unwrap() error { return e.err }
 // node has not proved that the result is new enough for the session.
 func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	call := r.conn.Result()
-	proved := call.Check && call.CheckApart && !r.conn.Pooled()
-	if proved {
+	provesEarly := call.Check && call.CheckApart && !r.conn.Pooled()
+	if provesEarly {
 		if err := r.conn.AwaitPosition(ctx); err != nil {
 			return pool.EventEnd, err
 		}
@@ -289,7 +289,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 		return event, err
 	}
 	switch {
-	case call.HasPosition && proved: // checked above
+	case call.HasPosition && provesEarly: // checked above
 	case call.HasPosition && r.place.minLSN != 0:
 		if fresh := r.provedFresh(ctx, call); !fresh {
 			return event, errBehind
@@ -330,25 +330,27 @@ func (r *run) provedFresh(ctx context.Context, call *pool.Call) bool {
 		n.Probe()
 		return false
 	}
-	if !n.Vouches(r.conn, call) || (r.conn.OneSnapshot() && !call.CheckApart) {
-		return false // or the read's snapshot was taken before the position was read
+	sameServer := n.Vouches(r.conn, call)                     // a pooler may have passed the call to another one
+	olderSnapshot := r.conn.OneSnapshot() && !call.CheckApart // the read's snapshot was taken before the position was read
+	if !sameServer || olderSnapshot {
+		return false
 	}
-	known := r.settleMinLSN(ctx, call.Position)
-	enough := n.Proved(call.Position, r.place.minLSN)
-	return known && enough
+	return r.replayedEnough(ctx, call.Position)
 }
 
-// settleMinLSN replaces a guess in r.place.minLSN by what the read needs. If it returns false, that is not known, and the rows
-// must be dropped. replayLSN is what the replica had replayed before the read.
-func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
-	if r.q.global.state != guessed {
-		return true
+// replayedEnough reports whether the application may get the rows of a replica that had replayed replayLSN before the read. It first
+// replaces the guess of a global read by what the read needs.
+func (r *run) replayedEnough(ctx context.Context, replayLSN wal.LSN) bool {
+	known := true
+	if g := &r.q.global; g.state == guessed {
+		var requiredLSN wal.LSN
+		requiredLSN, known = g.checkGuess(ctx, &r.dc.cluster.chooser, &r.q, replayLSN)
+		if known {
+			r.place.minLSN = requiredLSN
+		}
 	}
-	requiredLSN, known := r.q.global.checkGuess(ctx, &r.dc.cluster.chooser, &r.q, replayLSN)
-	if known {
-		r.place.minLSN = requiredLSN
-	}
-	return known
+	enough := r.place.node.Proved(replayLSN, r.place.minLSN)
+	return known && enough
 }
 
 // checkApart reports whether the query for the replica's position needs its own Sync. There are

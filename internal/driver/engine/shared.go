@@ -76,8 +76,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		return result
 	}
 	if result == share.Answered && r.q.global.state == guessed { // the group has checked its proof only against the guess
-		known := r.settleMinLSN(ctx, read.Proved)
-		if !known || read.Proved < r.place.minLSN {
+		if enough := r.replayedEnough(ctx, read.Proved); !enough {
 			t.behind++
 			c.counts.behind.Add(1)
 			s.recycle(a)

@@ -15,7 +15,7 @@ func (c *Cluster) offloads(q *query) bool {
 		return false
 	}
 	s := c.chooser.newRouting(c.nodes.Routes(), q)
-	return s.choose().reason == reasonStrong
+	return s.choose().onlyForLevel
 }
 
 // checkable reports whether the read q is known to use only replicated data, and to have taken its only

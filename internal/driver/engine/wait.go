@@ -27,7 +27,7 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		}
 		next, err := c.decide(r, q, t, p)
 		switch {
-		case next == askPrimary:
+		case next == awaitPosition:
 			q.global.confirm(ctx, c, q, 0)
 			continue
 		case next == awaitReplica:

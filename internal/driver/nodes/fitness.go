@@ -254,8 +254,8 @@ func (f *fitness) showed(generation uint64, replayed wal.LSN) {
 
 // proved notes the position that the replica had just before a read, and reports whether it is the
 // needed one or more.
-func (f *fitness) proved(had, needed wal.LSN, now time.Time) bool {
-	if had >= needed {
+func (f *fitness) proved(replayLSN, needed wal.LSN, now time.Time) bool {
+	if replayLSN >= needed {
 		f.provedAt.Store(now.UnixNano())
 		if f.missedAt.Load() != 0 {
 			f.missedAt.Store(0)
@@ -263,7 +263,7 @@ func (f *fitness) proved(had, needed wal.LSN, now time.Time) bool {
 		}
 		return true
 	}
-	if had == 0 {
+	if replayLSN == 0 {
 		needed = 0 // the replica proves nothing yet
 	}
 	f.restFrom.Store(uint64(needed))

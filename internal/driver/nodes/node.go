@@ -98,7 +98,9 @@ func (n *Node) Showed(generation uint64, replayed wal.LSN) {
 
 // Proved records that the replica had a position when a read needed another, and reports whether that
 // was enough.
-func (n *Node) Proved(had, needed wal.LSN) bool { return n.fitness.proved(had, needed, time.Now()) }
+func (n *Node) Proved(replayLSN, needed wal.LSN) bool {
+	return n.fitness.proved(replayLSN, needed, time.Now())
+}
 
 // KeepsUp reports whether the replica is likely to prove the position that a read needs.
 func (n *Node) KeepsUp() bool { return n.fitness.keepsUp(time.Now()) }

@@ -140,12 +140,12 @@ func (s *State) MustSee(unflushed, wait bool, tables router.Tables) {
 	}
 }
 
-// addUnlocated records a write with an unknown position and returns its number. own means that the
+// addUnlocated records a write with an unknown position and returns its number. byItself means that the
 // session has made the write itself.
-func (s *State) addUnlocated(unflushed, own bool, tables router.Tables) uint64 {
+func (s *State) addUnlocated(unflushed, byItself bool, tables router.Tables) uint64 {
 	for {
 		n := s.covered.Load() + 1
-		if own {
+		if byItself {
 			Raise(&s.lastOwn, n) // before unlocated, like lastUnflushed
 		}
 		if unflushed {
