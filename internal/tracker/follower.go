@@ -99,7 +99,8 @@ func (f *Follower) run(ctx context.Context) {
 			return
 		}
 		f.failure.Store(&err)
-		if failures++; helped {
+		failures++
+		if helped {
 			failures = 0
 		}
 		if failures == 3*len(f.Trackers) {
@@ -149,7 +150,8 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 		}
 		switch asked, useful := f.asked.Swap(false), f.useful.Swap(false); {
 		case useful:
-			helped, askedAt = true, now
+			helped = true
+			askedAt = now
 		case asked:
 			return false, errUseless
 		case now.Sub(askedAt) > idleFor:

@@ -179,7 +179,8 @@ func (s *Service) enter() bool {
 func (s *Service) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.listeners, s.leftAt = s.listeners-1, time.Now()
+	s.listeners--
+	s.leftAt = time.Now()
 }
 
 // awaitReading returns the reading once it can attribute commits to tables. It returns nil if that takes longer than a heartbeat.
@@ -210,7 +211,9 @@ func (s *Service) update(r *reading, u *Update) (changed <-chan struct{}, listen
 		return nil, 0
 	}
 	known := max(u.Decoded, r.tables.floor)
-	u.Decoded, u.Floor, u.Commits = r.decoder.Position(), r.tables.floor, u.Commits[:0]
+	u.Decoded = r.decoder.Position()
+	u.Floor = r.tables.floor
+	u.Commits = u.Commits[:0]
 	for bucket, lsn := range &r.tables.last {
 		if lsn > known {
 			u.Commits = append(u.Commits, Commit{Bucket(bucket), lsn})

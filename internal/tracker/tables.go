@@ -103,7 +103,8 @@ func (t *tables) wrote(r *wal.Record, bucket Bucket) {
 		return
 	}
 	if len(t.open) == maxOpen {
-		t.open, t.horizon = map[uint32][]Bucket{}, 0
+		t.open = map[uint32][]Bucket{}
+		t.horizon = 0
 	}
 	t.previous = [2]uint32{r.XID, uint32(bucket)}
 	written := t.open[r.XID]

@@ -95,7 +95,8 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 			all[i] = pool.OneShot(sql)
 			continue
 		}
-		if texts = append(texts, sql); r.q.unnamed() {
+		texts = append(texts, sql)
+		if r.q.unnamed() {
 			r.conn.Forget(sql)
 		}
 	}
@@ -110,7 +111,8 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 	case err != nil:
 		return err
 	case check != nil && !r.conn.Pooled():
-		f.Check, r.place.mustProve = false, false
+		f.Check = false
+		r.place.mustProve = false
 	}
 	for i := range all {
 		if all[i] != nil {

@@ -118,7 +118,11 @@ func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 		if n.Replayed() >= end.LSN {
 			continue
 		}
-		if n.Probe(); !reached || time.Now().After(wait.catchUpBy) || c.nodes.Pause(ctx, 5*nodes.PollPause, nil, errAllBehind) != nil {
+		n.Probe()
+		if !reached || time.Now().After(wait.catchUpBy) {
+			break
+		}
+		if err := c.nodes.Pause(ctx, 5*nodes.PollPause, nil, errAllBehind); err != nil {
 			break
 		}
 	}

@@ -44,7 +44,8 @@ func mayShare(r *run) bool {
 	mayHaveEffects := q.stmt.ByCatalog || q.stmt.HasUnknown() || q.treatAsWrite || q.stmt.Is(router.TouchesState)
 	usualCall := q.forRows && r.dc.tx == nil && q.options.Node == ""
 	usualProtocol := (q.mode == pgx.QueryExecModeCacheStatement || (q.oneShot() && r.dialect() != nil)) && q.formats == nil && q.formatsByOID == nil
-	if !oneQuery || mayHaveEffects || !usualCall || !usualProtocol || !share.Inert(q.args) {
+	plainRead := oneQuery && !mayHaveEffects && share.Inert(q.args)
+	if !plainRead || !usualCall || !usualProtocol {
 		return false
 	}
 	return p.replica || (p.unlocated == 0 && !r.dc.cluster.mustCheckVisible(q))
@@ -57,11 +58,18 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		a = &sharedRead{data: []byte{}, cells: [][]byte{}}
 		a.read.Caller = a
 	}
-	a.run, a.raw, a.dialect = r, r.q.raw, r.dialect()
+	a.run = r
+	a.raw = r.q.raw
+	a.dialect = r.dialect()
 	read, n, c := &a.read, r.place.node, r.dc.cluster
-	read.SQL, read.MinLSN, read.MustProve, read.Look = r.q.stmt.SQL, r.place.minLSN, r.place.mustProve, r.q.tracked
-	read.ShownBy, read.OnPrimary = r.place.shownBy, !r.place.replica
-	read.OneShot, read.Prepared = r.q.oneShot(), r.q.preparedAt
+	read.SQL = r.q.stmt.SQL
+	read.MinLSN = r.place.minLSN
+	read.MustProve = r.place.mustProve
+	read.Look = r.q.tracked
+	read.ShownBy = r.place.shownBy
+	read.OnPrimary = !r.place.replica
+	read.OneShot = r.q.oneShot()
+	read.Prepared = r.q.preparedAt
 	if r.trace.hasPgxTracer() { // in this goroutine, because the whole group would wait for the leader's
 		sample, known := s.samples.Load(n)
 		if !known {
@@ -125,7 +133,8 @@ func (s *sharing) recycle(a *sharedRead) {
 	clear(a.values)
 	clear(a.cells)
 	a.run, a.columns, a.fields = nil, nil, nil
-	a.values, a.cells, a.data, a.rows, a.at = a.values[:0], a.cells[:0], a.data[:0], 0, 0
+	a.values, a.cells, a.data = a.values[:0], a.cells[:0], a.data[:0]
+	a.rows, a.at = 0, 0
 	s.unused.Put(a)
 }
 

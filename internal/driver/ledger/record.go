@@ -162,7 +162,8 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		return nil
 	}
 	if !isProbed(view, n, call) {
-		if n.Probe(); earlier == 0 {
+		n.Probe()
+		if earlier == 0 {
 			l.wroteAtUnknownLSN(n, s, call.Commit, tables)
 		}
 		return nil
@@ -177,8 +178,11 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		if s.AdvanceUnlocated(token) && s == &l.shared {
 			l.tellWrite(n, token, false, tables)
 		}
-	} else if s.Wrote(token, tables); s != &l.shared {
-		l.shared.Wrote(token, tables)
+	} else {
+		s.Wrote(token, tables)
+		if s != &l.shared {
+			l.shared.Wrote(token, tables)
+		}
 	}
 	switch {
 	case earlier == 0:

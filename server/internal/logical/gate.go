@@ -213,7 +213,8 @@ func (g *Gate) connect(ctx context.Context) (server net.Conn, err error) {
 	}
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(GateAddress)}}
 	for host := range strings.SplitSeq(hosts, ",") {
-		if host = strings.TrimSpace(host); host == "*" || host == "0.0.0.0" {
+		host = strings.TrimSpace(host)
+		if host == "*" || host == "0.0.0.0" {
 			host = "127.0.0.1"
 		}
 		if server, err = dialer.DialContext(ctx, "tcp4", net.JoinHostPort(host, port)); err == nil {

@@ -145,11 +145,13 @@ func (k *Keeper) tend(ctx context.Context, conn *pgx.Conn, s survey, originals [
 		next := decide(copied, original, s.Replayed)
 		if next == advance && mayAdvance {
 			err = k.advance(ctx, copied, max(copied.Confirmed, original.Confirmed))
-			changed, k.advanceAt = true, time.Now().Add(min(advancePauseFactor*time.Since(began), longestAdvancePause))
+			changed = true
+			k.advanceAt = time.Now().Add(min(advancePauseFactor*time.Since(began), longestAdvancePause))
 		}
 		if next == drop || cannotDecode(err) {
 			k.cfg.Log.InfoContext(ctx, "dropping a logical replication slot that cannot follow the primary", "slot", copied.Name, "error", err)
-			changed, err = true, DropSlot(ctx, conn, copied.Name)
+			changed = true
+			err = DropSlot(ctx, conn, copied.Name)
 		}
 		failed = errors.Join(failed, err)
 	}
@@ -238,7 +240,10 @@ type restarts struct {
 
 var restartPauses = wait.Backoff{First: 5 * time.Second, Longest: 10 * time.Minute}
 
-func (r *restarts) note() { r.count, r.last = r.count+1, time.Now() }
+func (r *restarts) note() {
+	r.count++
+	r.last = time.Now()
+}
 
 func (r *restarts) isDue(timeline wal.Timeline) bool {
 	if timeline != r.timeline || time.Since(r.last) > 2*restartPauses.Longest {
