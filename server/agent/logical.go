@@ -119,7 +119,7 @@ func (l *logicalSlots) follow(ctx context.Context, own *sharedConn) error {
 		l.upstream.close()
 	}
 	self, _ := l.cfg.State().Member(l.cfg.Name)
-	on := logical.Standby{
+	on := logical.Replica{
 		Logged: l.logged(), Candidate: self.Candidate(), ForcedFeedback: l.forcedFeedback.Load(),
 		Timeline: node.assignment.Timeline, Delayed: l.cfg.delay(node.facts) != "",
 		LowDisk: slices.ContainsFunc(l.checks.latest().disks.problems, func(p topology.Problem) bool { return p.Code == "disk_space" }),

@@ -1,12 +1,12 @@
 // Package logical lets the consumers of logical replication slots continue after a change of the primary. Only package
 // agent uses it. See "Logical slots" in docs/internals/design.md.
 //
-//	slot.go       a slot, and the pure decision what a standby does with its copy
+//	slot.go       a slot, and the pure decision what a replica does with its copy
 //	keeper.go     the state of a node's slots
-//	standby.go    a standby advances and drops its copies
-//	hold.go       a standby makes the primary keep the catalog for them
-//	files.go      a stopped standby gets or loses the files of a copy
-//	promotion.go  a standby decides which copies it keeps as the primary
+//	replica.go    a replica advances and drops its copies
+//	hold.go       a replica makes the primary keep the catalog for them
+//	files.go      a stopped replica gets or loses the files of a copy
+//	promotion.go  a replica decides which copies it keeps as the primary
 //	primary.go    the primary lists its slots for the log
 //	handover.go   the primary finds the slots that are created during a switchover
 //	returns.go    the primary checks the consumers that return after a failover
@@ -20,6 +20,6 @@
 // # Invariants
 //
 //   - A copy is never advanced beyond what the consumer has confirmed to a primary.
-//   - A standby has all WAL that the files of a copy refer to, before it gets them.
-//   - Only slots that came from a primary are changed on a standby. PostgreSQL 16 lets users create others there.
+//   - A replica has all WAL that the files of a copy refer to, before it gets them.
+//   - Only slots that came from a primary are changed on a replica. PostgreSQL 16 lets users create others there.
 package logical

@@ -32,7 +32,7 @@ func (k *Keeper) cameFromPrimary(name string) bool {
 	return k.cfg.Major() < decodesSince || disk.HasEntry(k.slotDir(name), markFile)
 }
 
-// isCopy reports whether a slot of a standby came from a primary.
+// isCopy reports whether a slot of a replica came from a primary.
 func (k *Keeper) isCopy(s *slot) bool { return s.Synced || k.cameFromPrimary(s.Name) }
 
 func (k *Keeper) mark(name string) error {
@@ -55,7 +55,7 @@ func (k *Keeper) hasWAL(from wal.LSN) bool {
 	})
 }
 
-// Files are what a standby needs for new copies. The zero value has none.
+// Files are what a replica needs for new copies. The zero value has none.
 type Files struct {
 	slots   []slot
 	content map[string][]byte // by the path in the data directory
@@ -64,7 +64,7 @@ type Files struct {
 // filesSQL reads the state of some slots, and then all files that decoding may need.
 //
 // Without the snapshot at its restart_lsn, a slot may skip commits: it reaches a consistent state too late
-// (SnapBuildRestore in snapbuild.c). A standby without slots has removed the mappings of rewritten catalogs
+// (SnapBuildRestore in snapbuild.c). A replica without slots has removed the mappings of rewritten catalogs
 // (CheckPointLogicalRewriteHeap in rewriteheap.c).
 const filesSQL = `
 SELECT path, pg_read_binary_file(path, 0, (pg_stat_file(path, true)).size, true) FROM (
@@ -76,8 +76,8 @@ var copiedPath = regexp.MustCompile(`^(pg_replslot/[a-z0-9_]+/state|pg_logical/s
 // fetchLimit is the time limit of Fetch.
 const fetchLimit = 20 * time.Second
 
-// Fetch reads the files of the slots that the standby lacks, and waits until it has the WAL that they refer to.
-func (k *Keeper) Fetch(ctx context.Context, own, primary *pgx.Conn) (Files, error) {
+// Fetch reads the files of the slots that the replica lacks, and waits until it has the WAL that they refer to.
+func (k *Keeper) Fetch(ctx context.Context, replica, primary *pgx.Conn) (Files, error) {
 	k.working.Lock()
 	k.restarts.note()
 	var names []string
@@ -107,7 +107,7 @@ func (k *Keeper) Fetch(ctx context.Context, own, primary *pgx.Conn) (Files, erro
 		return Files{}, err
 	}
 	err = wait.Until(ctx, 10*time.Millisecond, func() (has bool, err error) {
-		err = own.QueryRow(ctx, "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) >= $1::text::pg_lsn", flushed).Scan(&has)
+		err = replica.QueryRow(ctx, "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) >= $1::text::pg_lsn", flushed).Scan(&has)
 		return has, err
 	})
 	if err != nil {
@@ -189,7 +189,7 @@ func (k *Keeper) Copies() []string {
 	return slices.DeleteFunc(k.Stored(), func(name string) bool { return !k.cameFromPrimary(name) })
 }
 
-// DropCopyFiles drops the copies of a standby that does not run.
+// DropCopyFiles drops the copies of a replica that does not run.
 func (k *Keeper) DropCopyFiles(ctx context.Context) (err error) {
 	for _, name := range k.Copies() {
 		k.cfg.Log.InfoContext(ctx, "dropping the copy of a logical replication slot", "slot", name)
@@ -198,7 +198,7 @@ func (k *Keeper) DropCopyFiles(ctx context.Context) (err error) {
 	return err
 }
 
-// DropCopies drops the copies of a standby that runs. It returns those that PostgreSQL has made itself, because it refuses to
+// DropCopies drops the copies of a replica that runs. It returns those that PostgreSQL has made itself, because it refuses to
 // drop these (ReplicationSlotDrop in slot.c).
 func (k *Keeper) DropCopies(ctx context.Context, conn *pgx.Conn) (left []string, err error) {
 	slots, err := readSlots(ctx, conn)

@@ -129,10 +129,10 @@ func addressOf(a net.Addr) netip.Addr {
 	return parsed.Addr().Unmap().WithZone("")
 }
 
-// admits reports whether a client may use the gate. own is the address to which it has connected.
-func admits(allow []netip.Prefix, client, own netip.Addr) bool {
+// admits reports whether a client may use the gate. server is the address to which it has connected.
+func admits(allow []netip.Prefix, client, server netip.Addr) bool {
 	if len(allow) == 0 {
-		return client.IsLoopback() || (client.IsValid() && client == own)
+		return client.IsLoopback() || (client.IsValid() && client == server)
 	}
 	return slices.ContainsFunc(allow, func(p netip.Prefix) bool { return p.Contains(client) })
 }

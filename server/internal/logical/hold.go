@@ -15,13 +15,13 @@ import (
 // HoldPrefix begins the name of each hold.
 const HoldPrefix = "helios_catalog_"
 
-// holdLimit is how long a hold stays if the standby's slots do not move, or its server does not run.
+// holdLimit is how long a hold stays if the replica's slots do not move, or its server does not run.
 const holdLimit = 15 * time.Minute
 
-// A hold is a temporary physical slot of a standby on the primary. It keeps the rows of the catalog that the standby's
+// A hold is a temporary physical slot of a replica on the primary. It keeps the rows of the catalog that the replica's
 // logical slots need. It keeps no WAL, and no rows of other tables.
 //
-// The hold gets its catalog_xmin as hot standby feedback, in a stream that ends at once. The standby's own feedback does not
+// The hold gets its catalog_xmin as hot standby feedback, in a stream that ends at once. The replica's own feedback does not
 // serve: it arrives through relays, which stream without a slot. PostgreSQL would then apply it to all tables
 // (ProcessStandbyHSFeedbackMessage in walsender.c).
 type hold struct {
@@ -39,7 +39,7 @@ type hold struct {
 	proven    bool
 	renewedAt time.Time
 
-	stuckXmin  uint32 // catalog_xmin of a slot of the standby that is behind those of the primary
+	stuckXmin  uint32 // catalog_xmin of a slot of the replica that is behind those of the primary
 	stuckSince time.Time
 }
 
@@ -87,10 +87,10 @@ func (h *hold) horizon(ctx context.Context, primary *pgx.Conn, originals []slot)
 	return horizon, nil
 }
 
-// needed returns the catalog_xmin for the hold; 0 for none. own is the oldest one on the standby, and wanted that of the slots
+// needed returns the catalog_xmin for the hold; 0 for none. local is the oldest one on the replica, and wanted that of the slots
 // to be copied. With hot_standby_feedback, PostgreSQL would keep the rows without a time limit, and so does the hold.
-func (h *hold) needed(own, wanted uint32, feedback bool) uint32 {
-	xmin := older(own, wanted)
+func (h *hold) needed(local, wanted uint32, feedback bool) uint32 {
+	xmin := older(local, wanted)
 	if xmin == wanted {
 		h.stuckXmin = 0
 		return wanted
@@ -207,10 +207,10 @@ func (h *hold) release() {
 	h.proven = false
 }
 
-// HoldsCatalog reports whether the primary keeps the catalog for the slots of this standby now.
+// HoldsCatalog reports whether the primary keeps the catalog for the slots of this replica now.
 func (k *Keeper) HoldsCatalog() bool { return k.hold.exists.Load() }
 
-// ReleaseStaleHold ends the hold if no survey has renewed it for a long time. A restart of the standby needs it meanwhile.
+// ReleaseStaleHold ends the hold if no survey has renewed it for a long time. A restart of the replica needs it meanwhile.
 func (k *Keeper) ReleaseStaleHold() {
 	k.working.Lock()
 	defer k.working.Unlock()

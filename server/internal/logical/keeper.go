@@ -52,17 +52,17 @@ type Keeper struct {
 	mu        sync.Mutex
 	state     State               // guarded by mu; without the losses
 	losses    []failover.SlotLoss // guarded by mu; those that the log does not have yet
-	interrupt context.CancelFunc  // guarded by mu; ends the survey of a standby; may be nil
+	interrupt context.CancelFunc  // guarded by mu; ends the survey of a replica; may be nil
 }
 
 // A State is the result of the last survey.
 type State struct {
 	Primary      bool     // the server's role in it
 	Slots        []string // those that the server has as the primary, or would have
-	Uncopied     []string // of a standby: the slots of the primary that it lacks
+	Uncopied     []string // of a replica: the slots of the primary that it lacks
 	Reasons      []string // why it lacks them
-	Excluded     []string // of a primary: the slots that no standby copies
-	NeedsRestart bool     // of a standby: a restart would add a copy that it needs
+	Excluded     []string // of a primary: the slots that no replica copies
+	NeedsRestart bool     // of a replica: a restart would add a copy that it needs
 	Problems     []topology.Problem
 	Report       failover.SlotReport
 }
@@ -110,7 +110,7 @@ func (k *Keeper) watched(slots []slot) []slot {
 	return slices.DeleteFunc(slices.Clone(slots), func(s slot) bool { return s.Temporary || matches(k.cfg.Exclude, s.Name) })
 }
 
-// wanted returns those of a primary's slots that standbys copy.
+// wanted returns those of a primary's slots that replicas copy.
 func (k *Keeper) wanted(slots []slot) []slot {
 	return slices.DeleteFunc(k.watched(slots), func(s slot) bool { return !s.lasts() })
 }

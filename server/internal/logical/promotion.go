@@ -30,7 +30,7 @@ func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn, logged []f
 	if len(k.originals)+len(logged)+len(k.Copies()) == 0 {
 		return nil
 	}
-	on := Standby{Conn: conn}
+	on := Replica{Conn: conn}
 	s, err := k.look(ctx, on)
 	if err != nil {
 		return err
@@ -71,8 +71,8 @@ func (k *Keeper) BeforePromotion(ctx context.Context, conn *pgx.Conn, logged []f
 // catchUpLimit is how long a promotion waits for copies that are behind.
 const catchUpLimit = 3 * time.Second
 
-// catchUp advances the copies when the standby has replayed its WAL. The promotion waits for that replay in any case.
-func (k *Keeper) catchUp(ctx context.Context, on Standby) error {
+// catchUp advances the copies when the replica has replayed its WAL. The promotion waits for that replay in any case.
+func (k *Keeper) catchUp(ctx context.Context, on Replica) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, catchUpLimit, fmt.Errorf("the copies have not caught up within %v", catchUpLimit))
 	defer cancel()
 	wanted := k.wanted(k.originals)
@@ -109,7 +109,7 @@ func (k *Keeper) dropObsolete(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// Promoted notes that the standby has become the primary of an epoch. fork is the switch point, or 0 if it has all WAL of
+// Promoted notes that the replica has become the primary of an epoch. fork is the switch point, or 0 if it has all WAL of
 // the old primary.
 func (k *Keeper) Promoted(ctx context.Context, epoch failover.Epoch, fork wal.LSN) {
 	k.working.Lock()

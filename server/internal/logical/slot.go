@@ -23,7 +23,7 @@ type slot struct {
 	PID            int    // of the process that uses it; 0 for none
 	Temporary      bool
 	Invalid        bool
-	Failover       bool // since PostgreSQL 17: the standbys copy it
+	Failover       bool // since PostgreSQL 17: the replicas copy it
 	Synced         bool // since PostgreSQL 17: it is such a copy
 }
 
@@ -46,11 +46,11 @@ func readSlots(ctx context.Context, conn *pgx.Conn) ([]slot, error) {
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[slot])
 }
 
-// readOriginals returns the slots of a primary. The server may have returned as a standby that has none.
+// readOriginals returns the slots of a primary. The server may have returned as a replica that has none.
 func readOriginals(ctx context.Context, primary *pgx.Conn) ([]slot, error) {
-	var standby bool
-	if err := primary.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil || standby {
-		return nil, cmp.Or(err, errors.New("the primary has become a standby"))
+	var replica bool
+	if err := primary.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&replica); err != nil || replica {
+		return nil, cmp.Or(err, errors.New("the primary has become a replica"))
 	}
 	return readSlots(ctx, primary)
 }
@@ -104,7 +104,7 @@ func names(slots []slot) (names []string) {
 	return names
 }
 
-// An action is what a standby does with a slot that came from a primary.
+// An action is what a replica does with a slot that came from a primary.
 type action int
 
 const (
@@ -113,7 +113,7 @@ const (
 	drop
 )
 
-// decide returns the action for a copy. original is nil if no copy is wanted. replayed is the position of the standby.
+// decide returns the action for a copy. original is nil if no copy is wanted. replayed is the position of the replica.
 func decide(copied, original *slot, replayed wal.LSN) action {
 	switch {
 	case copied.PID != 0:
@@ -128,7 +128,7 @@ func decide(copied, original *slot, replayed wal.LSN) action {
 	return keep
 }
 
-// Reasons why a standby has no usable copy. Each one is a remedy for operators.
+// Reasons why a replica has no usable copy. Each one is a remedy for operators.
 const (
 	whyBehind     = "the copy is behind; it is usable when the replica has caught up"
 	whyRestart    = "a new copy needs a restart of the replica, which the companions do when the slot is 30 s old, if the cluster can spare it; helios restart --force for the replica does it now"
@@ -143,7 +143,7 @@ const (
 	whyUnsynced   = "PostgreSQL completes a copy when the slot's client has confirmed new changes: let it run, or drop the slot on the primary"
 )
 
-// judge returns why a standby's slot cannot replace its original; "" if it can. copied may be nil. The primary
+// judge returns why a replica's slot cannot replace its original; "" if it can. copied may be nil. The primary
 // has removed no row of the catalog that is visible from the transaction horizon on.
 //
 // A new copy of PostgreSQL's is temporary until the original has passed it (update_and_persist_local_synced_slot in slotsync.c).
@@ -167,5 +167,5 @@ func judge(copied, original *slot, major int, horizon uint32) string {
 	return ""
 }
 
-// The major versions since which a standby can have slots of its own, and since which it can copy those of the primary.
+// The major versions since which a replica can have slots of its own, and since which it can copy those of the primary.
 const decodesSince, syncsSince = 16, 17

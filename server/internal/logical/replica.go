@@ -16,8 +16,8 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// A Standby is what a survey needs to know about the node.
-type Standby struct {
+// A Replica is what a survey needs to know about the node.
+type Replica struct {
 	Conn           *pgx.Conn // to its own server
 	Primary        *pgx.Conn // nil if the primary cannot be asked
 	Timeline       wal.Timeline
@@ -28,7 +28,7 @@ type Standby struct {
 	LowDisk        bool // it keeps no copies, because they retain WAL
 }
 
-// A survey has the facts of a standby's server.
+// A survey has the facts of a replica's server.
 type survey struct {
 	own      []slot
 	Replayed wal.LSN
@@ -39,7 +39,7 @@ type survey struct {
 	Free     int    // replication slots
 }
 
-const standbySQL = `SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, coalesce(pg_last_wal_receive_lsn() - '0/0', 0)::bigint,
+const replicaSQL = `SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, coalesce(pg_last_wal_receive_lsn() - '0/0', 0)::bigint,
 	current_setting('wal_level') = 'logical', current_setting('hot_standby_feedback')::bool,
 	coalesce((SELECT catalog_xmin::text FROM pg_replication_slots s, to_jsonb(s) j
 	           WHERE catalog_xmin IS NOT NULL AND (` + invalidSQL + `) IS NOT TRUE ORDER BY age(catalog_xmin) DESC LIMIT 1), '0')::bigint,
@@ -54,7 +54,7 @@ const (
 	advancePauseFactor  = 10
 	longestAdvancePause = 10 * time.Second
 
-	// restartAge is how long a slot must have lasted before a standby is restarted for it. whyRestart repeats it.
+	// restartAge is how long a slot must have lasted before a replica is restarted for it. whyRestart repeats it.
 	restartAge = 30 * time.Second
 )
 
@@ -62,8 +62,8 @@ func limitQueries(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, queryLimit, fmt.Errorf("no answer within %v", queryLimit))
 }
 
-// Follow compares the slots of a standby with those of the primary, advances its copies, and drops those that are of no use.
-func (k *Keeper) Follow(ctx context.Context, on Standby) error {
+// Follow compares the slots of a replica with those of the primary, advances its copies, and drops those that are of no use.
+func (k *Keeper) Follow(ctx context.Context, on Replica) error {
 	k.working.Lock()
 	defer k.working.Unlock()
 	ctx, cancel := context.WithTimeoutCause(ctx, advanceLimit, fmt.Errorf("not done within %v", advanceLimit))
@@ -96,9 +96,9 @@ func (k *Keeper) Follow(ctx context.Context, on Standby) error {
 	return errors.Join(failed, k.hold.set(ctx, on.Primary, xmin))
 }
 
-// wantedXmin returns the oldest catalog_xmin of the slots that the standby is to copy; 0 for none. The hold begins before a
+// wantedXmin returns the oldest catalog_xmin of the slots that the replica is to copy; 0 for none. The hold begins before a
 // copy exists, so that the copy is usable at once.
-func (k *Keeper) wantedXmin(on Standby) uint32 {
+func (k *Keeper) wantedXmin(on Replica) uint32 {
 	if on.Delayed || on.LowDisk || !on.Candidate {
 		return 0
 	}
@@ -107,7 +107,7 @@ func (k *Keeper) wantedXmin(on Standby) uint32 {
 }
 
 // look reads the slots of both servers.
-func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
+func (k *Keeper) look(ctx context.Context, on Replica) (s survey, err error) {
 	ctx, cancel := limitQueries(ctx)
 	defer cancel()
 	if on.Primary != nil {
@@ -122,7 +122,7 @@ func (k *Keeper) look(ctx context.Context, on Standby) (s survey, err error) {
 			return s, err
 		}
 	}
-	if err = on.Conn.QueryRow(ctx, standbySQL).Scan(&s.Replayed, &s.Received, &s.Decodes, &s.Feedback, &s.Xmin, &s.Free); err == nil {
+	if err = on.Conn.QueryRow(ctx, replicaSQL).Scan(&s.Replayed, &s.Received, &s.Decodes, &s.Feedback, &s.Xmin, &s.Free); err == nil {
 		s.own, err = readSlots(ctx, on.Conn)
 	}
 	return s, err
@@ -176,7 +176,7 @@ func cannotDecode(err error) bool {
 }
 
 // judgeAll publishes the result of a survey.
-func (k *Keeper) judgeAll(on Standby, s survey) {
+func (k *Keeper) judgeAll(on Replica, s survey) {
 	var state State
 	k.unusable = map[string]string{}
 	for _, original := range k.watched(k.originals) {
@@ -231,7 +231,7 @@ func (k *Keeper) hasLasted(name string, logged failover.Slots) bool {
 // spareSlots stay free for clones, and for the companion's other slots.
 const spareSlots = 2
 
-// restarts keeps slots that come and go, or a copy that always fails, from restarting a standby all the time.
+// restarts keeps slots that come and go, or a copy that always fails, from restarting a replica all the time.
 type restarts struct {
 	timeline wal.Timeline
 	count    int // on this timeline, and without a long pause
