@@ -83,7 +83,7 @@ func readOnPrimary(ctx context.Context, db *sql.DB, set *nodes.Set) error {
 	for {
 		var standby bool
 		err := db.QueryRowContext(ctx, "SELECT pg_catalog.pg_is_in_recovery()").Scan(&standby)
-		if !standby && fault.ConnectCode(err) != fault.CodeNotPrerequisite { // a standby may refuse the question for the position
+		if !standby && fault.ConnectCode(err) != fault.CodeNotPrerequisite { // a standby may refuse the position query
 			return err
 		}
 		if err := set.Wait(ctx, &waited, set.Routes().Replaced, errDemoted); err != nil {

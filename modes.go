@@ -23,8 +23,9 @@ var (
 	// PerSession makes reads see the earlier writes of their session. It is the default.
 	PerSession = Consistency{engine.Level{Kind: engine.LevelSession}}
 	// Global makes reads see every commit that was acknowledged to any program before the read began, as on one
-	// server. Replicas answer them, after a question to the primary that concurrent reads share. Use it if
-	// several instances of a program use the database.
+	// server. A replica answers if it has replayed the primary's WAL position, for which concurrent reads
+	// share one query. Otherwise the primary answers. Use it if several instances of a program use the
+	// database. For commits with synchronous_commit = off, see docs/driver/consistency.md.
 	Global = Consistency{engine.Level{Kind: engine.LevelGlobal}}
 	// Strong makes reads linearizable: they see all acknowledged commits of all programs. The primary
 	// answers them. Replicas do so with catch_up, or if the connections to the primary run out.
