@@ -276,7 +276,7 @@ func (l *Ledger) wroteAtUnknownLSN(n *nodes.Node, s *session.State, mode pool.Co
 // write, it may look for it without the session, or through another handle.
 func (l *Ledger) MayHaveWritten(n *nodes.Node, s *session.State) {
 	l.ranUnknownCode(n)
-	s.MayHaveWritten(true)
+	s.MayHaveWritten()
 	if s != &l.shared {
 		l.shared.ReadAtUnknownLSN()
 	}

@@ -71,7 +71,7 @@ func (l *Ledger) countFor(tables router.Tables) {
 func (l *Ledger) leaveReaders() {
 	l.readers(func(o *Ledger) {
 		if l.catalog.HasUncheckedWrites() {
-			o.shared.ForgetTables()
+			o.shared.CountFor(router.Tables{})
 		}
 		o.writers.remove(l)
 	})

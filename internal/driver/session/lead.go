@@ -34,7 +34,7 @@ func (l *lead) note(t Token, generation uint64) {
 	}
 }
 
-// SawOn is like Saw, for a read on the node with the given generation, see nodes.Node.Generation.
+// SawOn is like SawWrite, for a read on the node with the given generation, see nodes.Node.Generation.
 func (s *State) SawOn(t Token, generation uint64) {
 	s.lead.note(t, generation)
 	s.advance(t, 0)

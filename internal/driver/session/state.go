@@ -76,10 +76,7 @@ func (s *State) Wrote(t Token, tables router.Tables) {
 	s.byTable.wrote(tables, uint64(t.LSN))
 }
 
-// Saw is like Advance, for a position that the session has not written itself.
-func (s *State) Saw(t Token) { s.SawWrite(t, router.Tables{}) }
-
-// SawWrite is like Saw, for a write that affects only some tables.
+// SawWrite is like Wrote, for a position that the session has not written itself.
 func (s *State) SawWrite(t Token, tables router.Tables) {
 	s.lead.note(t, 0)
 	s.advance(t, 0)
@@ -127,10 +124,8 @@ func (s *State) WroteAtUnknownLSN(unflushed bool, tables router.Tables) uint64 {
 	return n
 }
 
-// MayHaveWritten records a write with an unknown outcome. It returns the number of the write.
-func (s *State) MayHaveWritten(unflushed bool) uint64 {
-	return s.addUnlocated(unflushed, true, router.Tables{})
-}
+// MayHaveWritten records a write with an unknown outcome.
+func (s *State) MayHaveWritten() { s.addUnlocated(true, true, router.Tables{}) }
 
 // MustSee records a successful write that was not made by the session, and whose position is not known.
 // wait means that reads must wait for a primary if there is none.

@@ -136,9 +136,6 @@ func (s *State) Affecting(tables router.Tables) (lsn wal.LSN, unlocated bool) {
 	return wal.LSN(most), last > located || s.HasOpenWrite()
 }
 
-// ForgetTables makes all writes so far count for every table.
-func (s *State) ForgetTables() { s.CountFor(router.Tables{}) }
-
 // CountFor makes all writes so far count for the given tables too.
 func (s *State) CountFor(tables router.Tables) {
 	s.byTable.wroteUnlocated(tables, s.unlocated.Load())
