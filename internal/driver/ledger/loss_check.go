@@ -89,7 +89,7 @@ func (v *lossCheck) keeps(view *topology.View, old wal.Timeline) bool {
 // on a replica after the switch point remains a loss.
 func (v *lossCheck) excuses(view *topology.View, s *session.State, loss *session.Loss) bool {
 	read := s.OnReplica().Load()
-	unconfirmed := loss.Shown() && view.History.Holds(wal.Position{Timeline: read.Timeline, LSN: read.At}, view.Timeline) == wal.Lost
+	unconfirmed := loss.Shown && view.History.Holds(wal.Position{Timeline: read.Timeline, LSN: read.At}, view.Timeline) == wal.Lost
 	return v.keeps(view, loss.Timeline()) && !unconfirmed
 }
 

@@ -68,7 +68,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 	switch {
 	case kept == wal.Undecided:
 		return 0, errNoSwitchPoint
-	case kept == wal.Lost && (read.OwnSession || !loss.OnlyRead()) && !l.lossCheck.excuses(r.View, s, loss):
+	case kept == wal.Lost && (read.OwnSession || !loss.OnlyRead) && !l.lossCheck.excuses(r.View, s, loss):
 		// The shared session reports only the loss of its own writes: the others are those of other
 		// programs, or other handles report them.
 		return 0, l.report(loss)

@@ -13,8 +13,8 @@ import (
 type Loss struct {
 	at       wal.Position // the session had written or read up to this position
 	next     wal.Switch   // the start of the timeline that does not contain it
-	onlyRead bool         // whether the session has only read the lost data, and not written it
-	shown    bool         // whether a replica may have shown the lost data
+	OnlyRead bool         // whether the session has only read the lost data, and not written it
+	Shown    bool         // whether a replica may have shown the lost data
 }
 
 // loss describes that the timeline now does not contain cur.
@@ -23,7 +23,7 @@ func (cur *seenPosition) loss(view *topology.View, now wal.Timeline) *Loss {
 		return view.History.Holds(wal.Position{Timeline: cur.timeline, LSN: lsn}, now)
 	}
 	read, _ := cur.replicas.unproven(view)
-	l := &Loss{at: cur.position(), onlyRead: holds(wal.LSN(cur.written.Load())) == wal.Kept, shown: holds(read) == wal.Lost}
+	l := &Loss{at: cur.position(), OnlyRead: holds(wal.LSN(cur.written.Load())) == wal.Kept, Shown: holds(read) == wal.Lost}
 	for _, s := range view.History {
 		if s.Timeline > l.at.Timeline && s.Timeline <= now && l.at.LSN > s.LSN {
 			l.next = s
@@ -32,12 +32,6 @@ func (cur *seenPosition) loss(view *topology.View, now wal.Timeline) *Loss {
 	}
 	return l
 }
-
-// Shown reports whether a replica may have shown the lost data to the session.
-func (l *Loss) Shown() bool { return l.shown }
-
-// OnlyRead reports whether the session has only read the lost data, and not written it.
-func (l *Loss) OnlyRead() bool { return l.onlyRead }
 
 // Timeline returns the timeline of the lost position.
 func (l *Loss) Timeline() wal.Timeline { return l.at.Timeline }
@@ -50,7 +44,7 @@ var errMayHaveWritten = errors.New("the session had written or read")
 // Err returns the ErrWriteLost for the application.
 func (l *Loss) Err() error {
 	seen := errMayHaveWritten
-	if l.onlyRead {
+	if l.OnlyRead {
 		seen = ErrOnlyRead
 	}
 	return fmt.Errorf("%w; this statement was not executed: %w up to %s on timeline %s; timeline %s begins at %s",
@@ -77,7 +71,7 @@ func (s *State) RequiredLSN(view *topology.View) (wal.LSN, wal.Verdict, *Loss) {
 			return at.LSN, wal.Kept, nil
 		}
 		next := wal.Switch{Timeline: view.Timeline, LSN: fork}
-		return fork, s.dropLost(cur, wal.Position(next)), &Loss{at: at, next: next, onlyRead: wal.LSN(cur.written.Load()) <= fork}
+		return fork, s.dropLost(cur, wal.Position(next)), &Loss{at: at, next: next, OnlyRead: wal.LSN(cur.written.Load()) <= fork}
 	}
 	if old := cur.lostOlder(view); old != nil {
 		return at.LSN, s.dropLost(cur, at), old.loss(view, cur.timeline)
