@@ -131,10 +131,8 @@ func (l *Subscription) rest(ctx context.Context, r *nodes.Routes) {
 		pause = nodes.LoginPauses.After(l.failures - 1)
 	}
 	l.failures++
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(pause):
 	case <-r.Replaced:
 	case <-ctx.Done():
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -98,13 +99,9 @@ func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 // fenceIfStillDown closes the connections to it. Otherwise their statements would wait until TCP
 // gives up. If the node has accepted a connection in the meantime, fenceIfStillDown waits once more.
 func (s *Set) fenceIfStillDown(n *Node, pause time.Duration) {
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
 	for {
 		since := time.Now()
-		select {
-		case <-timer.C:
-		case <-s.ended.Done():
+		if wait.For(s.ended, pause) != nil {
 			return
 		}
 		v := In(s.board.Peek(), n.name)
@@ -115,7 +112,7 @@ func (s *Set) fenceIfStillDown(n *Node, pause time.Duration) {
 			n.abortAll(fault.Unsent(n.name, fmt.Errorf("node is down: %s", v.Reason)))
 			return
 		}
-		timer.Reset(s.cfg.ProbeTimeout)
+		pause = s.cfg.ProbeTimeout
 	}
 }
 

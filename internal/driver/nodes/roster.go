@@ -103,13 +103,11 @@ func (r *roster) run(ctx context.Context, ready func()) {
 		if left := pause - time.Since(asked); left > 0 || r.early || routes.View.Settled {
 			pause = left
 		}
-		timer := time.NewTimer(pause)
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 		case <-routes.Replaced:
 		case <-ctx.Done():
 		}
-		timer.Stop()
 	}
 }
 

@@ -90,18 +90,16 @@ func (z *sleeper) fallAsleep() {
 // node just before the sleep does not call wake, so awaitUse also checks the pools.
 func (z *sleeper) awaitUse() {
 	for pause := z.set.probeInterval(); ; pause = max(pause, z.after) {
-		timer := time.NewTimer(pause)
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 			if _, inUse := z.traffic(); inUse {
 				z.wake()
 			}
-			continue
 		case <-z.alarm:
+			return
 		case <-z.set.ended.Done():
+			return
 		}
-		timer.Stop()
-		return
 	}
 }
 
