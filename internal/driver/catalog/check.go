@@ -134,9 +134,7 @@ func (c *Catalog) withRoutes(ctx context.Context) (context.Context, context.Canc
 	if deadline, ok := ctx.Deadline(); ok {
 		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(deadline)/2, errTimeout)
 	}
-	for r := c.nodes.Routes(); !c.nodes.IsKnown(r) && c.nodes.AwaitKnown(ctx, r) == nil; {
-		r = c.nodes.Routes()
-	}
+	c.nodes.KnownRoutes(ctx)
 	return ctx, cancel
 }
 

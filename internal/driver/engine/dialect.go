@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
-	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -101,20 +100,11 @@ func (d *Dialect) newColumns(fields []pgconn.FieldDescription, conn *pool.Conn) 
 
 // PingAny is like Ping, but any node may answer if none takes writes.
 func (dc *Conn) PingAny(ctx context.Context) error {
-	if !dc.cluster.knownRoutes(ctx).TakesNoWrites {
+	if !dc.cluster.nodes.KnownRoutes(ctx).TakesNoWrites {
 		return dc.Ping(ctx)
 	}
 	_, err := dc.ExecContext(ctx, pingText, nil)
 	return err
-}
-
-// knownRoutes waits for the first answers of the nodes, until ctx ends.
-func (c *Cluster) knownRoutes(ctx context.Context) *nodes.Routes {
-	r := c.nodes.Routes()
-	for !c.nodes.IsKnown(r) && c.nodes.AwaitKnown(ctx, r) == nil {
-		r = c.nodes.Routes()
-	}
-	return r
 }
 
 // InTransaction reports whether a transaction is open, by BeginTx or by an executed BEGIN.
@@ -188,7 +178,7 @@ func (dc *Conn) checkOnHeld(ctx context.Context, sql string) error {
 // checkOnPrimary is Check on any connection to the primary. A replica may lack the newest tables.
 func (dc *Conn) checkOnPrimary(ctx context.Context, sql string) error {
 	c := dc.cluster
-	c.knownRoutes(ctx)
+	c.nodes.KnownRoutes(ctx)
 	answers := func(n topology.Node) bool { return n.State != topology.StateDown }
 	if dc.tx == nil && !slices.ContainsFunc(c.nodes.View().Nodes, answers) { // for example because the login is refused
 		if err := dc.PingAny(ctx); err != nil {

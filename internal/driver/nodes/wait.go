@@ -116,6 +116,15 @@ func (s *Set) AwaitKnown(ctx context.Context, r *Routes) error {
 	return s.Pause(ctx, pause, r.Replaced, fault.Unsent("", fmt.Errorf("%w: %s", fault.ErrNoPrimary, why)))
 }
 
+// KnownRoutes is like Routes, but waits for the first answers of the nodes, until ctx ends.
+func (s *Set) KnownRoutes(ctx context.Context) *Routes {
+	r := s.Routes()
+	for !s.IsKnown(r) && s.AwaitKnown(ctx, r) == nil {
+		r = s.Routes()
+	}
+	return r
+}
+
 // Asleep reports whether the probes have stopped because the program is idle.
 func (s *Set) Asleep() bool {
 	if s.sleeper == nil {
@@ -134,11 +143,9 @@ func (s *Set) Sleeps() uint64 {
 	return s.sleeper.sleeps.Load()
 }
 
-// Awake is like Routes. After a sleep, it first starts the probes, and waits for them until ctx ends.
-func (s *Set) Awake(ctx context.Context) *Routes {
-	r := s.Routes()
-	for s.Sleeps() > 0 && !s.IsKnown(r) && s.AwaitKnown(ctx, r) == nil {
-		r = s.Routes()
+// Awake starts the probes after a sleep, and waits for them until ctx ends.
+func (s *Set) Awake(ctx context.Context) {
+	if s.Sleeps() > 0 {
+		s.KnownRoutes(ctx)
 	}
-	return r
 }
