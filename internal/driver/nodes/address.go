@@ -56,11 +56,12 @@ func (n *Node) openAddress(a Address, ordinal int) {
 	}}
 	cfg := n.set.cfg.Pool
 	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dialInTime, cmp.Or(max(n.config.ConnectTimeout, 0), queueLimit)
-	cfg.Clean = func(ctx context.Context, conn *pool.Conn) error { return n.restore(ctx, conn, n.dialLimit()) }
+	cfg.Clean = func(ctx context.Context, conn *pool.Conn) error { return n.restore(ctx, conn, n.DialLimit()) }
 	n.pool, n.spare = pool.New(cfg), newSpare(cfg)
 }
 
-func (n *Node) dialLimit() time.Duration { return cmp.Or(max(n.config.ConnectTimeout, 0), dialTimeout) }
+// DialLimit returns the time limit for one attempt to connect to the node.
+func (n *Node) DialLimit() time.Duration { return cmp.Or(max(n.config.ConnectTimeout, 0), dialTimeout) }
 
 // Endpoint returns the host name, IP address or socket directory, and the port.
 func (n *Node) Endpoint() (host string, port uint16) { return n.config.Host, n.config.Port }

@@ -44,7 +44,7 @@ func (l *auroraLink) list(ctx context.Context) (front.Listing, error) {
 	if n == nil || r.Guess {
 		return front.Listing{}, errors.New("no node is up")
 	}
-	limit := n.dialLimit() + l.set.cfg.ProbeTimeout
+	limit := n.DialLimit() + l.set.cfg.ProbeTimeout
 	if l.conn != nil && l.node == n {
 		limit = l.set.cfg.ProbeTimeout
 	}

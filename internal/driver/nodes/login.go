@@ -64,18 +64,15 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 
 // probeConfig is like baseConfig, with connect_timeout as its limit.
 func (n *Node) probeConfig(ctx context.Context) (*pgx.ConnConfig, error) {
-	ctx, cancel := context.WithTimeout(ctx, n.dialLimit())
+	ctx, cancel := context.WithTimeout(ctx, n.DialLimit())
 	defer cancel()
 	config, err := n.baseConfig(ctx)
 	n.firstConfigAt.CompareAndSwap(0, n.set.Elapsed())
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = &beforeConnectError{fmt.Errorf("no result within connect_timeout (%v): %w", n.dialLimit(), errors.Unwrap(err))}
+		err = &beforeConnectError{fmt.Errorf("no result within connect_timeout (%v): %w", n.DialLimit(), errors.Unwrap(err))}
 	}
 	return config, err
 }
-
-// DialLimit returns the time limit for one attempt to connect to the node.
-func (n *Node) DialLimit() time.Duration { return n.dialLimit() }
 
 // A login is the result of the prober's last attempt to connect to a node. It is immutable.
 // While the prober has a connection, there are no attempts.

@@ -32,7 +32,7 @@ type server struct {
 	load    *router.Backend
 	fitness *fitness    // decides which reads avoid the node
 	down    atomic.Bool // true while the node does not answer probes
-	queued  atomic.Bool // see Queued
+	queued  atomic.Bool // see queue.go; if the server has failed instead, waiting statements end when another node takes over
 	blamed  atomic.Bool // whether a connection has failed since the last answer to a probe
 }
 

@@ -20,10 +20,6 @@ import (
 // PgBouncer's query_wait_timeout, after which any client gets an error.
 const queueLimit = 2 * time.Minute
 
-// Queued reports whether statements are likely to wait in the queue of a pooler. If the server has failed instead, they
-// end when another node takes over.
-func (n *Node) Queued() bool { return n.queued.Load() }
-
 // MayHold reports whether a pooler may hold a new statement for long: it is busy, or its server has failed since the last
 // answer to a probe. PgBouncer then makes clients wait for the server's return.
 func (n *Node) MayHold() bool {

@@ -71,7 +71,7 @@ func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Con
 
 // DialListener makes a connection for LISTEN.
 func (n *Node) DialListener(ctx context.Context) (*pgconn.PgConn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, n.dialLimit(), fmt.Errorf("no connection within %v", n.dialLimit()))
+	ctx, cancel := context.WithTimeoutCause(ctx, n.DialLimit(), fmt.Errorf("no connection within %v", n.DialLimit()))
 	defer cancel()
 	config, path, err := n.nextConfig(ctx)
 	if path.Shares() {

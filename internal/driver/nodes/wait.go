@@ -97,7 +97,7 @@ func (s *Set) firstConfigs(r *Routes) (last int64, running bool) {
 	for _, n := range r.byName {
 		if n.ordinal < len(s.cfg.Addresses) {
 			at := n.firstConfigAt.Load()
-			last, running = max(last, at), running || (at == 0 && time.Since(s.knownBy) < n.dialLimit())
+			last, running = max(last, at), running || (at == 0 && time.Since(s.knownBy) < n.DialLimit())
 		}
 	}
 	return last, running

@@ -56,7 +56,7 @@ func (g *Watchdog) check() {
 	heard := g.conn.Received()
 	switch {
 	case g.ended, !g.node.down.Load(): // if the node goes down again, Pool.Fence ends the statement
-	case heard != g.received, g.node.Queued():
+	case heard != g.received, g.node.queued.Load():
 		g.received = heard
 		g.timer.Reset(g.silence)
 	default:
