@@ -3,6 +3,7 @@ package fault
 import (
 	"crypto/tls"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -33,12 +34,7 @@ const (
 // codes. The driver sends the statement to the primary in any case. That is safe, because a
 // standby writes nothing.
 func PerhapsByStandby(e *pgconn.PgError) bool {
-	switch e.Code {
-	case CodeReadOnly, CodeNotPrerequisite, CodeUnsupported, CodeInternal:
-		return true
-	default:
-		return false
-	}
+	return slices.Contains([]string{CodeReadOnly, CodeNotPrerequisite, CodeUnsupported, CodeInternal}, e.Code)
 }
 
 // RefusedByStandby reports whether a node certainly refused a statement because it is in

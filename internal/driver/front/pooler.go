@@ -140,19 +140,12 @@ func IsTemporary(err error) bool {
 	if !ok || answer.Code != OwnCode || RefusesParameter(err) { // the name of the parameter may contain any word
 		return false
 	}
-	for _, lasting := range []string{"does not exist", "authentication failed", "is not permitted to log in"} { // after "cached error:"
-		if strings.Contains(answer.Message, lasting) {
-			return false
-		}
-	}
-	for _, part := range []string{
+	inMessage := func(part string) bool { return strings.Contains(answer.Message, part) }
+	lasting := []string{"does not exist", "authentication failed", "is not permitted to log in"} // after "cached error:"
+	temporary := []string{
 		"server", "timeout", "no more connections", "connections exceeded", "shutting down", "is disabled", "cannot connect", "the database system is",
-	} {
-		if strings.Contains(answer.Message, part) {
-			return true
-		}
 	}
-	return false
+	return !slices.ContainsFunc(lasting, inMessage) && slices.ContainsFunc(temporary, inMessage)
 }
 
 // TookTooLong reports whether PgBouncer has ended a connection because its statement has exceeded query_timeout

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -168,10 +169,7 @@ func (l *Ledger) position(n *nodes.Node, s *session.State, call *pool.Call, earl
 		}
 		return nil
 	}
-	timeline := call.CommitTimeline
-	if timeline == 0 {
-		timeline = view.Timeline
-	}
+	timeline := cmp.Or(call.CommitTimeline, view.Timeline)
 	token := session.Token{SystemID: view.SystemID, Timeline: timeline, LSN: call.CommitLSN}
 	l.lossCheck.answered(stamp, call, session.Token{Timeline: timeline, LSN: call.CommitLSN})
 	if earlier != 0 {

@@ -2,6 +2,8 @@ package nodes
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,11 +77,7 @@ func (ms members) follow(view *topology.View, b *topology.Bulletin, nodeOf []int
 			ms.found(m, view.Nodes[j].Name)
 		}
 	}
-	for name, m := range ms {
-		if !m.listed {
-			delete(ms, name)
-		}
-	}
+	maps.DeleteFunc(ms, func(_ string, m *member) bool { return !m.listed })
 }
 
 // found notes that m is the given node of the view. No other member can be that node.
@@ -96,14 +94,8 @@ func (ms members) found(m *member, node string) {
 // report. They may report this node under another name. The parameter added contains the nodes that
 // only companions have named.
 func unmatched(view *topology.View, nodeOf []int, added map[string]*Node) bool {
-	found := make([]bool, len(view.Nodes))
-	for _, j := range nodeOf {
-		if j >= 0 {
-			found[j] = true
-		}
-	}
 	for j := range view.Nodes {
-		if !found[j] && added[view.Nodes[j].Name] == nil {
+		if added[view.Nodes[j].Name] == nil && !slices.Contains(nodeOf, j) {
 			return true
 		}
 	}

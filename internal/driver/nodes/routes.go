@@ -103,12 +103,7 @@ func (s *Set) takesNoWritesLocked(r *Routes) bool {
 
 // allDown reports whether no node answers, not even its pooler.
 func allDown(view *topology.View) bool {
-	for i := range view.Nodes {
-		if !silentIn(&view.Nodes[i]) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(view.Nodes, func(v topology.Node) bool { return !silentIn(&v) })
 }
 
 // guessLocked uses the last known roles of the nodes if none of them answers probes. If all nodes

@@ -1,6 +1,7 @@
 package patroni
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -42,9 +43,7 @@ func parseCluster(body []byte) ([]front.Member, error) {
 		if m.Host == "" {
 			continue
 		}
-		if m.Port == 0 {
-			m.Port = 5432
-		}
+		m.Port = cmp.Or(m.Port, 5432)
 		if hasLeader && !isLeader(m.Role) { // a replica may have left the cluster by a promotion that Patroni has not made
 			m.Timeline = 0
 		}
