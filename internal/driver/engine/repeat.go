@@ -56,16 +56,13 @@ func mayRepeatTx(err error, readOnly bool) bool {
 	case errors.Is(err, fault.ErrNoPrimary), errors.Is(err, fault.ErrNoReplica), errors.Is(err, fault.ErrSplitBrain):
 		return false // the statement has already waited for failover_wait
 	}
-	refused, ok := errors.AsType[serverError](err)
-	if !ok {
-		return fault.SafeToRetry(err)
+	if refused, ok := errors.AsType[serverError](err); ok {
+		switch refused.SQLState() {
+		case fault.CodeSerialization, fault.CodeDeadlock:
+			return true
+		case fault.CodeReadOnly: // the former primary refuses writes, unless the caller has asked for a read-only transaction
+			return !readOnly
+		}
 	}
-	switch refused.SQLState() {
-	case fault.CodeSerialization, fault.CodeDeadlock:
-		return true
-	case fault.CodeReadOnly: // the former primary refuses writes, unless the caller has asked for a read-only transaction
-		return !readOnly
-	default:
-		return fault.SafeToRetry(err)
-	}
+	return fault.SafeToRetry(err)
 }

@@ -35,10 +35,7 @@ func SafeToRetry(err error) bool {
 	if errors.Is(err, ErrOutcomeUnknown) {
 		return false
 	}
-	if route, ok := errors.AsType[*router.RouteError](err); ok {
-		return !route.Sent
-	}
-	return false
+	return IsUnsent(err)
 }
 
 // Unsent wraps an error that happened before any part of the statement was sent.
