@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/heliosdb/helios/internal/driver/fault"
 )
 
@@ -31,6 +29,5 @@ func (c *Cluster) checkable(q *query) bool {
 // cause may be the replica itself, or a commit that the primary hides. A cancelled read is not repeated.
 func primaryMayHelp(ctx context.Context, err error) bool {
 	_, invalid := errors.AsType[*argumentError](err)
-	refused, answered := errors.AsType[*pgconn.PgError](err)
-	return ctx.Err() == nil && !invalid && (!answered || refused.Code != fault.CodeCanceled)
+	return ctx.Err() == nil && !invalid && fault.ConnectCode(err) != fault.CodeCanceled
 }

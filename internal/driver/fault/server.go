@@ -60,7 +60,7 @@ func ConflictsWithRecovery(e *pgconn.PgError) bool {
 	return e.Code == CodeSerialization || e.Code == CodeDeadlock
 }
 
-// ConnectCode returns the SQLSTATE with which a server refused a connection; "" if err does
+// ConnectCode returns the SQLSTATE with which a server refused a connection or a query; "" if err does
 // not come from a server.
 func ConnectCode(err error) string {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {

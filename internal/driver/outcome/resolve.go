@@ -10,8 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
+	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/safecancel"
@@ -210,19 +209,13 @@ func queryStatus(ctx context.Context, n *nodes.Node, conn *pool.Conn, l *Call) (
 
 // isFuture reports whether the server has never assigned the transaction ID (TransactionIdInRecentPast in
 // xid8funcs.c). A new primary does not know the ID of a transaction without WAL.
-func isFuture(err error) bool {
-	refused, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && refused.Code == "22023" // invalid_parameter_value
-}
+func isFuture(err error) bool { return fault.ConnectCode(err) == "22023" } // invalid_parameter_value
 
 // mayAnswerLater reports whether the query for the status may succeed later, after it has failed
 // with err. Errors of SQLSTATE class 42 are permanent: the server does not know the query, or does
 // not allow it. Other errors are temporary: the server was shut down, is not the primary yet, or
 // the query was cancelled.
-func mayAnswerLater(err error) bool {
-	refused, ok := errors.AsType[*pgconn.PgError](err)
-	return !ok || !strings.HasPrefix(refused.Code, "42")
-}
+func mayAnswerLater(err error) bool { return !strings.HasPrefix(fault.ConnectCode(err), "42") }
 
 // endBackend terminates the server process that still executes the transaction of l. The driver has
 // closed the connection to this process, so nothing will commit the transaction, but its locks are
