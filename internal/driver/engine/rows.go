@@ -241,13 +241,7 @@ func (r *cursor) HasNextResultSet() bool { return !r.ended && r.pending == pool.
 // statement in a text with several statements.
 func (r *cursor) NextResultSet() error {
 	for !r.ended && r.pending != pool.EventResult {
-		event, err := r.run.conn.Next(r.ctx)
-		switch {
-		case err != nil, event == pool.EventEnd:
-			r.finish(err)
-		case event == pool.EventResult:
-			r.pending = event
-		}
+		r.advance()
 	}
 	if r.ended {
 		r.answer = nil // the remaining rows are skipped
