@@ -22,20 +22,14 @@ import (
 func (r *run) retry(ctx context.Context, t *tries, err error) error {
 	switch {
 	case errors.Is(err, errHidden):
-		if !r.released {
-			r.dropAnswer(ctx)
-		}
+		r.dropAnswer(ctx)
 		return r.awaitVisible(ctx, t)
 	case errors.Is(err, strong.ErrUnconfirmed):
-		if r.conn != nil && !r.released {
-			r.dropAnswer(ctx)
-		}
+		r.dropAnswer(ctx)
 		t.strong = nil
 		return nil
 	case r.refusedInRecovery(err):
-		if r.conn != nil && !r.released {
-			r.dropAnswer(ctx)
-		}
+		r.dropAnswer(ctx)
 		r.place.node.Doubt(err)
 		return r.tryAgain(ctx, t, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, err)))
 	case r.levelRefused(err), errors.Is(err, errOtherPath):
@@ -320,6 +314,9 @@ const maxRefusals = 100
 // dropAnswer ignores the answer of a node that has not proved that it is new enough. It reads a
 // short answer to its end. The pool cancels a long one in the background.
 func (r *run) dropAnswer(ctx context.Context) {
+	if r.conn == nil || r.released {
+		return
+	}
 	r.conn.Limit(shortWait, errBehind)
 	defer r.release()
 	defer r.conn.Unlimit()
