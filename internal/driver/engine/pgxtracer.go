@@ -128,7 +128,8 @@ type prepareKey struct{}
 
 // TracePrepareStart implements pgx.PrepareTracer.
 func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data pgx.TracePrepareStartData) context.Context {
-	if data.Name != "" && data.Name != data.SQL && !strings.HasPrefix(data.Name, "stmtcache_") { // the prefix of pgx's own cache
+	// pgx also prepares statements for its cache, and drops them without telling its tracer (StatementName in internal/stmtcache).
+	if data.Name != "" && data.Name != data.SQL && !strings.HasPrefix(data.Name, "stmtcache_") {
 		ctx = context.WithValue(ctx, prepareKey{}, data)
 	}
 	if next, ok := t.next.(pgx.PrepareTracer); ok {
@@ -142,7 +143,7 @@ func (t pgxTracer) TracePrepareStart(ctx context.Context, conn *pgx.Conn, data p
 
 // TracePrepareEnd implements pgx.PrepareTracer.
 func (t pgxTracer) TracePrepareEnd(ctx context.Context, conn *pgx.Conn, data pgx.TracePrepareEndData) {
-	if start, ok := ctx.Value(prepareKey{}).(pgx.TracePrepareStartData); ok && data.Err == nil && isOwnName(start.Name) {
+	if start, ok := ctx.Value(prepareKey{}).(pgx.TracePrepareStartData); ok && data.Err == nil {
 		if names, ok := conn.PgConn().CustomData()[namesKey].(map[string]string); ok {
 			names[start.Name] = start.SQL
 		}
@@ -151,10 +152,6 @@ func (t pgxTracer) TracePrepareEnd(ctx context.Context, conn *pgx.Conn, data pgx
 		next.TracePrepareEnd(ctx, conn, data)
 	}
 }
-
-// isOwnName reports whether the application has chosen the name of a statement. pgx also prepares statements for its
-// cache, and drops them without telling its tracer (StatementName in internal/stmtcache).
-func isOwnName(name string) bool { return name != "" && !strings.HasPrefix(name, "stmtcache_") }
 
 // TraceConnectStart implements pgx.ConnectTracer.
 func (t pgxTracer) TraceConnectStart(ctx context.Context, data pgx.TraceConnectStartData) context.Context {
