@@ -186,7 +186,11 @@ func (t *tx) lostCommit(ctx context.Context, n *nodes.Node, call *pool.Call, mod
 	}
 	if _, broken := errors.AsType[*pool.LostError](err); broken {
 		n.Blame(err)
-		t.loseConn(err)
+		if t.dc.pinned {
+			t.dc.loseSession(err) //nolint:errcheck // the next statement returns it
+		} else {
+			t.releaseConn()
+		}
 	}
 	return c.lost.Outcome(ctx, &l, err)
 }

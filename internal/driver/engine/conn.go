@@ -102,7 +102,9 @@ func (dc *Conn) QueryContext(ctx context.Context, sql string, args []driver.Name
 		return nil, err
 	}
 	c.begin(event)
-	return dc.newRows(c), nil
+	r := dc.rowsAlloc.next()
+	r.cursor = c
+	return r, nil
 }
 
 // Ping implements driver.Pinger. It reaches the primary or the node that the context names. With

@@ -52,13 +52,6 @@ type cursor struct {
 	err     error       // error with which the result ended; nil if it ended normally
 }
 
-// newRows returns a driver.Rows for c.
-func (dc *Conn) newRows(c *cursor) *rows {
-	r := dc.rowsAlloc.next()
-	r.cursor = c
-	return r
-}
-
 // newCursor returns an empty cursor. It reuses a released one if there is one.
 func (dc *Conn) newCursor(ctx context.Context) *cursor {
 	c := dc.freeCursor

@@ -21,7 +21,8 @@ func (r *run) countRead() {
 		c.costs.Add(r.q.stmt.SQL, why, r.listedFrom, func() offload.Cause { return r.dc.causeOf(&r.q, &r.place, why) })
 	}
 	if r.trace != nil {
-		r.trace.explain(why, r.dc.causeOf(&r.q, &r.place, why))
+		cause := r.dc.causeOf(&r.q, &r.place, why)
+		r.trace.PrimaryReason, r.trace.Cause, r.trace.Remedy = why.String(), cause.Text, cause.Remedy
 	}
 }
 

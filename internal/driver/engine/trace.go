@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/nodes"
-	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -123,11 +122,6 @@ func (t *trace) addAttempt(p *place) {
 	if v := nodes.In(t.nodes.View(), t.Node); v != nil {
 		t.Role = v.Role.String()
 	}
-}
-
-// explain notes why a read has run on the primary.
-func (t *trace) explain(why offload.Reason, cause offload.Cause) {
-	t.PrimaryReason, t.Cause, t.Remedy = why.String(), cause.Text, cause.Remedy
 }
 
 // completed notes the command tag of the statement. t may be nil.

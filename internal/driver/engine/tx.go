@@ -373,15 +373,6 @@ func (t *tx) end() {
 	}
 }
 
-// loseConn gives up the connection of the transaction after it has failed.
-func (t *tx) loseConn(why error) {
-	if t.dc.pinned {
-		t.dc.loseSession(why) //nolint:errcheck // the next statement returns it
-		return
-	}
-	t.releaseConn()
-}
-
 // releaseConn gives the connection of the transaction back, unless dc keeps it.
 func (t *tx) releaseConn() {
 	dc := t.dc
