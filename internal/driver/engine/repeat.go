@@ -12,14 +12,11 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-const (
-	// maxTxAttempts is the maximum number of times that RepeatTx runs a transaction.
-	maxTxAttempts = 10
-	// RepeatTx waits for a random time before it runs a transaction again. At first this time is
-	// firstTxPause at most. The maximum doubles after each attempt, until it is longestTxPause.
-	firstTxPause   = 10 * time.Millisecond
-	longestTxPause = time.Second
-)
+// maxTxAttempts is the maximum number of times that RepeatTx runs a transaction.
+const maxTxAttempts = 10
+
+// txPauses limit the random time for which RepeatTx waits before it runs a transaction again.
+var txPauses = wait.Backoff{First: 10 * time.Millisecond, Longest: time.Second}
 
 // RepeatTx calls run, which executes a transaction, until the transaction has committed or must not
 // be repeated. readOnly means that the caller has asked for a read-only transaction.
@@ -32,7 +29,7 @@ func RepeatTx(ctx context.Context, readOnly bool, run func() error) error {
 		if attempt == maxTxAttempts {
 			return fmt.Errorf("helios: the transaction failed %d times: %w", attempt, err)
 		}
-		limit := wait.Backoff{First: firstTxPause, Longest: longestTxPause}.After(attempt - 1)
+		limit := txPauses.After(attempt - 1)
 		if ended := wait.For(ctx, rand.N(limit)); ended != nil {
 			return fmt.Errorf("%w; last attempt: %w", ended, err)
 		}

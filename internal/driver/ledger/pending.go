@@ -199,7 +199,7 @@ func (l *Ledger) untilSettled() {
 		if !l.pending.open(&l.shared) || l.settled() {
 			pause, failures = settleAfter, 0
 		} else {
-			pause, failures = wait.Backoff{First: settlePause, Longest: longestSettlePause}.After(failures), failures+1
+			pause, failures = settlePauses.After(failures), failures+1
 		}
 	}
 }
@@ -236,9 +236,7 @@ const (
 
 	// steadyWithin is the longest time between two queries of writes without a pause.
 	steadyWithin = askInterval * 3 / 2
-
-	// settlePause is the time before the next position query for the pending writes if there was no
-	// answer. It doubles with each failure, up to longestSettlePause.
-	settlePause        = 50 * time.Millisecond
-	longestSettlePause = 2 * time.Second
 )
+
+// settlePauses are the times before the next position query for the pending writes if there was no answer.
+var settlePauses = wait.Backoff{First: 50 * time.Millisecond, Longest: 2 * time.Second}
