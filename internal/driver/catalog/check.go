@@ -244,18 +244,15 @@ func (c *Catalog) want(stmt *router.Statement) {
 		}
 	}
 	if news {
-		c.request()
+		c.request(c.wake)
 	}
 }
 
-// start starts the goroutine, unless it is running.
-func (c *Catalog) start() { c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c}).run) }) }
-
-// request wakes the goroutine.
-func (c *Catalog) request() {
-	c.start()
+// request wakes the goroutine through c.wake or c.wakeForFiles. The first call starts it.
+func (c *Catalog) request(wake chan<- struct{}) {
+	c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c}).run) })
 	select {
-	case c.wake <- struct{}{}:
+	case wake <- struct{}{}:
 	default:
 	}
 }

@@ -57,11 +57,7 @@ func (c *Catalog) wantFiles(e *entry) {
 		e.filesWanted.Store(true)
 	}
 	if len(c.wakeForFiles) == 0 && c.now() >= c.filesAgain.get() {
-		c.start()
-		select {
-		case c.wakeForFiles <- struct{}{}:
-		default:
-		}
+		c.request(c.wakeForFiles)
 	}
 }
 

@@ -51,7 +51,7 @@ func (c *Catalog) Defer(stmt *router.Statement) {
 	c.written.set(never)
 	c.mu.Unlock()
 	c.want(stmt)
-	c.request() // also if the names are in the running round
+	c.request(c.wake) // also if the names are in the running round
 }
 
 // settleDeferred is called by the follower before the end of a round. A write whose names are still unknown counts for all tables.
@@ -106,14 +106,14 @@ func (c *Catalog) CheckWrites(ctx context.Context) {
 	limit := c.now() - trustedFor
 	if c.written.get() > limit {
 		if !c.running.Load() {
-			c.request()
+			c.request(c.wake)
 		}
 		return
 	}
 	c.await(ctx, min(optionalCheckTimeout, c.cfg.Timeout), func() bool {
 		done := c.written.get() > limit
 		if !done {
-			c.request()
+			c.request(c.wake)
 		}
 		return done
 	})
