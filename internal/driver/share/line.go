@@ -3,7 +3,6 @@ package share
 import (
 	"context"
 	"errors"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,10 +24,6 @@ type line struct {
 	pace      pace      // guarded by mu
 	measuring bool      // guarded by mu; whether pace.trip is being measured
 	measured  time.Time // guarded by mu; the end of the last such measurement
-}
-
-func newLine(s *Sharer, n *nodes.Node) *line {
-	return &line{sharer: s, node: n, procs: runtime.GOMAXPROCS(0)}
 }
 
 // join adds r to the open group. If there is none, it returns a new one, which the caller must lead.

@@ -2,6 +2,7 @@ package share
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -189,7 +190,7 @@ func (s *Sharer) line(n *nodes.Node) *line {
 	l, ok := s.lines.Load(n)
 	if !ok {
 		s.forgetRemoved()
-		l, _ = s.lines.LoadOrStore(n, newLine(s, n))
+		l, _ = s.lines.LoadOrStore(n, &line{sharer: s, node: n, procs: runtime.GOMAXPROCS(0)})
 	}
 	return l.(*line) //nolint:forcetypeassert // lines contains nothing else
 }

@@ -30,9 +30,7 @@ var readsSettings = regexp.MustCompile(`(?i)lock_timeout|pg_(show_all_)?settings
 
 // texts remembers the penalties of recent texts. Each entry has the high bits of a hash, and the number in the low
 // bits. A text that has no entry has penaltyAtFirst.
-type texts struct {
-	sets [1024]textSet
-}
+type texts [1024]textSet
 
 type textSet [4]atomic.Uint64
 
@@ -49,7 +47,7 @@ var textSeed = maphash.MakeSeed()
 // of returns the text for sql, without regard to its comments.
 func (t *texts) of(sql string) text {
 	hash := hashWithoutComments(sql)
-	return text{&t.sets[hash%uint64(len(t.sets))], hash&^penaltyMask | 1<<63}
+	return text{&t[hash%uint64(len(t))], hash&^penaltyMask | 1<<63}
 }
 
 // hashWithoutComments ignores comments and the white space around them. It does not know nested comments and
