@@ -165,13 +165,10 @@ func (r *roster) limitTimeline() {
 // report publishes the status, and logs the beginning of a problem.
 func (r *roster) report(problem error) {
 	r.status.Store(&RosterStatus{Source: r.name, Members: len(r.listing.Members), HeardAt: r.heardAt, Err: problem})
-	switch {
-	case problem == nil:
-		r.warned = false
-	case !r.warned:
-		r.warned = true
+	if problem != nil && !r.warned {
 		r.set.cfg.Log.Warn("list of members not followed: the driver keeps its nodes", "listed_by", r.name, "error", problem)
 	}
+	r.warned = problem != nil
 }
 
 // nodeOf returns the name of the node that stands for a member, or would if it were added.
