@@ -96,7 +96,6 @@ func checked(e *entry) *atomicMoment   { return &e.checked }
 func confirmed(e *entry) *atomicMoment { return &e.confirmed }
 func used(e *entry) *atomicMoment      { return &e.used }
 
-// noteUse records that stmt is executed now.
 func noteUse(stmt *router.Statement, now moment) {
 	for _, source := range stmt.Sources() {
 		if e := entryOf(source); now-e.used.get() > useStep {

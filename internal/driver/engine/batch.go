@@ -140,7 +140,6 @@ func (r *run) oneShotInBatch(sql string, named bool) bool {
 	return verb == "FETCH" || verb == "EXECUTE"
 }
 
-// bindBatch encodes the arguments of the batch.
 func (r *run) bindBatch(all []*pool.Prepared) error {
 	b := r.q.batch
 	b.bound = b.bound[:0]

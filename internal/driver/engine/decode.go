@@ -49,7 +49,6 @@ func readerOf(f pgconn.FieldDescription, t *pgtype.Type, types *pgtype.Map) read
 	return readByType(types, f.DataTypeOID, f.Format)
 }
 
-// next decodes a row into dest.
 func (c *columns) next(row [][]byte, dest []driver.Value) error {
 	for i, src := range row {
 		if src == nil {

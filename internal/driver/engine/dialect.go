@@ -88,7 +88,6 @@ func (d *Dialect) planFor(p *pool.Prepared, conn *pool.Conn) *columns {
 	return c
 }
 
-// newColumns returns the decoder for fields.
 func (d *Dialect) newColumns(fields []pgconn.FieldDescription, conn *pool.Conn) *columns {
 	n := len(fields)
 	c := &columns{fields: fields, names: make([]string, n), read: make([]reader, n), types: make([]*pgtype.Type, n)}
@@ -166,7 +165,6 @@ func (dc *Conn) checkInTx(ctx context.Context, sql string) error {
 	return dc.checkOnHeld(ctx, sql)
 }
 
-// checkOnHeld is Check on the held connection.
 func (dc *Conn) checkOnHeld(ctx context.Context, sql string) error {
 	if err := dc.settle(ctx); err != nil {
 		return err

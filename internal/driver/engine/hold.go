@@ -120,7 +120,6 @@ func (dc *Conn) settleAnyway(ctx context.Context) error {
 	return nil
 }
 
-// sendRollback executes ROLLBACK on the kept connection.
 func (dc *Conn) sendRollback(ctx context.Context) error {
 	dc.held.NewCall().End = pool.HelperRollback
 	if err := dc.held.Send(ctx); err != nil {
@@ -193,7 +192,6 @@ func (dc *Conn) letGo() {
 	dc.giveBackHeld()
 }
 
-// giveBackHeld gives the kept connection back to the pool.
 func (dc *Conn) giveBackHeld() {
 	if dc.loan.active {
 		dc.endLoan()

@@ -186,7 +186,6 @@ var endTags = []string{"COMMIT", "ROLLBACK", "PREPARE T"}
 // tagSize is the length of the longest of endTags.
 const tagSize = 9
 
-// tellLocked reports an effect to the ledger.
 func (w *CommitObserver) tellLocked(e effect) {
 	book := w.cluster.ledger
 	w.eachSessionLocked(func(s *session.State) {

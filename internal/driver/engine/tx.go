@@ -163,7 +163,6 @@ func (dc *Conn) open(ctx context.Context, t *tx) (Tx, error) {
 	return h, nil
 }
 
-// isolationClause returns the options of BEGIN for an isolation level.
 func isolationClause(level sql.IsolationLevel) (string, error) {
 	switch level {
 	case sql.LevelDefault:

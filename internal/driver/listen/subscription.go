@@ -85,7 +85,6 @@ func Channels(names []string) (channels []string, err error) {
 	return channels, nil
 }
 
-// checkChannel reports why channel cannot be the name of a channel.
 func checkChannel(channel string) error {
 	switch {
 	case channel == "":

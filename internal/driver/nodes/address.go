@@ -89,7 +89,6 @@ func (n *Node) baseConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	return config, nil
 }
 
-// dialInTime is dial with its time limit.
 func (n *Node) dialInTime(ctx context.Context) (*pool.Conn, error) {
 	limited, cancel := n.limitDial(ctx)
 	defer cancel()

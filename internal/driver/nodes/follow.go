@@ -62,7 +62,6 @@ func nodeNear(view *topology.View, i int, name string) *topology.Node {
 	return In(view, name)
 }
 
-// followNodeLocked acts on changes of one node.
 func (s *Set) followNodeLocked(n *Node, old, now *topology.Node) {
 	was := topology.StateUnknown
 	if old != nil {
@@ -116,7 +115,6 @@ func (s *Set) fenceIfStillDown(n *Node, pause time.Duration) {
 	}
 }
 
-// followPrimaryLocked acts on a change of the primary.
 func (s *Set) followPrimaryLocked(before, after *Routes) {
 	view, held := after.View, before.View.Told.Hold && before.ReadablePrimary == after.Primary
 	same := before.Primary == after.Primary && (!before.Guess || s.lastPrimary == after.Primary)

@@ -17,7 +17,6 @@ type Hooks struct {
 	BeforeClose  func(*pgx.Conn)
 }
 
-// trace applies WrapTracer to config.
 func (h *Hooks) trace(config *pgx.ConnConfig) {
 	if h.WrapTracer != nil {
 		config.Tracer = h.WrapTracer(config.Tracer)

@@ -60,7 +60,6 @@ func (c *companions) followMembers(view *topology.View, b *topology.Bulletin, no
 	}
 }
 
-// follow updates the members from bulletin b.
 func (ms members) follow(view *topology.View, b *topology.Bulletin, nodeOf []int, at time.Time) {
 	for _, m := range ms {
 		m.listed = false

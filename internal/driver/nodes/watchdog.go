@@ -40,7 +40,6 @@ func (n *Node) Watch(conn *pool.Conn) *Watchdog {
 	return n.watch(conn)
 }
 
-// watch starts a watchdog for conn.
 func (n *Node) watch(conn *pool.Conn) *Watchdog {
 	g := &Watchdog{node: n, conn: conn, silence: silentProbes * n.set.cfg.ProbeTimeout, received: conn.Received()}
 	g.mu.Lock()
@@ -71,7 +70,6 @@ func (g *Watchdog) End() {
 	}
 }
 
-// stop stops the timer.
 func (g *Watchdog) stop() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -57,7 +57,6 @@ var errCrashed = errors.New("the server was restarted and may have reused the tr
 // errOtherSystem means that the timeline and the ID of the transaction have another meaning now.
 var errOtherSystem = errors.New("the cluster has another system identifier, as after a major upgrade or its rollback")
 
-// txStatus is the status of a transaction.
 type txStatus uint8
 
 const (

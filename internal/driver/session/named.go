@@ -45,7 +45,6 @@ func (n *Table) Get(id string, now time.Time) *State {
 	return session
 }
 
-// get is like Table.Get.
 func (s *shard) get(id string, now time.Time, timeout time.Duration) *State {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -257,7 +257,6 @@ func (cur *seenPosition) successor(t Token) *seenPosition {
 	return next
 }
 
-// clone returns a copy of cur.
 func (cur *seenPosition) clone() *seenPosition {
 	c := &seenPosition{systemID: cur.systemID, timeline: cur.timeline}
 	c.lsn.Store(cur.lsn.Load())

@@ -203,7 +203,6 @@ func (g *group) exchange(ctx context.Context) error {
 // lastLook is a second time limit, for answers that have arrived while this process was too busy to read them.
 const lastLook = 500 * time.Microsecond
 
-// receive reads the answers to call.
 func (g *group) receive(ctx context.Context, call *pool.Call) error {
 	for at, size, late := 0, 0, false; ; {
 		event, err := g.conn.Next(ctx)

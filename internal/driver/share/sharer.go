@@ -185,7 +185,6 @@ func (r *Read) take(row [][]byte) {
 	r.spoilt = r.Caller.Row(row) != nil
 }
 
-// line returns the line of n.
 func (s *Sharer) line(n *nodes.Node) *line {
 	l, ok := s.lines.Load(n)
 	if !ok {

@@ -46,7 +46,6 @@ func (p *Primary) Update(timeline wal.Timeline, text []byte) {
 	}
 }
 
-// xmaxOf returns the xmax of a snapshot.
 func xmaxOf(snapshot []byte) uint64 {
 	_, rest := cutNumber(snapshot)
 	xmax, _ := cutNumber(rest)

@@ -23,7 +23,6 @@ type queries struct {
 	permits chan struct{}
 }
 
-// newQueries returns the queries to n.
 func (c *Checker) newQueries(n *nodes.Node) *queries {
 	s := &queries{permits: make(chan struct{}, max(c.poolSize-1, 0))}
 	s.state.Ask = func(ctx context.Context, _ nodes.Flags) (*State, error) { return c.askState(ctx, n) }
