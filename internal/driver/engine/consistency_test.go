@@ -14,6 +14,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -478,9 +479,7 @@ func TestInvalidPreparedStatementIsPreparedAgain(t *testing.T) {
 			})
 			stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 				tx, err := s.DB.Begin()
-				if err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, err)
 				s.Exec(s.Context(), tx, "UPDATE t SET v = 1")
 				s.Node(1).Inject(stage.Insert, 1, pgfake.Fault{AtBind: true, Err: &refusal})
 				_, err = tx.Exec(stage.Insert)
@@ -613,9 +612,7 @@ func TestReadOnlyTransactionSeesTheSessionsWrites(t *testing.T) {
 		wrote := s.Driver.Token().LSN
 		for range 10 {
 			tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			if got := wal.LSN(stage.One[int64](s, s.Context(), tx, stage.Visible)); got < wrote {
 				s.Errorf("the transaction saw the WAL up to %v, want at least %v", got, wrote)
 			}
@@ -632,9 +629,7 @@ func TestReadOnlyTransactionSeesTheSessionsWrites(t *testing.T) {
 func TestSerializableReadOnlyTransactionRunsOnThePrimary(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelSerializable})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if got := s.ReadNode(s.Context(), tx); got != "n1" {
 			s.Errorf("the transaction runs on %s, want n1", got)
 		}
@@ -668,9 +663,7 @@ func TestReadSeesAnAsynchronousCommit(t *testing.T) {
 func TestReadSeesACommitThatSetLocalMadeAsynchronous(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SET LOCAL synchronous_commit = off")
 		s.Exec(s.Context(), tx, stage.Insert)
 		if err := tx.Commit(); err != nil {
@@ -736,9 +729,7 @@ func TestReplicaIsNotReadIfTheQueryForItsPositionFails(t *testing.T) {
 		s.Node(2).Inject("SELECT pg_catalog.pg_is_in_recovery(), CASE WHEN pg_catalog.pg_is_in_recovery()*", 0, pgfake.Fail("57014", "canceling statement"))
 		for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead} {
 			tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true, Isolation: level})
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			if got := wal.LSN(stage.One[int64](s, s.Context(), tx, stage.Visible)); got < wrote {
 				s.Errorf("%v: the transaction saw the WAL up to %v, want at least %v", level, got, wrote)
 			}
@@ -758,9 +749,7 @@ func TestTransactionBelongsToTheSessionOfBeginTx(t *testing.T) {
 		s.Node(2).StopReplay()
 		ctx := helios.WithSession(s.Context(), helios.NewSession())
 		tx, err := s.DB.BeginTx(ctx, nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if _, err := tx.Exec(stage.Insert); err != nil {
 			s.Fatal(err)
 		}
@@ -771,9 +760,7 @@ func TestTransactionBelongsToTheSessionOfBeginTx(t *testing.T) {
 			s.Errorf("the session's read after its transaction went to %s, want n1", got)
 		}
 		tx, err = s.DB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if got := s.ReadNode(context.Background(), tx); got != "n1" {
 			s.Errorf("a read-only transaction of the session runs on %s, want n1", got)
 		}
@@ -795,9 +782,7 @@ func TestHintsOfBeginTxApplyToTheTransaction(t *testing.T) {
 			"Strong":  {helios.WithConsistency(s.Context(), helios.Strong), "n1"},
 		} {
 			tx, err := s.DB.BeginTx(tt.ctx, &sql.TxOptions{ReadOnly: true})
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			if got := s.ReadNode(context.Background(), tx); got != tt.want {
 				s.Errorf("%s: the transaction runs on %s, want %s", name, got, tt.want)
 			}

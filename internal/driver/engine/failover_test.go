@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/router"
@@ -51,9 +52,7 @@ func TestWriteRefusedByAFencedPrimaryRunsOnTheNewPrimary(t *testing.T) {
 func transact(s *stage.Stage, sql string) {
 	s.Helper()
 	tx, err := s.DB.BeginTx(s.Context(), nil)
-	if err != nil {
-		s.Fatal(err)
-	}
+	must.OK(s.T, err)
 	s.Exec(s.Context(), tx, sql)
 	if err := tx.Commit(); err != nil {
 		s.Errorf("Commit() = %v", err)
@@ -69,9 +68,7 @@ func TestWriteInAReadOnlyTransactionFailsAtOnce(t *testing.T) {
 			stage.PlayOn(t, version, 2, stage.Rare, func(s *stage.Stage) {
 				for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelSerializable} {
 					tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true, Isolation: level})
-					if err != nil {
-						s.Fatal(err)
-					}
+					must.OK(s.T, err)
 					begun := time.Now()
 					if _, err := tx.Exec(stage.Insert); fault.ConnectCode(err) != fault.CodeReadOnly {
 						s.Errorf("Exec = %v, want %s", err, fault.CodeReadOnly)
@@ -121,9 +118,7 @@ func TestWritesWaitForAPrimaryForFailoverWait(t *testing.T) {
 				})
 				s.Within(wait, "the transaction", func() {
 					tx, err := s.DB.Begin()
-					if err != nil {
-						s.Fatal(err)
-					}
+					must.OK(s.T, err)
 					_, err = tx.Exec(stage.Insert)
 					s.WantError("Exec", err, helios.ErrNoPrimary)
 					if err := tx.Rollback(); err != nil {
@@ -150,9 +145,7 @@ func TestReadsWithoutAPrimaryWaitOnlyForAcknowledgedWrites(t *testing.T) {
 	}
 	unknownTransaction := func(s *stage.Stage) {
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.Node(1).Inject("COMMIT", 1, stage.Cut)
 		s.WantError("Commit", tx.Commit(), helios.ErrOutcomeUnknown)
@@ -273,9 +266,7 @@ func TestWritesContinueAfterAFailover(t *testing.T) {
 func TestCommitOnALostPrimaryReturnsErrNotCommitted(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.Node(1).Kill()
 		s.Promote(s.Node(2))
@@ -294,9 +285,7 @@ func TestCloseEndsStatementsAndSessions(t *testing.T) {
 		conn := s.Session()
 		s.Exec(s.Context(), conn, "SET application_name = 'mine'")
 		rows, err := s.DB.Query(stage.Where)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fault{Delay: 5 * time.Second})
 		running := make(chan error, 2)
 		go func() {
@@ -378,9 +367,7 @@ func TestReplicaForReadUsesTheStrategy(t *testing.T) {
 		seen := map[string]int{}
 		for range 10 {
 			name, err := s.Driver.ReplicaForRead(s.Context(), router.RoundRobin)
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			seen[name]++
 		}
 		if seen["n2:5432"] != 5 || seen["n3:5432"] != 5 {
@@ -410,9 +397,7 @@ func TestSessionOnAReplacedPrimaryIsLost(t *testing.T) {
 		conn := s.Session()
 		s.Exec(s.Context(), conn, "SET application_name = 'mine'")
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.Promote(s.Node(2)) // n1 keeps running as a primary
 		time.Sleep(3 * time.Second)
@@ -433,9 +418,7 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 		s.Ledger().Shared().Advance(session.Token{SystemID: s.SystemID, Timeline: 1, LSN: s.Node(1).Position().LSN})
 		for text, want := range map[string]bool{stage.Where: true, stage.Insert: false} {
 			decide, err := s.Engine().Decider(text)
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			if got := testing.AllocsPerRun(100, func() { decide() }); got != 0 {
 				s.Errorf("%s: %v allocations, want none", text, got)
 			}
@@ -450,9 +433,7 @@ func TestATransactionOfReadsAndSettingsHasNoUnknownOutcome(t *testing.T) {
 	stage.Play(t, 2, "resolve=off", func(s *stage.Stage) {
 		s.Warm()
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SAVEPOINT a")
 		s.ReadNode(s.Context(), tx)
 		s.Node(1).Inject("COMMIT", 1, pgfake.Fault{Delay: time.Second})

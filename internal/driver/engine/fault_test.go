@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -153,9 +154,7 @@ func numbers(n int) pgfake.Reply {
 func readAll(s *stage.Stage, text string) (rows *sql.Rows, n int) {
 	s.Helper()
 	rows, err := s.DB.Query(text)
-	if err != nil {
-		s.Fatal(err)
-	}
+	must.OK(s.T, err)
 	for rows.Next() {
 		n++
 	}
@@ -183,9 +182,7 @@ func TestStatementInATransactionIsNotRetried(t *testing.T) {
 		t.Run(text, func(t *testing.T) {
 			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				tx, err := s.DB.Begin()
-				if err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, err)
 				s.Exec(s.Context(), tx, "UPDATE t SET v = 1")
 				s.Node(1).Inject(text, 1, stage.Cut)
 				_, err = tx.Exec(text)
@@ -232,9 +229,7 @@ func TestWriteEndedByAShutdownIsNotCommitted(t *testing.T) {
 	t.Run("Commit", func(t *testing.T) {
 		stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 			tx, err := s.DB.Begin()
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.Exec(s.Context(), tx, stage.Insert)
 			s.Node(1).Inject("COMMIT", 1, shutDown)
 			s.WantError("Commit", tx.Commit(), helios.ErrNotCommitted)
@@ -343,9 +338,7 @@ func TestCommitWhoseWaitForAStandbyWasCancelledHasAnUnknownOutcome(t *testing.T)
 		_, err := s.DB.Exec(stage.Insert)
 		s.WantError("Exec", err, helios.ErrOutcomeUnknown)
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.WantError("Commit", tx.Commit(), helios.ErrOutcomeUnknown)
 		s.WantTried(stage.Insert, 2)
@@ -471,9 +464,7 @@ func TestTransactionIsRolledBackWhenItsContextEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(s.Context(), 500*time.Millisecond)
 		defer cancel()
 		tx, err := s.DB.BeginTx(ctx, nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(ctx, tx, stage.Insert)
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fault{Hang: true})
 		_, err = tx.ExecContext(ctx, "UPDATE t SET v = 2")
@@ -762,9 +753,7 @@ func TestPostgreSQLErrorsAreReturnedUnwrapped(t *testing.T) {
 func TestFailedTransactionCannotBeCommitted(t *testing.T) {
 	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fail("23505", "duplicate"))
 		if _, err := tx.Exec("UPDATE t SET v = 1"); err == nil {
@@ -822,9 +811,7 @@ func TestReadsSkipANodeThatIsDown(t *testing.T) {
 func TestTransactionIsNotCommittedIfItsFirstStatementIsLost(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Node(1).Inject(stage.Insert, 1, stage.Cut)
 		_, err = tx.Exec(stage.Insert)
 		s.WantError("Exec", err, helios.ErrNotCommitted)
@@ -844,9 +831,7 @@ func TestTransactionEndsIfItsFirstStatementTimesOut(t *testing.T) {
 		ctx, cancel := context.WithTimeout(s.Context(), 300*time.Millisecond)
 		defer cancel()
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Node(1).Inject("UPDATE*", 1, pgfake.Fault{Hang: true})
 		_, err = tx.ExecContext(ctx, "UPDATE t SET v = 1")
 		s.WantError("Exec", err, context.DeadlineExceeded)
@@ -869,9 +854,7 @@ func TestStatementSentWithAFailedBeginReturnsTheError(t *testing.T) {
 				defer cancel()
 				s.Node(1).Inject("BEGIN", 1, pgfake.Fail("53200", "out of memory"))
 				tx, err := s.DB.BeginTx(ctx, nil)
-				if err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, err)
 				_, err = tx.ExecContext(ctx, text)
 				s.WantCode("Exec", err, "53200")
 				if err := tx.Rollback(); err != nil {

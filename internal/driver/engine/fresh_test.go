@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
@@ -23,9 +24,7 @@ func TestFreshReadsSeeTheWritesOfOtherProcesses(t *testing.T) {
 			t.Errorf("a plain read went to %s, want n2", got)
 		}
 		ctx, err := helios.Fresh(s.Context(), s.DB)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if got := s.ReadNode(ctx, s.DB); got != "n1" {
 			t.Errorf("while n2 is behind, a fresh read went to %s, want n1", got)
 		}
@@ -40,9 +39,7 @@ func TestFreshReadsSeeTheWritesOfOtherProcesses(t *testing.T) {
 func TestFreshReplacesTheHintForThePrimary(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		ctx, err := helios.Fresh(helios.Primary(s.Context()), s.DB)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if got := s.ReadNode(ctx, s.DB); got != "n2" {
 			t.Errorf("the read went to %s, want n2", got)
 		}
@@ -86,9 +83,7 @@ func TestFreshAddsToTheSessionOfTheCaller(t *testing.T) {
 				writeElsewhere(s)
 				ctx := with(s.Context())
 				fresh, err := helios.Fresh(ctx, s.DB)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must.OK(t, err)
 				if got := s.ReadNode(ctx, s.DB); got != "n1" {
 					t.Errorf("after Fresh, the caller's session read on %s, want n1", got)
 				}
@@ -108,9 +103,7 @@ func TestFreshReplacesANamedNode(t *testing.T) {
 		s.Node(2).StopReplay()
 		writeElsewhere(s)
 		ctx, err := helios.Fresh(helios.Node(s.Context(), "n2"), s.DB)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		if got := s.ReadNode(ctx, s.DB); got != "n1" {
 			t.Errorf("the read went to %s, want n1", got)
 		}
@@ -137,9 +130,7 @@ func TestFreshDoesNotAskAFormerPrimary(t *testing.T) {
 		s.Node(1).StopReplay()
 		writeElsewhere(s)
 		ctx, err := helios.Fresh(s.Context(), s.DB)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		s.Pass(time.Second)
 		if got, want := stage.TokenOf(ctx).LSN, s.Node(2).Position().LSN; got < want {
 			t.Errorf("the session has the position %s, want %s", got, want)

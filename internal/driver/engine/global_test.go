@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/internal/testkit/tier"
@@ -234,9 +235,7 @@ func TestGlobalReadsSeeCommitsThatAreNotFlushed(t *testing.T) {
 	elsewhere := func(s *stage.Stage) { s.Node(1).SetInsertLSN(s.Node(1).Position().LSN + 0x100) }
 	own := func(s *stage.Stage) {
 		tx, err := s.DB.BeginTx(s.NewSession(), nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SET LOCAL synchronous_commit = off")
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.WantError("Commit", tx.Commit(), nil)
@@ -343,9 +342,7 @@ func TestGlobalNeedsThePrimaryInTheDSN(t *testing.T) {
 func beginAt(s *stage.Stage, level sql.IsolationLevel) *sql.Tx {
 	s.Helper()
 	tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true, Isolation: level})
-	if err != nil {
-		s.Fatal(err)
-	}
+	must.OK(s.T, err)
 	return tx
 }
 
@@ -455,9 +452,7 @@ func TestAGlobalReadFollowsAnInterruptedFirstStatementOfItsTransaction(t *testin
 		ctx, cancel := context.WithCancel(s.Context())
 		defer cancel()
 		rows, err := tx.QueryContext(ctx, text)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer rows.Close()
 		cancel()
 		s.Pass(time.Millisecond) // database/sql closes the rows
@@ -469,9 +464,7 @@ func TestAGlobalReadFollowsAnInterruptedFirstStatementOfItsTransaction(t *testin
 func TestATransactionOnAReplacedPrimaryMakesNoGlobalRead(t *testing.T) {
 	stage.Play(t, 2, "consistency=global&probe_interval=50ms", func(s *stage.Stage) {
 		tx, err := s.DB.BeginTx(helios.Primary(s.Context()), &sql.TxOptions{ReadOnly: true})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer tx.Rollback()
 		s.ReadNode(s.Context(), tx)
 		s.Promote(s.Node(2))
@@ -491,9 +484,7 @@ func TestGlobalReadsWithoutAFallbackSeeUnflushedCommitsOfAnotherHandle(t *testin
 		s.OpenDB(global + "&replica_fallback=error")
 		s.ReadNode(s.Context(), s.DB)
 		tx, err := writer.BeginTx(s.Context(), nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SET LOCAL synchronous_commit = off")
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.WantError("Commit", tx.Commit(), nil)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/wal"
 )
@@ -43,9 +44,7 @@ func TestHeldWriteRunsAsSoonAsAPrimaryIsReported(t *testing.T) {
 		},
 		"a transaction that reads first": func(c *stage.Council) {
 			tx, err := c.DB.BeginTx(c.Context(), nil)
-			if err != nil {
-				c.Fatal(err)
-			}
+			must.OK(c.T, err)
 			c.ReadNode(c.Context(), tx)
 			c.Exec(c.Context(), tx, stage.Insert)
 			if err := tx.Commit(); err != nil {
@@ -130,9 +129,7 @@ func TestHoldEndsWithFailoverWaitOrTheContext(t *testing.T) {
 func TestOpenTransactionContinuesDuringAHold(t *testing.T) {
 	stage.Confer(t, 2, stage.Rare, func(c *stage.Council) {
 		tx, err := c.DB.BeginTx(c.Context(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		c.Exec(c.Context(), tx, stage.Insert)
 		c.Say(1, "ready", 1, stage.Holding)
 		synctest.Wait()
@@ -151,9 +148,7 @@ func TestOpenTransactionContinuesDuringAHold(t *testing.T) {
 func TestWriteThatWaitsForAConnectionIsHeld(t *testing.T) {
 	stage.Confer(t, 2, stage.Rare+"&pool_max_conns=1", func(c *stage.Council) {
 		tx, err := c.DB.BeginTx(c.Context(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		c.Exec(c.Context(), tx, stage.Insert)
 		waitWrite := stage.Later(0, func() { c.Exec(c.Context(), c.DB, stage.Insert) })
 		synctest.Wait()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -21,9 +22,7 @@ func TestOutcomeOfATransactionWithPgxIsUnknown(t *testing.T) {
 		conn := s.Session()
 		defer s.Finish(conn)
 		tx, err := conn.BeginTx(s.Context(), nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.ReadNode(s.Context(), tx)
 		if err := conn.Raw(func(dc any) error {
 			pg, err := dc.(*helios.Conn).PgxConn(s.Context())
@@ -85,17 +84,13 @@ func TestTracerForPgxIsCalledForEveryStatement(t *testing.T) {
 			s.Error(err)
 		}
 		dc, err := s.Engine().NewConn()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer dc.Close()
 		b := &pgx.Batch{}
 		b.Queue(stage.Insert)
 		b.Queue(stage.Insert)
 		r, err := dc.SendBatch(s.Context(), b)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		for range 2 {
 			if _, err := r.EndResult(); err != nil {
 				s.Error(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -95,9 +96,7 @@ func TestErrorThatEndsTheConnectionIsReturned(t *testing.T) {
 	t.Run("in a transaction", func(t *testing.T) {
 		stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 			tx, err := s.DB.Begin()
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.Exec(s.Context(), tx, stage.Insert)
 			s.Node(1).Inject("UPDATE*", 1, timedOut)
 			_, err = tx.Exec("UPDATE t SET v = 1")
@@ -111,9 +110,7 @@ func TestErrorThatEndsTheConnectionIsReturned(t *testing.T) {
 	t.Run("at COMMIT", func(t *testing.T) {
 		stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 			tx, err := s.DB.Begin()
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.Exec(s.Context(), tx, stage.Insert)
 			s.Node(1).Inject("COMMIT", 1, timedOut)
 			err = tx.Commit()

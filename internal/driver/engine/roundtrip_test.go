@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
@@ -51,9 +52,7 @@ func TestATransactionOfNStatementsTakesNPlusOneRoundTrips(t *testing.T) {
 			stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 				transact := func() {
 					tx, err := s.DB.BeginTx(s.Context(), nil)
-					if err != nil {
-						s.Fatal(err)
-					}
+					must.OK(s.T, err)
 					for range n {
 						s.Exec(s.Context(), tx, stage.Insert)
 					}
@@ -75,9 +74,7 @@ func TestAReadOnlyTransactionTakesNPlusOneRoundTrips(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		transact := func() {
 			tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead})
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			for range 2 {
 				if got := s.ReadNode(s.Context(), tx); got != "n2" {
 					s.Errorf("the transaction runs on %s, want n2", got)
@@ -124,9 +121,7 @@ func TestAnEmptyTransactionTakesNoRoundTrip(t *testing.T) {
 		s.Costs(0, "empty transactions", func() {
 			for _, end := range []func(*sql.Tx) error{(*sql.Tx).Commit, (*sql.Tx).Rollback} {
 				tx, err := s.DB.BeginTx(s.Context(), nil)
-				if err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, err)
 				if err := end(tx); err != nil {
 					s.Error(err)
 				}
@@ -194,9 +189,7 @@ func TestPrepareTakesNoRoundTrip(t *testing.T) {
 func prepare(s *stage.Stage, text string) *sql.Stmt {
 	s.Helper()
 	stmt, err := s.DB.PrepareContext(context.Background(), text)
-	if err != nil {
-		s.Fatal(err)
-	}
+	must.OK(s.T, err)
 	return stmt
 }
 
@@ -206,9 +199,7 @@ func TestARolledBackTransactionTakesNPlusOneRoundTrips(t *testing.T) {
 		token := s.Driver.Token()
 		s.Costs(2, "transaction", func() {
 			tx, err := s.DB.BeginTx(s.Context(), nil)
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.Exec(s.Context(), tx, stage.Insert)
 			if err := tx.Rollback(); err != nil {
 				s.Error(err)

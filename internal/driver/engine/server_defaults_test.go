@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -34,9 +35,7 @@ func TestReadOnlyByDefaultDoesNotFenceThePrimary(t *testing.T) {
 					s.WantCode("Exec", err, fault.CodeReadOnly)
 				}
 				tx, err := s.DB.Begin()
-				if err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, err)
 				_, err = tx.Exec(stage.Insert)
 				s.WantCode("Exec in a transaction", err, fault.CodeReadOnly)
 				if err := tx.Rollback(); err != nil {
@@ -141,9 +140,7 @@ func TestReadsRunOnThePrimaryWhileSessionsAreSerializableByDefault(t *testing.T)
 			want("n1", s.DB)
 		}
 		tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		want("n1", tx)
 		if err := tx.Commit(); err != nil {
 			s.Error(err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -309,9 +310,7 @@ func TestStatementsWaitForAConnectionInOrder(t *testing.T) {
 func TestWaitForAConnectionEndsWithTheContext(t *testing.T) {
 	stage.Play(t, 1, stage.Rare+"&pool_max_conns=1", func(s *stage.Stage) {
 		rows, err := s.DB.Query(stage.Where)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		ctx, cancel := context.WithTimeout(s.Context(), 300*time.Millisecond)
 		defer cancel()
 		s.Within(300*time.Millisecond, "Exec", func() {
@@ -342,9 +341,7 @@ func TestRawGivesAccessToThePgxConnection(t *testing.T) {
 			_, err = c.Exec(s.Context(), stage.Insert)
 			return err
 		})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.WantExecuted(stage.Insert, "n1")
 		s.Finish(conn)
 		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
@@ -360,9 +357,7 @@ func TestTransactionOfAPinnedSessionStaysOnItsConnection(t *testing.T) {
 		pid := backendPID(s, s.Context(), conn)
 		for _, readOnly := range []bool{false, true} {
 			tx, err := conn.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: readOnly})
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			if got := backendPID(s, s.Context(), tx); got != pid {
 				s.Errorf("readOnly=%v: the transaction runs on connection %d, want %d", readOnly, got, pid)
 			}
@@ -381,9 +376,7 @@ func TestSetInATransactionPinsTheSession(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		conn := s.Session()
 		tx, err := conn.BeginTx(s.Context(), nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SET application_name = 'mine'")
 		if err := tx.Commit(); err != nil {
 			s.Fatal(err)

@@ -21,6 +21,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -124,14 +125,10 @@ func TestColumnTypes(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		s.Handle("SELECT * FROM types", everyType())
 		rows, err := s.DB.Query("SELECT * FROM types")
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer rows.Close()
 		types, err := rows.ColumnTypes()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		want := []string{
 			"b BOOL bool", "i2 INT2 int16", "i4 INT4 int32", "i8 INT8 int64", "f4 FLOAT4 float32", "f8 FLOAT8 float64",
 			"t TEXT string", "y BYTEA []uint8", "d DATE time.Time", "tz TIMESTAMPTZ time.Time", "n NUMERIC float64", "v VARCHAR string", "x 99999 string",
@@ -161,9 +158,7 @@ func TestColumnTypesDoNotChangeAfterTheRowsEnded(t *testing.T) {
 		empty.Rows = nil
 		s.Handle("SELECT * FROM types", empty)
 		rows, err := s.DB.Query("SELECT * FROM types")
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer rows.Close()
 		conn := s.Session()
 		defer conn.Close()
@@ -175,13 +170,9 @@ func TestColumnTypesDoNotChangeAfterTheRowsEnded(t *testing.T) {
 			c.TypeMap().RegisterType(&pgtype.Type{Name: "registered", OID: 99999, Codec: pgtype.TextCodec{}})
 			return nil
 		})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		types, err := rows.ColumnTypes()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if got := types[len(types)-1].DatabaseTypeName(); got != "99999" {
 			s.Errorf("the type is %s, want 99999", got)
 		}
@@ -209,9 +200,7 @@ func TestNULLIsScannedAsNil(t *testing.T) {
 			x  sql.RawBytes
 		)
 		rows, err := s.DB.Query("SELECT * FROM nulls")
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer rows.Close()
 		for rows.Next() {
 			if err := rows.Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x); err != nil {
@@ -327,15 +316,11 @@ func TestASingleStatementNeverUsesTheSimpleProtocol(t *testing.T) {
 func TestSeveralStatementsHaveSeveralResults(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		rows, err := s.DB.Query("SELECT 1 AS a; SELECT 2 AS b, 3 AS c; " + stage.Where)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		var got []string
 		for {
 			columns, err := rows.Columns()
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			for rows.Next() {
 				row := make([]any, len(columns))
 				into := make([]any, len(columns))
@@ -361,9 +346,7 @@ func TestSeveralStatementsHaveSeveralResults(t *testing.T) {
 			s.Errorf("several statements with arguments = %v, want an error of the driver", err)
 		}
 		rows, err = s.DB.Query("SELECT 1; SELECT 2")
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if err := rows.Close(); err != nil { // before the second result was read
 			s.Errorf("Close() = %v", err)
 		}
@@ -400,9 +383,7 @@ func TestRowsMayBeClosedEarly(t *testing.T) {
 			for _, text := range []string{"SELECT v FROM many", stage.Returning} {
 				before := s.Node(1).Position().LSN
 				rows, err := s.DB.Query(text)
-				if err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, err)
 				if !rows.Next() {
 					s.Error("no row")
 				}
@@ -426,9 +407,7 @@ func TestASessionMayHaveSeveralOpenRowsUnlessItIsPinned(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		conn := s.Session()
 		first, err := conn.QueryContext(s.Context(), stage.Where)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		second, err := conn.QueryContext(s.Context(), stage.Where)
 		if err != nil {
 			s.Fatalf("the second Query = %v", err)
@@ -443,9 +422,7 @@ func TestASessionMayHaveSeveralOpenRowsUnlessItIsPinned(t *testing.T) {
 		}
 		s.Exec(s.Context(), conn, "SET application_name = 'mine'")
 		first, err = conn.QueryContext(s.Context(), stage.Where)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if _, err := conn.ExecContext(s.Context(), stage.Insert); !errors.Is(err, engine.ErrBusy) {
 			s.Errorf("Exec while rows are open on a pinned session = %v, want %v", err, engine.ErrBusy)
 		}
@@ -461,9 +438,7 @@ func TestAStatementOutlivesItsSession(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		conn := s.Session()
 		ofConn, err := conn.PrepareContext(s.Context(), stage.Where)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if err := ofConn.QueryRow().Scan(new(string)); err != nil {
 			s.Error(err)
 		}
@@ -473,9 +448,7 @@ func TestAStatementOutlivesItsSession(t *testing.T) {
 			s.Error(err)
 		}
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if _, err := tx.Stmt(stmt).Exec(); err != nil {
 			s.Error(err)
 		}
@@ -503,9 +476,7 @@ func TestNoRowsAndRowsAffected(t *testing.T) {
 		for tag, want := range map[string]int64{"INSERT 0 3": 3, "UPDATE 12345": 12345, "DELETE 0": 0, "SELECT 2": 2, "CREATE TABLE": 0} {
 			s.Handle("UPDATE counted*", pgfake.Reply{Tag: tag})
 			res, err := s.DB.Exec("UPDATE counted SET v = 1")
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			if n, err := res.RowsAffected(); err != nil || n != want {
 				s.Errorf("RowsAffected() after %q = %d, %v, want %d", tag, n, err, want)
 			}
@@ -534,9 +505,7 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 			s.Errorf("after the errors, SELECT echo returned %q, want a", got)
 		}
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		if _, err := tx.Exec("SELECT echo($1)"); err == nil {
 			s.Error("too few arguments in a transaction: no error")
 		}
@@ -568,9 +537,7 @@ func TestOptionsOfAFailedCallDoNotApplyToTheNext(t *testing.T) {
 		},
 		"the same with a prepared statement": func(s *stage.Stage, conn *sql.Conn) error {
 			stmt, err := conn.PrepareContext(s.Context(), stage.Where)
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			defer stmt.Close()
 			return stmt.QueryRowContext(s.Context(), helios.OnPrimary, sql.Named("1", 1)).Scan(new(string))
 		},
@@ -624,9 +591,7 @@ func TestTransactionOptionsAreSentWithBegin(t *testing.T) {
 		} {
 			s.ResetLog()
 			tx, err := s.DB.BeginTx(s.Context(), &tt.opts)
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.ReadNode(s.Context(), tx)
 			if err := tx.Commit(); err != nil {
 				s.Error(err)
@@ -644,9 +609,7 @@ func TestTransactionOptionsAreSentWithBegin(t *testing.T) {
 func TestAWriteInAReadOnlyTransactionIsRefusedByTheServer(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		_, err = tx.Exec(stage.Insert)
 		s.WantCode("Exec", err, fault.CodeReadOnly)
 		if err := tx.Rollback(); err != nil {

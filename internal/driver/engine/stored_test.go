@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/internal/testkit/stored"
 )
@@ -21,9 +22,7 @@ type storedToken struct {
 func storedTokens(t *testing.T, files string) []storedToken {
 	t.Helper()
 	content, err := os.ReadFile(filepath.Join(files, "tokens.txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var tokens []storedToken
 	for line := range strings.Lines(string(content)) {
 		var r storedToken
@@ -54,9 +53,7 @@ func TestTokenTextIsCompatibleWithEarlierReleases(t *testing.T) {
 func TestATokenOfAnEarlierReleaseExcludesStaleReplicas(t *testing.T) {
 	stored.Each(t, func(t *testing.T, files string) {
 		token, err := helios.ParseToken(storedTokens(t, files)[0].text) // the position of the first commit
-		if err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, err)
 		sameSystem := func(s *stage.Stage) { s.SystemID = token.SystemID }
 		stage.PlayPrepared(t, "15.18", 2, stage.Rare, sameSystem, func(s *stage.Stage) {
 			s.Node(2).StopReplay()

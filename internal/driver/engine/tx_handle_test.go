@@ -6,6 +6,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
@@ -14,18 +15,14 @@ import (
 func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
 	stage.Play(t, 1, stage.Rare, func(s *stage.Stage) {
 		dc, err := s.Engine().NewConn()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer dc.Close()
 		write := func() driver.Tx {
 			tx, err := dc.BeginTx(s.Context(), driver.TxOptions{})
 			if err == nil {
 				_, err = dc.ExecContext(s.Context(), stage.Insert, nil)
 			}
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			return tx
 		}
 		first := write()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -42,9 +43,7 @@ func TestWriteWaitsUntilThePrimaryShowsWhatTheSessionHasRead(t *testing.T) {
 		"single statement": func(s *stage.Stage, ctx context.Context) { s.Exec(ctx, s.DB, update) },
 		"in a transaction": func(s *stage.Stage, ctx context.Context) {
 			tx, err := s.DB.BeginTx(ctx, nil)
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.Exec(ctx, tx, update)
 			if err := tx.Commit(); err != nil {
 				s.Error(err)
@@ -115,9 +114,7 @@ func TestHiddenCommitIsReportedAfterFailoverWait(t *testing.T) {
 			s.Errorf("it took %v, want 2s", took)
 		}
 		tx, err := s.DB.BeginTx(ctx, &sql.TxOptions{})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		_, err = tx.ExecContext(ctx, stage.Insert)
 		s.WantError("the transaction", err, engine.ErrHidden)
 		if err := tx.Rollback(); err != nil {

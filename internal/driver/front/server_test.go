@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/heliosdb/helios/internal/testkit/must"
 )
 
 // The address that connections dial, and the process ID that they get at the login.
@@ -55,9 +57,7 @@ func (s server) serve(conn net.Conn) {
 func configFor(t *testing.T, servers ...server) *pgx.ConnConfig {
 	t.Helper()
 	config, err := pgx.ParseConfig("host=db port=5432 user=app sslmode=disable")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	dials := 0
@@ -76,8 +76,6 @@ func configFor(t *testing.T, servers ...server) *pgx.ConnConfig {
 func connect(t *testing.T, config *pgx.ConnConfig) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.ConnectConfig(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	return conn
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 	"github.com/heliosdb/helios/router"
@@ -161,14 +162,10 @@ func TestFirstStatementWaitsForSilentNodes(t *testing.T) {
 func TestFirstStatementWaitsForTheFirstProbe(t *testing.T) {
 	stage.Play(t, 2, "failover_wait=0s", func(s *stage.Stage) {
 		connector, err := helios.NewConnector(s.Config, helios.WithDialFunc(s.Dial), helios.WithLookupFunc(s.Lookup))
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer connector.Close()
 		conn, err := connector.Connect(s.Context())
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer conn.Close()
 		if _, err := conn.(*helios.Conn).ExecContext(context.Background(), stage.Insert, nil); err != nil { //nolint:forcetypeassert // our connector makes nothing else
 			s.Errorf("the first statement of a process = %v", err)
@@ -209,9 +206,7 @@ func TestACommitOnANodeThatIsDownDoesNotWaitForEver(t *testing.T) {
 		})
 		s.Pass(time.Minute)
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(helios.Node(s.Context(), s.Node(1).Address()), tx, stage.Insert)
 		s.Node(1).BlackHole()
 		committed := make(chan error, 1)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/topology"
 )
@@ -91,23 +92,15 @@ func TestProbesIgnoreTheStatementTimeoutOfTheApplication(t *testing.T) {
 	servers := pgfake.NewCluster(1)
 	defer servers.Close()
 	config, err := pgx.ParseConfig("postgres://app@n1/shop?sslmode=disable&statement_timeout=5")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	config.DialFunc, config.LookupFunc = servers.Dial, servers.Lookup
 	connect, err := newSet(t, 0, Config{Addresses: []Address{{Name: "n1:5432", Config: config}}}).prepareProbe(t.Context(), "n1:5432")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	conn, err := connect(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	defer conn.Close(t.Context())
 	results, err := conn.Exec(t.Context(), "SHOW statement_timeout").ReadAll()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must.OK(t, err)
 	if probe, own := string(results[0].Rows[0][0]), config.RuntimeParams["statement_timeout"]; probe != "0" || own != "5" {
 		t.Errorf("statement_timeout is %s for a probe and %s for the application, want 0 and 5", probe, own)
 	}

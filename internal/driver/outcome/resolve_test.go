@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -337,9 +338,7 @@ func TestResolvingACommitNeedsNoSecondConnection(t *testing.T) {
 		s.Node(1).Inject("COMMIT", 2, stage.Cut)
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		tx, err := s.DB.Begin()
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		if err := tx.Commit(); err != nil {
 			s.Errorf("Commit = %v", err)
@@ -354,9 +353,7 @@ func TestResolvingACommitOfAPinnedSessionNeedsNoSecondConnection(t *testing.T) {
 		defer conn.Close()
 		s.Exec(s.Context(), conn, "SET x.y = '1'")
 		tx, err := conn.BeginTx(s.Context(), nil)
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, stage.Insert)
 		s.Node(1).Inject("COMMIT", 1, stage.Cut)
 		if err := tx.Commit(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/strong"
+	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/pgfake"
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
@@ -94,9 +95,7 @@ func TestStrongReadsWithSeveralSnapshotsStayOnThePrimary(t *testing.T) {
 	playStrong(t, 2, strongOnReplicas, func(s *stage.Stage) {
 		s.Exec(s.Context(), s.DB, stage.Where+"; "+stage.Where)
 		tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
-		if err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, err)
 		defer tx.Rollback()
 		s.ReadNode(s.Context(), tx)
 		s.WantExecuted(stage.Where, "n1", "n1", "n1")
@@ -235,9 +234,7 @@ func TestAStrongReadDoesNotWaitForConnectionsOfItsCaller(t *testing.T) {
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		for open := 1; open <= 2; open++ {
 			tx, err := s.DB.BeginTx(helios.WithConsistency(s.Context(), helios.Eventual), &sql.TxOptions{ReadOnly: true})
-			if err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, err)
 			s.ReadNode(s.Context(), tx)
 			s.Pass(2 * longestStrongRest)
 			begun := time.Now()
