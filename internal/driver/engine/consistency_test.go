@@ -94,9 +94,7 @@ func writeAndRead(s *stage.Stage, how string) {
 				return
 			}
 			s.Exec(s.Context(), tx, stage.Insert)
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 		}
 		for range 3 {
 			if got := wal.LSN(stage.One[int64](s, ctx, s.DB, stage.Visible)); got <= before {
@@ -611,17 +609,14 @@ func TestReadOnlyTransactionSeesTheSessionsWrites(t *testing.T) {
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		wrote := s.Driver.Token().LSN
 		for range 10 {
-			tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
-			must.OK(s.T, err)
+			tx := beginReadOnly(s, s.DB)
 			if got := wal.LSN(stage.One[int64](s, s.Context(), tx, stage.Visible)); got < wrote {
 				s.Errorf("the transaction saw the WAL up to %v, want at least %v", got, wrote)
 			}
 			if got := s.ReadNode(s.Context(), tx); got != "n3" {
 				s.Errorf("the transaction runs on %s, want n3", got)
 			}
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 		}
 	})
 }
@@ -633,9 +628,7 @@ func TestSerializableReadOnlyTransactionRunsOnThePrimary(t *testing.T) {
 		if got := s.ReadNode(s.Context(), tx); got != "n1" {
 			s.Errorf("the transaction runs on %s, want n1", got)
 		}
-		if err := tx.Commit(); err != nil {
-			s.Error(err)
-		}
+		commit(s, tx)
 	})
 }
 
@@ -733,9 +726,7 @@ func TestReplicaIsNotReadIfTheQueryForItsPositionFails(t *testing.T) {
 			if got := wal.LSN(stage.One[int64](s, s.Context(), tx, stage.Visible)); got < wrote {
 				s.Errorf("%v: the transaction saw the WAL up to %v, want at least %v", level, got, wrote)
 			}
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 			time.Sleep(time.Second)
 		}
 		if got := wal.LSN(stage.One[int64](s, s.Context(), s.DB, stage.Visible)); got < wrote {
@@ -764,9 +755,7 @@ func TestTransactionBelongsToTheSessionOfBeginTx(t *testing.T) {
 		if got := s.ReadNode(context.Background(), tx); got != "n1" {
 			s.Errorf("a read-only transaction of the session runs on %s, want n1", got)
 		}
-		if err := tx.Commit(); err != nil {
-			s.Error(err)
-		}
+		commit(s, tx)
 	})
 }
 

@@ -54,9 +54,7 @@ func transact(s *stage.Stage, sql string) {
 	tx, err := s.DB.BeginTx(s.Context(), nil)
 	must.OK(s.T, err)
 	s.Exec(s.Context(), tx, sql)
-	if err := tx.Commit(); err != nil {
-		s.Errorf("Commit() = %v", err)
-	}
+	commit(s, tx)
 }
 
 // If the application itself has begun a read-only transaction, a refused write does not mean that

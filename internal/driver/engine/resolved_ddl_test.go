@@ -15,9 +15,7 @@ func TestResolvedDDLInvalidatesPreparedStatements(t *testing.T) {
 		}
 		s.Exec(s.Context(), tx, "ALTER TABLE t ADD x int")
 		s.Node(1).Inject("COMMIT", 1, stage.Cut)
-		if err := tx.Commit(); err != nil {
-			s.Errorf("Commit = %v", err)
-		}
+		commit(s, tx)
 		if s.Engine().SchemaVersion() == before {
 			s.Error("other connections keep their prepared statements, want them to be invalid")
 		}

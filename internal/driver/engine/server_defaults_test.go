@@ -2,7 +2,6 @@ package engine_test
 
 import (
 	"context"
-	"database/sql"
 	"slices"
 	"strings"
 	"sync"
@@ -139,12 +138,9 @@ func TestReadsRunOnThePrimaryWhileSessionsAreSerializableByDefault(t *testing.T)
 		for range 3 {
 			want("n1", s.DB)
 		}
-		tx, err := s.DB.BeginTx(s.Context(), &sql.TxOptions{ReadOnly: true})
-		must.OK(s.T, err)
+		tx := beginReadOnly(s, s.DB)
 		want("n1", tx)
-		if err := tx.Commit(); err != nil {
-			s.Error(err)
-		}
+		commit(s, tx)
 		remove()
 		time.Sleep(engine.SerializableFor)
 		synctest.Wait()

@@ -143,9 +143,7 @@ func TestStateThatIsLostAfterItsCallIsLogged(t *testing.T) {
 				s.Fatal(err)
 			}
 			s.Exec(s.Context(), tx, "SET work_mem = '1MB'")
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

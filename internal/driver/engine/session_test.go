@@ -361,9 +361,7 @@ func TestTransactionOfAPinnedSessionStaysOnItsConnection(t *testing.T) {
 			if got := backendPID(s, s.Context(), tx); got != pid {
 				s.Errorf("readOnly=%v: the transaction runs on connection %d, want %d", readOnly, got, pid)
 			}
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 		}
 		if got := stage.One[string](s, s.Context(), conn, "SHOW application_name"); got != "mine" {
 			s.Errorf("application_name = %q after the transactions", got)

@@ -452,9 +452,7 @@ func TestAStatementOutlivesItsSession(t *testing.T) {
 		if _, err := tx.Stmt(stmt).Exec(); err != nil {
 			s.Error(err)
 		}
-		if err := tx.Commit(); err != nil {
-			s.Error(err)
-		}
+		commit(s, tx)
 		s.Node(1).Kill()
 		s.Promote(s.Node(2))
 		time.Sleep(3 * time.Second)
@@ -510,9 +508,7 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 			s.Error("too few arguments in a transaction: no error")
 		}
 		s.Exec(s.Context(), tx, stage.Insert)
-		if err := tx.Commit(); err != nil {
-			s.Errorf("Commit() = %v", err)
-		}
+		commit(s, tx)
 		s.WantExecuted(stage.Insert, "n1")
 	})
 }
@@ -593,9 +589,7 @@ func TestTransactionOptionsAreSentWithBegin(t *testing.T) {
 			tx, err := s.DB.BeginTx(s.Context(), &tt.opts)
 			must.OK(s.T, err)
 			s.ReadNode(s.Context(), tx)
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 			s.WantExecuted(tt.want, "n1")
 		}
 		for _, level := range []sql.IsolationLevel{sql.LevelLinearizable, sql.LevelWriteCommitted, 99} {

@@ -45,9 +45,7 @@ func TestWriteWaitsUntilThePrimaryShowsWhatTheSessionHasRead(t *testing.T) {
 			tx, err := s.DB.BeginTx(ctx, nil)
 			must.OK(s.T, err)
 			s.Exec(ctx, tx, update)
-			if err := tx.Commit(); err != nil {
-				s.Error(err)
-			}
+			commit(s, tx)
 		},
 		"on a sql.Conn with state": func(s *stage.Stage, ctx context.Context) {
 			conn := s.Session()
