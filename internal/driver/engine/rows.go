@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"io"
@@ -175,7 +176,7 @@ func (r *cursor) Next(dest []driver.Value) error {
 		return io.EOF
 	case pool.EventEnd, pool.EventComplete: // EventComplete belongs to a batch
 	}
-	return r.end()
+	return cmp.Or(r.err, io.EOF)
 }
 
 // advance returns the next event. EventEnd means that the result has ended, perhaps with an error.
@@ -197,14 +198,6 @@ func (r *cursor) advance() pool.Event {
 		r.pending = event
 	}
 	return event
-}
-
-// end returns the error with which the rows ended, or io.EOF.
-func (r *cursor) end() error {
-	if r.err != nil {
-		return r.err
-	}
-	return io.EOF
 }
 
 // finish ends the call and gives the connection back.
@@ -238,7 +231,7 @@ func (r *cursor) NextResultSet() error {
 	}
 	if r.ended {
 		r.answer = nil // the remaining rows are skipped
-		return r.end()
+		return cmp.Or(r.err, io.EOF)
 	}
 	r.pending = pool.EventEnd
 	r.columns = r.run.newColumns(r.run.conn.Result().Fields)

@@ -96,12 +96,7 @@ func hasServerOf(r *nodes.Routes, view *topology.View, n *nodes.Node) bool {
 	if v == nil || v.StartedAt.IsZero() {
 		return false
 	}
-	for i := range r.View.Nodes {
-		if r.View.Nodes[i].StartedAt.Equal(v.StartedAt) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(r.View.Nodes, func(o topology.Node) bool { return o.StartedAt.Equal(v.StartedAt) })
 }
 
 // understands reports whether the positions of o mean the same to l. They are transaction IDs for a role that may not call

@@ -23,7 +23,7 @@ type entrance struct {
 	set     *Set
 	address Address
 	wake    chan struct{} // capacity 1; starts a search now
-	started atomic.Bool   // whether watch was started
+	started sync.Once     // for watch
 	first   sync.Once     // for the search before the first statement
 
 	keepsSessions atomic.Bool // whether a test has found a pooler in session mode
@@ -60,11 +60,7 @@ func (e *entrance) named() bool {
 }
 
 // start begins to search in the background. Later calls do nothing.
-func (e *entrance) start() {
-	if !e.started.Swap(true) {
-		e.set.Go(e.watch)
-	}
-}
+func (e *entrance) start() { e.started.Do(func() { e.set.Go(e.watch) }) }
 
 // kick starts a search soon.
 func (e *entrance) kick() {
