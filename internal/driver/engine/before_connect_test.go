@@ -88,9 +88,7 @@ func TestBeforeConnectHasAllOfConnectTimeout(t *testing.T) {
 				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.ReadNode(s.Context(), s.DB)
 				s.Pass(d + time.Second)
-				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-					s.Errorf("the read went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, s.DB, "the read", "n2")
 				s.Node(1).Reset() // the prober must connect again, which says nothing about the node
 				for range 2 * d / time.Second {
 					s.Pass(time.Second)

@@ -86,9 +86,7 @@ func TestTheContextReplacesCatchUp(t *testing.T) {
 		if got := s.ReadNode(helios.WithCatchUp(s.Context(), 0), s.DB); got != "n1" {
 			t.Errorf("without catch_up, the read went to %s, want n1", got)
 		}
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			t.Errorf("with catch_up, the read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "with catch_up, the read", "n2")
 	})
 }
 
@@ -143,9 +141,7 @@ func TestAFailedReplicaIsRarelyAskedWhileReadsWait(t *testing.T) {
 		s.Node(3).FollowAfter(2 * time.Second)
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		time.AfterFunc(100*time.Millisecond, s.Node(2).Kill)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
-			s.Errorf("the read went to %s, want n3", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the read", "n3")
 		if n := s.Failures("n2"); n > 100 {
 			s.Errorf("in 2 s the driver failed to reach n2 %d times, want at most 100", n)
 		}
@@ -165,9 +161,7 @@ func TestReadsWaitAlthoughAMorePatientReadHasWaitedInVain(t *testing.T) {
 		s.Node(2).FollowAfter(5 * time.Millisecond)
 		s.Pass(50 * time.Millisecond)
 		s.Exec(s.Context(), s.DB, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("the replica was 5 ms behind, but the read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the replica was 5 ms behind, but the read", "n2")
 	})
 }
 
@@ -201,8 +195,6 @@ func TestReadsThatCannotUseThePrimaryWaitUntilTheirDeadline(t *testing.T) {
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		ctx, cancel := context.WithTimeout(s.Context(), 100*time.Millisecond)
 		defer cancel()
-		if got := s.ReadNode(ctx, s.DB); got != "n2" {
-			s.Errorf("the read went to %s, want n2", got)
-		}
+		wantRead(ctx, s, s.DB, "the read", "n2")
 	})
 }

@@ -21,6 +21,14 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
+// wantRead checks which node answers a read. what names the read in the failure.
+func wantRead(ctx context.Context, s *stage.Stage, q stage.Queryer, what, node string) {
+	s.Helper()
+	if got := s.ReadNode(ctx, q); got != node {
+		s.Errorf("%s went to %s, want %s", what, got, node)
+	}
+}
+
 func TestReadGoesOnlyWhereTheWriteIsVisible(t *testing.T) {
 	for name, tt := range map[string]struct {
 		stale []int // numbers of the replicas that do not replay
@@ -109,14 +117,10 @@ func TestReplicaThatCaughtUpIsReadAgain(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		s.Node(2).StopReplay()
 		s.Exec(s.Context(), s.DB, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("while n2 is behind, the read went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "while n2 is behind, the read", "n1")
 		s.Node(2).FollowImmediately()
 		time.Sleep(2 * stage.LongestRest)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("after n2 caught up, the read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "after n2 caught up, the read", "n2")
 	})
 }
 
@@ -127,9 +131,7 @@ func TestReadsAreBalancedAgainWhenAReplicaHasCaughtUp(t *testing.T) {
 		s.Node(2).StopReplay()
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		for range 10 {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
-				s.Errorf("while n2 is behind, the read went to %s, want n3", got)
-			}
+			wantRead(s.Context(), s, s.DB, "while n2 is behind, the read", "n3")
 		}
 		s.Node(2).FollowImmediately()
 		time.Sleep(2 * time.Second) // wait for the next probe
@@ -267,9 +269,7 @@ func TestNodeHintExcludesOtherNodes(t *testing.T) {
 
 func TestReadWithoutFallbackFailsIfNoReplicaIsUp(t *testing.T) {
 	stage.Play(t, 2, "replica_fallback=error", func(s *stage.Stage) {
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("the read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the read", "n2")
 		s.Node(2).Kill()
 		time.Sleep(5 * time.Second)
 		s.Within(0, "the read", func() {
@@ -289,9 +289,7 @@ func TestReadWithoutFallbackWaitsForAReplicaToCatchUp(t *testing.T) {
 		s.Node(2).FollowAfter(3 * time.Second)
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		begun := time.Now()
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("the read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the read", "n2")
 		if took := time.Since(begun); took < 2*time.Second || took > 4*time.Second {
 			s.Errorf("the read took %v, want about 3s", took)
 		}
@@ -352,9 +350,7 @@ func TestReplicaBeyondMaxLagIsNotRead(t *testing.T) {
 func TestTargetSessionAttrsRestrictTheNodes(t *testing.T) {
 	t.Run("primary", func(t *testing.T) {
 		stage.Play(t, 2, stage.Rare+"&target_session_attrs=primary", func(s *stage.Stage) {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-				s.Errorf("the read went to %s, want n1", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n1")
 			if got := s.ReadNode(helios.Replica(s.Context()), s.DB); got != "n1" {
 				s.Errorf("the read went to %s, want n1", got)
 			}
@@ -362,9 +358,7 @@ func TestTargetSessionAttrsRestrictTheNodes(t *testing.T) {
 	})
 	t.Run("standby", func(t *testing.T) {
 		stage.Play(t, 2, stage.Rare+"&target_session_attrs=standby", func(s *stage.Stage) {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-				s.Errorf("the read went to %s, want n2", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n2")
 			if err := s.DB.PingContext(s.Context()); err != nil {
 				s.Errorf("Ping() = %v", err)
 			}
@@ -457,9 +451,7 @@ func TestInvalidPreparedStatementIsPreparedAgain(t *testing.T) {
 				s.Exec(s.Context(), s.DB, stage.Insert)
 				s.ResetLog()
 				s.Node(2).Inject(stage.Where, 1, pgfake.Fault{AtBind: true, Err: &refusal})
-				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-					s.Errorf("the read went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, s.DB, "the read", "n2")
 				if got := s.Node(2).Counters().Parses; got == 0 {
 					s.Error("the statement was not prepared again")
 				}
@@ -642,14 +634,10 @@ func TestReadSeesAnAsynchronousCommit(t *testing.T) {
 		s.OpenDB(stage.Rare)
 		defer s.CloseDB()
 		s.Exec(s.Context(), s.DB, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("the read of a commit that is not flushed went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the read of a commit that is not flushed", "n1")
 		s.Node(1).Flush()
 		time.Sleep(2 * stage.LongestRest)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("after the flush the read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "after the flush the read", "n2")
 	})
 }
 
@@ -662,9 +650,7 @@ func TestReadSeesACommitThatSetLocalMadeAsynchronous(t *testing.T) {
 		if err := tx.Commit(); err != nil {
 			s.Fatal(err)
 		}
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("the read of a commit that is not flushed went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the read of a commit that is not flushed", "n1")
 	})
 }
 
@@ -699,9 +685,7 @@ func TestRestartedReplicaMustProveItsPositionAgain(t *testing.T) {
 		before := s.Node(2).Position().LSN
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		for range 2 {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-				s.Errorf("the read went to %s, want n2", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n2")
 		}
 		s.Node(2).Kill()
 		s.Node(2).Replay(before) // replay begins at the last restart point
@@ -747,9 +731,7 @@ func TestTransactionBelongsToTheSessionOfBeginTx(t *testing.T) {
 		if err := tx.Commit(); err != nil {
 			s.Fatal(err)
 		}
-		if got := s.ReadNode(ctx, s.DB); got != "n1" {
-			s.Errorf("the session's read after its transaction went to %s, want n1", got)
-		}
+		wantRead(ctx, s, s.DB, "the session's read after its transaction", "n1")
 		tx, err = s.DB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 		must.OK(s.T, err)
 		if got := s.ReadNode(context.Background(), tx); got != "n1" {

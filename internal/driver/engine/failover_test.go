@@ -124,9 +124,7 @@ func TestWritesWaitForAPrimaryForFailoverWait(t *testing.T) {
 					}
 				})
 				s.WantTried(stage.Insert, 1)
-				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-					s.Errorf("a read without a primary went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, s.DB, "a read without a primary", "n2")
 			})
 		})
 	}
@@ -171,9 +169,7 @@ func TestReadsWithoutAPrimaryWaitOnlyForAcknowledgedWrites(t *testing.T) {
 				s.Node(1).Kill()
 				time.Sleep(3 * time.Second)
 				if !tt.waits {
-					if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-						s.Errorf("the read went to %s, want n2", got)
-					}
+					wantRead(s.Context(), s, s.DB, "the read", "n2")
 					return
 				}
 				s.Within(2*time.Second, "the read", func() {

@@ -79,9 +79,7 @@ func TestWriteWithoutAnAnswerHasAnUnknownOutcome(t *testing.T) {
 					}
 					s.WantTried(stage.Returning, 1)
 					s.Node(2).StopReplay()
-					if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-						s.Errorf("a read after the write of unknown outcome went to %s, want n1", got)
-					}
+					wantRead(s.Context(), s, s.DB, "a read after the write of unknown outcome", "n1")
 				})
 			})
 		}
@@ -107,14 +105,10 @@ func TestReadWithoutAnAnswerRunsOnAnotherNode(t *testing.T) {
 		s.ReadNode(s.Context(), s.DB)
 		s.Node(2).Inject(stage.Where, 0, stage.Cut)
 		for range 10 {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
-				s.Errorf("the read went to %s, want n3", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n3")
 		}
 		s.Node(3).Inject(stage.Where, 0, stage.Cut)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("the read went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "the read", "n1")
 		if s.Driver.Stats().Retries == 0 {
 			s.Error("Retries = 0, want more")
 		}
@@ -525,9 +519,7 @@ func TestNodeThatRefusesConnectionsForAMomentIsNotDown(t *testing.T) {
 					s.Errorf("the write took %v, want about 3s", took)
 				}
 				s.WantTried(stage.Insert, 1)
-				if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-					s.Errorf("the read went to %s, want n1", got)
-				}
+				wantRead(s.Context(), s, s.DB, "the read", "n1")
 				s.WantHealthy()
 				s.Node(1).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: fault.CodeTooMany})
 				s.Node(1).Reset()
@@ -546,9 +538,7 @@ func TestReadsAvoidAFullReplicaForAMoment(t *testing.T) {
 		s.Node(2).RefuseStartup(&pgfake.Error{Severity: "FATAL", Code: fault.CodeTooMany})
 		begun := time.Now()
 		for range 100 {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
-				s.Errorf("the read went to %s, want n3", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n3")
 		}
 		took, errs := time.Since(begun), s.Driver.Status().Nodes[1].Conns.DialErrors
 		if errs == 0 || errs > uint64(took/stage.HoldOff)+1 {
@@ -799,9 +789,7 @@ func TestReadsSkipANodeThatIsDown(t *testing.T) {
 				}
 				fail(s.Node(2))
 				for range 10 {
-					if got := s.ReadNode(s.Context(), s.DB); got != "n3" {
-						s.Errorf("the read went to %s, want n3", got)
-					}
+					wantRead(s.Context(), s, s.DB, "the read", "n3")
 				}
 			})
 		})

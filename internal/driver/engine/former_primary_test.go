@@ -29,8 +29,6 @@ func TestAReadLeavesAPrimaryThatIsInRecovery(t *testing.T) {
 		s.Pass(3 * time.Second)
 		s.Promote(s.Node(2))
 		s.Node(1).Follow(s.Node(2))
-		if got := s.ReadNode(ctx, s.DB); got != "n2" {
-			t.Errorf("the read ran on %s, want n2", got)
-		}
+		wantRead(ctx, s, s.DB, "the read", "n2")
 	})
 }

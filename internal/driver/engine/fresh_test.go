@@ -20,18 +20,12 @@ func TestFreshReadsSeeTheWritesOfOtherProcesses(t *testing.T) {
 		producer.OpenDB("")
 		defer producer.DB.Close()
 		producer.Exec(s.Context(), producer.DB, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			t.Errorf("a plain read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a plain read", "n2")
 		ctx, err := helios.Fresh(s.Context(), s.DB)
 		must.OK(t, err)
-		if got := s.ReadNode(ctx, s.DB); got != "n1" {
-			t.Errorf("while n2 is behind, a fresh read went to %s, want n1", got)
-		}
+		wantRead(ctx, s, s.DB, "while n2 is behind, a fresh read", "n1")
 		s.Pass(2 * time.Second)
-		if got := s.ReadNode(ctx, s.DB); got != "n2" {
-			t.Errorf("when n2 has caught up, a fresh read went to %s, want n2", got)
-		}
+		wantRead(ctx, s, s.DB, "when n2 has caught up, a fresh read", "n2")
 	})
 }
 
@@ -40,9 +34,7 @@ func TestFreshReplacesTheHintForThePrimary(t *testing.T) {
 	stage.Play(t, 2, "", func(s *stage.Stage) {
 		ctx, err := helios.Fresh(helios.Primary(s.Context()), s.DB)
 		must.OK(t, err)
-		if got := s.ReadNode(ctx, s.DB); got != "n2" {
-			t.Errorf("the read went to %s, want n2", got)
-		}
+		wantRead(ctx, s, s.DB, "the read", "n2")
 	})
 }
 
@@ -104,9 +96,7 @@ func TestFreshReplacesANamedNode(t *testing.T) {
 		writeElsewhere(s)
 		ctx, err := helios.Fresh(helios.Node(s.Context(), "n2"), s.DB)
 		must.OK(t, err)
-		if got := s.ReadNode(ctx, s.DB); got != "n1" {
-			t.Errorf("the read went to %s, want n1", got)
-		}
+		wantRead(ctx, s, s.DB, "the read", "n1")
 	})
 }
 

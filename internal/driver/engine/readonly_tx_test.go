@@ -69,9 +69,7 @@ func TestFirstStatementChoosesTheNodeOfAReadOnlyTransaction(t *testing.T) {
 				}
 				commit(s, tx)
 				s.WantExecuted(text, want)
-				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-					s.Errorf("the next read went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, s.DB, "the next read", "n2")
 			})
 		})
 	}

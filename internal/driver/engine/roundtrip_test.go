@@ -24,9 +24,7 @@ func TestAReadAfterAWriteTakesOneRoundTrip(t *testing.T) {
 		s.Warm(stage.Insert)
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		s.Costs(1, "read after a write", func() {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-				s.Errorf("the read went to %s, want n2", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n2")
 		})
 	})
 }

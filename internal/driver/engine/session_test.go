@@ -36,9 +36,7 @@ func TestStateOnTheServerPinsTheSessionToItsConnection(t *testing.T) {
 				pid := s.Node(1).Log()[len(s.Node(1).Log())-1].Conn
 				for range 3 {
 					s.Exec(s.Context(), other, stage.Insert)
-					if got := s.ReadNode(s.Context(), one); got != "n1" {
-						s.Errorf("a read of the pinned session went to %s, want n1", got)
-					}
+					wantRead(s.Context(), s, one, "a read of the pinned session", "n1")
 					s.Exec(s.Context(), one, stage.Insert)
 				}
 				for _, e := range s.Node(1).Log() {
@@ -191,9 +189,7 @@ func TestTransactionWrittenInSQLStaysOnOneConnection(t *testing.T) {
 				conn := s.Session()
 				s.Exec(s.Context(), conn, "BEGIN")
 				s.Exec(s.Context(), conn, stage.Insert)
-				if got := s.ReadNode(s.Context(), conn); got != "n1" {
-					s.Errorf("a read in the transaction went to %s, want n1", got)
-				}
+				wantRead(s.Context(), s, conn, "a read in the transaction", "n1")
 				if got := s.Node(1).Position().LSN; got != before {
 					s.Error("something was committed before the application's COMMIT")
 				}
@@ -239,9 +235,7 @@ func TestReadSeesATransactionWrittenInSQL(t *testing.T) {
 		s.Exec(s.Context(), conn, stage.Insert)
 		s.Exec(s.Context(), conn, "COMMIT")
 		s.Finish(conn)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read after the commit went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read after the commit", "n1")
 	})
 }
 
@@ -250,9 +244,7 @@ func TestReadSeesATransactionWrittenAsOneText(t *testing.T) {
 		s.Node(2).StopReplay()
 		s.Exec(s.Context(), s.DB, "BEGIN; "+stage.Insert+"; COMMIT")
 		s.WantExecuted(stage.Insert, "n1")
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read after the commit went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read after the commit", "n1")
 	})
 }
 
@@ -344,9 +336,7 @@ func TestRawGivesAccessToThePgxConnection(t *testing.T) {
 		must.OK(s.T, err)
 		s.WantExecuted(stage.Insert, "n1")
 		s.Finish(conn)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read after a write through pgx went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read after a write through pgx", "n1")
 	})
 }
 
@@ -397,9 +387,7 @@ func TestUnknownFunctionPinsTheSession(t *testing.T) {
 		if got := s.ReadNode(s.Context(), conn); got != "n1" {
 			s.Errorf("a read of the session went to %s, want n1, where its tenant is set", got)
 		}
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("a read of another session went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read of another session", "n2")
 		s.Finish(conn)
 		time.Sleep(time.Second)
 		synctest.Wait()

@@ -563,9 +563,7 @@ func TestOptionsOfAFailedCallDoNotApplyToTheNext(t *testing.T) {
 				if err := call(s, conn); err == nil {
 					s.Error("the call did not fail, so the test shows nothing")
 				}
-				if got := s.ReadNode(s.Context(), conn); got != "n2" {
-					s.Errorf("the next call went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, conn, "the next call", "n2")
 				s.Finish(conn)
 			})
 		})

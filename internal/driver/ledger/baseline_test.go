@@ -44,9 +44,7 @@ func TestReadsSeeWhatWasCommittedBeforeThePrimaryAnswers(t *testing.T) {
 		s.ReadNode(s.Context(), s.DB)
 		s.Node(1).Start()
 		s.Pass(5 * time.Second)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read", "n1")
 	})
 }
 

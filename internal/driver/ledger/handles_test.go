@@ -14,6 +14,14 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/stage"
 )
 
+// wantRead checks which node answers a read. what names the read in the failure.
+func wantRead(ctx context.Context, s *stage.Stage, q stage.Queryer, what, node string) {
+	s.Helper()
+	if got := s.ReadNode(ctx, q); got != node {
+		s.Errorf("%s went to %s, want %s", what, got, node)
+	}
+}
+
 // A program may write with one library and read with another, each with its own *sql.DB.
 func TestReadsSeeWritesThroughAnotherHandle(t *testing.T) {
 	for name, tt := range map[string]struct {
@@ -60,19 +68,13 @@ func TestReadsSeeWritesThroughAnotherHandle(t *testing.T) {
 				s.OpenDB("")
 				s.ReadNode(s.Context(), s.DB) // asks the primary for the position of earlier writes
 				s.Node(2).StopReplay()
-				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-					s.Errorf("before the write, a read went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, s.DB, "before the write, a read", "n2")
 				tt.write(s, other)
-				if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-					s.Errorf("after the write, a read went to %s, want n1", got)
-				}
+				wantRead(s.Context(), s, s.DB, "after the write, a read", "n1")
 				s.Node(2).FollowImmediately()
 				s.Pass(2 * time.Second)
 				s.ReadNode(s.Context(), s.DB) // may ask the primary for the position
-				if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-					s.Errorf("after n2 has caught up, a read went to %s, want n2", got)
-				}
+				wantRead(s.Context(), s, s.DB, "after n2 has caught up, a read", "n2")
 			})
 		})
 	}
@@ -119,9 +121,7 @@ func TestReadsSeeWritesThroughThePrimaryPoolOfAnotherHandle(t *testing.T) {
 		s.Node(2).StopReplay()
 		c := (*engine.Cluster)(other)
 		c.Ledger().WroteOutside(c.Nodes().Routes().Primary, c.Ledger().Shared())
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read", "n1")
 	})
 }
 
@@ -137,9 +137,7 @@ func TestReadsSeeWritesThroughAnotherHandleDuringAFailover(t *testing.T) {
 		s.Node(1).Kill()
 		time.AfterFunc(3*time.Second, func() { s.Promote(s.Node(2)) })
 		s.Pass(2 * time.Second)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("a read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read", "n2")
 	})
 }
 
@@ -169,9 +167,7 @@ func TestWritesToAnotherDatabaseDoNotMatter(t *testing.T) {
 		s.OpenDB("database=books")
 		s.Node(2).StopReplay()
 		s.Exec(s.Context(), other, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("a read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read", "n2")
 	})
 }
 
@@ -209,9 +205,7 @@ func TestWritesToACopyOfTheServersDoNotMatter(t *testing.T) {
 		defer clone.CloseDB()
 		s.Node(2).StopReplay()
 		clone.Exec(s.Context(), clone.DB, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("a read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read", "n2")
 	})
 }
 
@@ -229,12 +223,8 @@ func TestReadsSeeWritesThroughAnotherHandleWhileANodeIsAdded(t *testing.T) {
 		if err := s.Driver.AddReplica(s.Context(), "n3"); err != nil {
 			s.Fatal(err)
 		}
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("before the write, a read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "before the write, a read", "n2")
 		s.Exec(s.Context(), other, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read", "n1")
 	})
 }

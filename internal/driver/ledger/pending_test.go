@@ -40,14 +40,10 @@ func TestWritesInQuickSuccessionShareAQuery(t *testing.T) {
 		if n := s.PositionQueries(); n != 1 {
 			s.Errorf("ten writes asked for their position %d times, want once; log:\n%s", n, s.Told())
 		}
-		if got := s.ReadNode(s.Context(), s.DB); got != "n1" {
-			s.Errorf("a read directly after the writes went to %s, want n1", got)
-		}
+		wantRead(s.Context(), s, s.DB, "a read directly after the writes", "n1")
 		s.Pass(2 * stage.LongestRest)
 		s.ReadNode(s.Context(), s.DB) // asks for the position of the last writes
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("when n2 had the writes, a read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "when n2 had the writes, a read", "n2")
 	})
 }
 
@@ -56,9 +52,7 @@ func TestAnAnswerCoversEarlierWrites(t *testing.T) {
 		burst(s, 3)
 		s.Pass(askInterval)
 		s.Exec(s.Context(), s.DB, stage.Insert)
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("after the position was asked for, a read went to %s, want n2", got)
-		}
+		wantRead(s.Context(), s, s.DB, "after the position was asked for, a read", "n2")
 	})
 }
 
@@ -258,9 +252,7 @@ func TestReadsEndWhileOthersWriteWithoutPause(t *testing.T) {
 		s.Pass(100 * time.Millisecond)
 		for range 50 {
 			begun := time.Now()
-			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-				s.Errorf("the read went to %s, want n2", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n2")
 			if took := time.Since(begun); took > 10*time.Millisecond {
 				s.Errorf("the read took %v, want at most 10ms", took)
 			}
@@ -403,9 +395,7 @@ func TestReadWithoutFallbackAsksForThePositionOfTheWrite(t *testing.T) {
 	stage.Play(t, 2, stage.Rare+"&lsn=lazy&replica_fallback=error", func(s *stage.Stage) {
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		for range 3 {
-			if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-				s.Errorf("the read went to %s, want n2", got)
-			}
+			wantRead(s.Context(), s, s.DB, "the read", "n2")
 		}
 		if got := s.Driver.Token(); got.LSN != s.Node(1).Position().LSN {
 			s.Errorf("the session's token is %v, want the primary's position %v", got, s.Node(1).Position())
