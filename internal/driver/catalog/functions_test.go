@@ -148,9 +148,7 @@ func TestACallOnThePrimaryMovesOnlyItsSession(t *testing.T) {
 		s.Node(2).StopReplay()
 		s.CommitElsewhere()
 		stage.One[int](s, helios.WithSession(helios.Primary(s.Context()), helios.NewSession()), s.DB, "SELECT price()")
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("after a call in a session, a read without a session went to %s, want n2", got)
-		}
+		wantRead(s, "after a call in a session", "n2")
 		tx, err := s.DB.BeginTx(helios.Primary(s.Context()), &sql.TxOptions{ReadOnly: true})
 		if err != nil {
 			s.Fatal(err)
@@ -159,9 +157,7 @@ func TestACallOnThePrimaryMovesOnlyItsSession(t *testing.T) {
 		if err := tx.Commit(); err != nil {
 			s.Error(err)
 		}
-		if got := s.ReadNode(s.Context(), s.DB); got != "n2" {
-			s.Errorf("after a call in a read-only transaction, a read went to %s, want n2", got)
-		}
+		wantRead(s, "after a call in a read-only transaction", "n2")
 	})
 }
 

@@ -647,9 +647,7 @@ func TestReadSeesACommitThatSetLocalMadeAsynchronous(t *testing.T) {
 		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SET LOCAL synchronous_commit = off")
 		s.Exec(s.Context(), tx, stage.Insert)
-		if err := tx.Commit(); err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, tx.Commit())
 		wantRead(s.Context(), s, s.DB, "the read of a commit that is not flushed", "n1")
 	})
 }
@@ -728,9 +726,7 @@ func TestTransactionBelongsToTheSessionOfBeginTx(t *testing.T) {
 		if _, err := tx.Exec(stage.Insert); err != nil {
 			s.Fatal(err)
 		}
-		if err := tx.Commit(); err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, tx.Commit())
 		wantRead(ctx, s, s.DB, "the session's read after its transaction", "n1")
 		tx, err = s.DB.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 		must.OK(s.T, err)

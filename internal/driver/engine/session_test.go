@@ -264,9 +264,7 @@ func TestIdleSessionsHoldNoSockets(t *testing.T) {
 			}
 		}
 		for _, conn := range conns {
-			if err := conn.Close(); err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, conn.Close())
 		}
 	})
 }
@@ -366,9 +364,7 @@ func TestSetInATransactionPinsTheSession(t *testing.T) {
 		tx, err := conn.BeginTx(s.Context(), nil)
 		must.OK(s.T, err)
 		s.Exec(s.Context(), tx, "SET application_name = 'mine'")
-		if err := tx.Commit(); err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, tx.Commit())
 		if got := stage.One[string](s, s.Context(), conn, "SHOW application_name"); got != "mine" {
 			s.Errorf("application_name = %q after the transaction that set it", got)
 		}

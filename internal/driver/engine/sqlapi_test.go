@@ -95,9 +95,7 @@ func TestColumnsAreScannedAsTheirGoTypes(t *testing.T) {
 				v, x   string
 				anyway [13]any
 			)
-			if err := s.DB.QueryRow("SELECT * FROM types").Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x); err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, s.DB.QueryRow("SELECT * FROM types").Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x))
 			got := fmt.Sprintln(b, i2, i4, i8, f4, f8, t, slices.Equal(y, []byte{0, 1, 255}), d.Format(time.DateOnly), tz.UTC().Format(time.RFC3339), n, v, x)
 			if want := "true -2 -4 -9223372036854775808 1.5 2.25 täxt true 2026-11-23 2026-11-23T01:00:00Z 12.34 v odd\n"; got != want {
 				s.Errorf("got  %s\nwant %s", got, want)
@@ -106,9 +104,7 @@ func TestColumnsAreScannedAsTheirGoTypes(t *testing.T) {
 			for i := range anyway {
 				into[i] = &anyway[i]
 			}
-			if err := s.DB.QueryRow("SELECT * FROM types").Scan(into...); err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, s.DB.QueryRow("SELECT * FROM types").Scan(into...))
 			var types []string
 			for _, v := range anyway {
 				types = append(types, fmt.Sprintf("%T", v))
@@ -203,9 +199,7 @@ func TestNULLIsScannedAsNil(t *testing.T) {
 		must.OK(s.T, err)
 		defer rows.Close()
 		for rows.Next() {
-			if err := rows.Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x); err != nil {
-				s.Fatal(err)
-			}
+			must.OK(s.T, rows.Scan(&b, &i2, &i4, &i8, &f4, &f8, &t, &y, &d, &tz, &n, &v, &x))
 			hasNumber := i2.Valid || i4 != nil || i8.Valid || f4 != nil || f8.Valid
 			hasTime := d.Valid || tz != nil
 			hasOther := t.Valid || y != nil || n != nil || v != nil || x != nil
@@ -327,9 +321,7 @@ func TestSeveralStatementsHaveSeveralResults(t *testing.T) {
 				for i := range row {
 					into[i] = &row[i]
 				}
-				if err := rows.Scan(into...); err != nil {
-					s.Fatal(err)
-				}
+				must.OK(s.T, rows.Scan(into...))
 				got = append(got, fmt.Sprint(columns, row))
 			}
 			if !rows.NextResultSet() {

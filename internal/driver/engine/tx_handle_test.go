@@ -26,9 +26,7 @@ func TestAnEndedTransactionCannotEndTheNextOne(t *testing.T) {
 			return tx
 		}
 		first := write()
-		if err := first.Commit(); err != nil {
-			s.Fatal(err)
-		}
+		must.OK(s.T, first.Commit())
 		second := write()
 		s.Costs(0, "ending the first transaction again", func() {
 			if err := first.Rollback(); err != nil {

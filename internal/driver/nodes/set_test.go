@@ -125,9 +125,7 @@ func TestTokenIsOneWord(t *testing.T) {
 		t.Error("token() returned no error for a missing file")
 	}
 	for text, want := range map[string]string{"a.b-c\n": "a.b-c", "": "", "a b": "", "a\r\nX-Admin: yes": "", "ä": ""} {
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.WriteFile(file, []byte(text), 0o600))
 		got, err := c.cfg.token()
 		if got != want || (err == nil) != (want != "") {
 			t.Errorf("token() with %q in the file = %q, %v; want %q", text, got, err, want)
