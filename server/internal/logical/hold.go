@@ -34,9 +34,9 @@ type hold struct {
 	noRoom bool                // the primary lacks a free slot or walsender for it
 	client *replication.Client // owns the slot; nil if there is none
 	xmin   uint32              // its catalog_xmin
-	// proven means that the primary has all rows of the catalog from xmin on. PostgreSQL also accepts a
-	// catalog_xmin whose rows it has removed already.
-	proven    bool
+	// proven is the transaction from which on the hold has kept all rows of the catalog; 0 for none. It may be later than
+	// xmin, because PostgreSQL also accepts a catalog_xmin whose rows it has removed already.
+	proven    uint32
 	renewedAt time.Time
 
 	stuckXmin  uint32 // catalog_xmin of a slot of the replica that is behind those of the primary
@@ -78,13 +78,16 @@ func (h *hold) horizon(ctx context.Context, primary *pgx.Conn, originals []slot)
 		h.release()
 		return horizon, nil
 	}
-	if horizon != 0 && !precedes(h.xmin, horizon) {
-		h.proven = true
+	h.prove(horizon)
+	return older(horizon, h.proven), nil
+}
+
+// prove notes that the primary had all rows of the catalog from horizon on, while the hold was at xmin. 0 proves nothing.
+func (h *hold) prove(horizon uint32) {
+	h.proven = older(h.proven, horizon)
+	if h.proven != 0 && precedes(h.proven, h.xmin) {
+		h.proven = h.xmin
 	}
-	if h.proven {
-		return older(horizon, h.xmin), nil
-	}
-	return horizon, nil
 }
 
 // needed returns the catalog_xmin for the hold; 0 for none. local is the oldest one on the replica, and wanted that of the slots
@@ -178,7 +181,7 @@ func (h *hold) send(ctx context.Context, xmin uint32, nextXID uint64) error {
 		return err
 	}
 	if h.xmin != 0 && precedes(xmin, h.xmin) { // only 0 lets the value go back (PhysicalReplicationSlotNewXmin in walsender.c)
-		h.proven = false
+		h.proven = 0
 		err = client.SendFeedback(replication.Feedback{SentAt: time.Now()})
 	}
 	err = errors.Join(err, client.SendFeedback(replication.Feedback{SentAt: time.Now(), CatalogXmin: withEpoch(xmin, nextXID)}), client.StopCopy())
@@ -204,7 +207,7 @@ func (h *hold) release() {
 	h.exists.Store(false)
 	h.client = nil
 	h.xmin = 0
-	h.proven = false
+	h.proven = 0
 }
 
 // HoldsCatalog reports whether the primary keeps the catalog for the slots of this replica now.

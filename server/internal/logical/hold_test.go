@@ -26,6 +26,26 @@ func TestAHoldGivesUpACopyThatIsStuck(t *testing.T) {
 	})
 }
 
+func TestAHoldProvesWhatTheOriginalsHadWhenItBegan(t *testing.T) {
+	var h hold
+	for _, step := range []struct {
+		when                 string
+		xmin, original, want uint32
+	}{
+		{"without originals", 700, 0, 0},
+		{"behind the original", 700, 800, 800},
+		{"when the original has moved on", 750, 900, 800},
+		{"when the copy has passed the proof", 850, 950, 850},
+		{"when the original is gone", 860, 0, 860},
+	} {
+		h.xmin = step.xmin
+		h.prove(step.original)
+		if h.proven != step.want {
+			t.Errorf("%s: proven = %d, want %d", step.when, h.proven, step.want)
+		}
+	}
+}
+
 func TestATransactionGetsItsEpoch(t *testing.T) {
 	for _, c := range []struct {
 		xid        uint32
