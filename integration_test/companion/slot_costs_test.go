@@ -24,12 +24,18 @@ import (
 func (c *slotCluster) createCopiedSlot(name string) {
 	c.t.Helper()
 	c.createSlot(name, "test_decoding")
+	c.awaitCopiesOfIdleSlots(1)
+}
+
+// awaitCopiesOfIdleSlots is like awaitCopies, for slots without consumers.
+func (c *slotCluster) awaitCopiesOfIdleSlots(slots int) {
+	c.t.Helper()
 	if primary := c.primary(); harness.Major >= 17 {
 		defer repeat(c.t, 200*time.Millisecond, func(context.Context) {
-			valueOn(c.t, primary, fmt.Sprintf("SELECT pg_replication_slot_advance('%s', pg_current_wal_lsn())::text", name))
+			valueOn(c.t, primary, "SELECT count(pg_replication_slot_advance(slot_name, pg_current_wal_lsn()))::text FROM pg_replication_slots WHERE failover")
 		})()
 	}
-	c.awaitCopies(1)
+	c.awaitCopies(slots)
 }
 
 // awaitNothingOfSlots waits until a node has no logical slot, and none of the slots that the companions make for one.

@@ -93,9 +93,26 @@ func TestASwitchoverWaitsForTheFirstCopyOfATable(t *testing.T) {
 	awaitNoProblem(t, c.Cluster)
 }
 
-// A report holds up the replay of the only replica, while the consumer goes on and the catalog changes.
 func TestALongWaitOfTheReplayLosesNoSlot(t *testing.T) {
 	tier.CI(t)
+	failOverWhileTheReplayWaits(t, func(*slotCluster, *companions.Node) {})
+}
+
+// The hold ends with the companion, so the copy is usable only after it has caught up in the promotion.
+func TestACopyThatIsBehindSurvivesARestartOfItsCompanionAndAFailover(t *testing.T) {
+	tier.Nightly(t)
+	skipIfServersCopySlots(t)
+	failOverWhileTheReplayWaits(t, func(c *slotCluster, replica *companions.Node) {
+		pgtest.OK(t, replica.StopCompanion())
+		pgtest.OK(t, replica.Start())
+		awaitFinding(t, c.Cluster, "slot_not_copied", replica, "feed")
+	})
+}
+
+// failOverWhileTheReplayWaits lets a report hold up the replay of the only replica, while the consumer goes on and
+// the catalog changes.
+func failOverWhileTheReplayWaits(t *testing.T, beforeCrash func(c *slotCluster, replica *companions.Node)) {
+	t.Helper()
 	c, ctx := startSlotCluster(t, 2, "--max_failover_lag=0"), pgtest.Context(t)
 	primary, replica := c.primary(), standbyOf(t, c.Cluster)
 	execOn(t, primary, "CREATE TABLE reported (n int)")
@@ -128,6 +145,7 @@ func TestALongWaitOfTheReplayLosesNoSlot(t *testing.T) {
 	if got := queryOn[int](t, replica, "SELECT count(*) FROM events"); got != 0 {
 		t.Fatal("the replay has not waited")
 	}
+	beforeCrash(c, replica)
 	pgtest.OK(t, primary.Kill())
 	awaitBulletin(t, c.Cluster, "a new primary", companions.NewPrimary(primary.Name))
 	if got := queryOn[int](t, replica, "SELECT count(*) FROM pg_logical_slot_peek_changes('feed', NULL, NULL) WHERE data ~ 'events: INSERT'"); got != 1 {
@@ -195,7 +213,9 @@ func TestSlotsThatChangeDuringASwitchoverAreNeitherLostNorRevived(t *testing.T) 
 	tier.Nightly(t)
 	c, ctx := startSlotCluster(t, 2), pgtest.Context(t)
 	first, second := c.primary(), standbyOf(t, c.Cluster)
-	c.createCopiedSlot("gone")
+	c.createSlot("kept", "test_decoding") // after the last slot, a replica of 17 would reconnect and cancel the switchover
+	c.createSlot("gone", "test_decoding")
+	c.awaitCopiesOfIdleSlots(2)
 	const checkpoint = "SELECT checkpoint_lsn::text FROM pg_control_checkpoint()"
 	execOn(t, first, "SELECT pg_create_logical_replication_slot('uncopied', 'test_decoding')")
 	before := queryOn[string](t, first, checkpoint)
@@ -210,6 +230,35 @@ func TestSlotsThatChangeDuringASwitchoverAreNeitherLostNorRevived(t *testing.T) 
 	execOn(t, first, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name IN ('gone', 'uncopied')")
 	pgtest.OK(t, <-result)
 	awaitFinding(t, c.Cluster, "slot_dropped", second, "late")
-	awaitSlots(t, second, "")
-	awaitSlots(t, first, "")
+	awaitSlots(t, second, "kept")
+	harness.Await(t, "the former primary to drop its slots", func() bool {
+		return valueOn(t, first, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name IN ('late', 'gone')") == "0"
+	})
+}
+
+// A slot that was a copy still counts as one after a promotion, so the former primary cannot drop it.
+func TestAFormerPrimaryCopiesSlotsAlthoughOneOfItsOwnIsAhead(t *testing.T) {
+	tier.Nightly(t)
+	if harness.Major < 17 {
+		t.Skip("the companions copy the slots")
+	}
+	c, ctx := startSlotCluster(t, 2), pgtest.Context(t)
+	first, second := c.primary(), standbyOf(t, c.Cluster)
+	switchTo := func(n *companions.Node) {
+		t.Helper()
+		harness.Await(t, "a switchover to "+n.Name, func() bool {
+			_, err := operator(t, c.Nodes...).Switchover(ctx, n.Name)
+			return err == nil
+		})
+		awaitBulletin(t, c.Cluster, "the replica streams", companions.Healthy(2))
+	}
+	c.createCopiedSlot("feed")
+	switchTo(second)
+	c.awaitCopiesOfIdleSlots(1)
+	<-time.After(7 * time.Second) // the pauses of an idle slotsync worker double (wait_for_slot_activity in slotsync.c)
+	execOn(t, second, "INSERT INTO events VALUES (1)", "SELECT pg_logical_slot_get_changes('feed', NULL, NULL)")
+	const position = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = 'feed'"
+	confirmed := queryOn[string](t, second, position)
+	switchTo(first)
+	harness.Await(t, "the slot to be at "+confirmed, func() bool { return valueOn(t, first, position) == confirmed })
 }

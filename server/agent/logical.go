@@ -118,9 +118,10 @@ func (l *logicalSlots) follow(ctx context.Context, own *sharedConn) error {
 	if l.epoch.Load() != uint64(node.assignment.Epoch) {
 		l.upstream.close()
 	}
-	self, _ := l.cfg.State().Member(l.cfg.Name)
+	state := l.cfg.State()
+	self, _ := state.Member(l.cfg.Name)
 	on := logical.Replica{
-		Logged: l.logged(), Candidate: self.Candidate(), ForcedFeedback: l.forcedFeedback.Load(),
+		Logged: state.Slots, SwitchLSN: state.SwitchLSN, Candidate: self.Candidate(), ForcedFeedback: l.forcedFeedback.Load(),
 		Timeline: node.assignment.Timeline, Delayed: l.cfg.delay(node.facts) != "",
 		LowDisk: slices.ContainsFunc(l.checks.latest().disks.problems, func(p topology.Problem) bool { return p.Code == "disk_space" }),
 	}

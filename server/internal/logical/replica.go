@@ -21,6 +21,7 @@ type Replica struct {
 	Conn           *pgx.Conn // to its own server
 	Primary        *pgx.Conn // nil if the primary cannot be asked
 	Timeline       wal.Timeline
+	SwitchLSN      wal.LSN // where Timeline began
 	Logged         failover.Slots
 	Candidate      bool // a failover may elect it now, so it needs the copies
 	ForcedFeedback bool // the operator has not asked for hot_standby_feedback
@@ -92,6 +93,7 @@ func (k *Keeper) Follow(ctx context.Context, on Replica) error {
 	if on.Primary == nil {
 		return failed
 	}
+	failed = errors.Join(failed, k.advanceOriginals(ctx, on, s.own))
 	xmin := k.hold.needed(s.Xmin, k.wantedXmin(on), s.Feedback && !on.ForcedFeedback)
 	return errors.Join(failed, k.hold.set(ctx, on.Primary, xmin))
 }
@@ -165,7 +167,12 @@ func (k *Keeper) advance(ctx context.Context, copied *slot, to wal.LSN) error {
 		return fmt.Errorf("slot %s: %s", copied.Name, err.Error()) // it is no error of the slot
 	}
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // nothing is left to be done
-	_, err = conn.Exec(ctx, "SELECT pg_replication_slot_advance($1, $2::text::pg_lsn)", copied.Name, to.String())
+	const advanceSQL = "SELECT pg_replication_slot_advance($1, $2::text::pg_lsn)"
+	_, err = conn.Exec(ctx, advanceSQL, copied.Name, to.String())
+	if err == nil && k.unusable[copied.Name] == whyBehind {
+		// catalog_xmin takes only one step in WAL that was not confirmed before (LogicalIncreaseXminForSlot in logical.c).
+		_, err = conn.Exec(ctx, advanceSQL, copied.Name, to.String())
+	}
 	return err
 }
 
