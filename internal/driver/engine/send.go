@@ -335,22 +335,22 @@ func (r *run) provedFresh(ctx context.Context, call *pool.Call) bool {
 	if !sameServer || olderSnapshot {
 		return false
 	}
-	return r.replayedEnough(ctx, call.Position)
+	known := r.settleMinLSN(ctx, call.Position)
+	enough := r.place.node.Proved(call.Position, r.place.minLSN)
+	return known && enough
 }
 
-// replayedEnough reports whether the application may get the rows of a replica that had replayed replayLSN before the read. It first
-// replaces the guess of a global read by what the read needs.
-func (r *run) replayedEnough(ctx context.Context, replayLSN wal.LSN) bool {
-	known := true
-	if g := &r.q.global; g.state == guessed {
-		var requiredLSN wal.LSN
-		requiredLSN, known = g.checkGuess(ctx, &r.dc.cluster.chooser, &r.q, replayLSN)
-		if known {
-			r.place.minLSN = requiredLSN
-		}
+// settleMinLSN replaces the guess of a global read by what the read needs, and reports whether that is known. The replica
+// had replayed replayLSN before the read.
+func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
+	if r.q.global.state != guessed {
+		return true
 	}
-	enough := r.place.node.Proved(replayLSN, r.place.minLSN)
-	return known && enough
+	requiredLSN, known := r.q.global.checkGuess(ctx, &r.dc.cluster.chooser, &r.q, replayLSN)
+	if known {
+		r.place.minLSN = requiredLSN
+	}
+	return known
 }
 
 // checkApart reports whether the query for the replica's position needs its own Sync. There are

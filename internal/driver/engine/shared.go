@@ -84,7 +84,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		return result
 	}
 	if result == share.Answered && r.q.global.state == guessed { // the group has checked its proof only against the guess
-		if enough := r.replayedEnough(ctx, read.Proved); !enough {
+		if known := r.settleMinLSN(ctx, read.Proved); !known || read.Proved < r.place.minLSN {
 			t.behind++
 			c.counts.behind.Add(1)
 			s.recycle(a)
