@@ -66,7 +66,7 @@ func TestGlobalReadsSeeEveryCommitThroughFailovers(t *testing.T) {
 
 // The answers of the primary are late, so many commits are acknowledged while one is on its way. scripts/test-rules
 // shows that this test fails if a read uses such an answer.
-func TestGlobalReadsUseNoQuestionThatWasSentBeforeThem(t *testing.T) {
+func TestGlobalReadsUseNoQueryThatWasSentBeforeThem(t *testing.T) {
 	tier.Quick(t)
 	c := pgtest.New(t, pgtest.Options{Replicas: 1, Proxied: true})
 	createCounter(t, c)

@@ -495,3 +495,24 @@ func TestGlobalReadsWithoutAFallbackSeeUnflushedCommitsOfAnotherHandle(t *testin
 		}
 	})
 }
+
+func TestASlowPositionQueryOfOneSessionHoldsUpNoOtherRead(t *testing.T) {
+	stage.Play(t, 2, stage.Rare+"&lsn=lazy&catch_up=500ms", func(s *stage.Stage) {
+		s.SetLatency(time.Microsecond)
+		s.Warm(stage.Insert)
+		slow, other := s.NewSession(), s.NewSession()
+		s.Exec(slow, s.DB, stage.Insert)
+		s.Exec(other, s.DB, stage.Insert)
+		s.Node(1).Inject("SELECT pg_catalog.pg_current_wal_flush_lsn()*", 1, pgfake.Fault{Delay: 900 * time.Millisecond})
+		var reads sync.WaitGroup
+		defer reads.Wait()
+		reads.Go(func() { s.ReadNode(slow, s.DB) })
+		time.Sleep(20 * time.Millisecond)
+		begun := time.Now()
+		s.ReadNode(helios.WithConsistency(s.NewSession(), helios.Global), s.DB)
+		s.ReadNode(other, s.DB)
+		if took := time.Since(begun); took > 100*time.Millisecond {
+			s.Errorf("a global read and one of another session took %v; log:\n%s", took, s.Told())
+		}
+	})
+}

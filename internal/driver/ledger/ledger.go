@@ -58,8 +58,8 @@ func New(cfg Config, set *nodes.Set, cat *catalog.Catalog) *Ledger {
 	l := &Ledger{cfg: cfg, nodes: set, catalog: cat, named: session.NewTable(cfg.SessionTimeout)}
 	l.pending.due = time.NewTimer(settleAfter)
 	l.pending.due.Stop()
-	l.query.shared.Ask = l.askPrimary
-	l.query.shared.Overlaps = true
+	l.query.ofGlobalReads = nodes.SharedQuery[position]{Ask: l.askPrimary, Overlaps: true}
+	l.query.ofSharedSession = nodes.SharedQuery[position]{Ask: l.askPrimary, Overlaps: true}
 	if cfg.Tables {
 		l.shared.TrackTables()
 	}

@@ -19,7 +19,9 @@ import (
 // is unknown. A commit is flushed before it is acknowledged, so the flush position covers all commits before the query. Only
 // synchronous_commit = off needs the insert position. See "Global reads" in docs/internals/design.md.
 type positionQuery struct {
-	shared         nodes.SharedQuery[position]
+	// Each kind of caller has its own queue, so that a connection that hangs does not hold up the other kind.
+	ofGlobalReads, ofSharedSession nodes.SharedQuery[position]
+
 	unflushed      atomic.Uint64                // grows with each commit of this process that may not have waited for its flush
 	defaultsDenied atomic.Bool                  // whether the user must not read the defaults of roles and databases
 	last           atomic.Pointer[wal.Position] // the newest answer for global reads; nil before the first
@@ -31,8 +33,7 @@ type positionQuery struct {
 
 // What the callers of a position query need.
 const (
-	forGlobalReads nodes.Flags = 1 << iota // the position must cover the commits of all programs
-	forWrites                              // the caller needs position.call
+	forGlobalReads nodes.Flags = 1 << iota // the position must cover the commits of all programs; without it, the caller needs position.call
 	forUnflushed                           // the position must be the insert position
 )
 
@@ -40,8 +41,8 @@ const (
 type position struct {
 	node  *nodes.Node
 	end   wal.Position // with forGlobalReads: after all commits that the node had acknowledged when it was asked
-	call  *pool.Call   // with forWrites: the whole answer
-	stamp QueryStamp   // likewise
+	call  *pool.Call   // without it: the whole answer
+	stamp QueryStamp
 }
 
 // askPrimary sends one position query.
@@ -57,10 +58,7 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 	}
 	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
 	defer n.Watch(conn).End()
-	answer := position{node: n}
-	if flags&forWrites != 0 {
-		answer.stamp = l.Stamp()
-	}
+	answer := position{node: n, stamp: l.Stamp()}
 	call := n.NewCall(conn)
 	call.Committed = true
 	call.CommitsNothing = true
@@ -78,14 +76,13 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		n.Probe()
 		return position{}, ErrUnknownPosition
 	}
-	if flags&forWrites != 0 {
+	if flags&forGlobalReads == 0 {
 		answer.call = new(*call)
+		return answer, nil
 	}
-	if flags&forGlobalReads != 0 {
-		answer.end = q.endOfCommits(call, unflushed)
-		if answer.end.Timeline != l.nodes.View().Timeline {
-			l.nodes.ProbeAll()
-		}
+	answer.end = q.endOfCommits(call, unflushed)
+	if answer.end.Timeline != l.nodes.View().Timeline {
+		l.nodes.ProbeAll()
 	}
 	return answer, nil
 }
@@ -138,7 +135,7 @@ type PendingPosition struct{ answer *nodes.Pending[position] }
 
 // RequestPosition asks for a position that covers every commit that was acknowledged to any program before the call. It does not wait.
 func (l *Ledger) RequestPosition() PendingPosition {
-	return PendingPosition{l.query.shared.Join(l.nodes, forGlobalReads)}
+	return PendingPosition{l.query.ofGlobalReads.Join(l.nodes, forGlobalReads)}
 }
 
 // AwaitPosition waits for the answer. Concurrent callers share one query, and callers is their number. Both results are zero if
@@ -162,7 +159,7 @@ func (l *Ledger) LastPosition(on wal.Timeline) wal.LSN {
 }
 
 // Trip returns the time of a round trip to the primary; 0 before the first position query.
-func (l *Ledger) Trip() time.Duration { return l.query.shared.Trip() }
+func (l *Ledger) Trip() time.Duration { return l.query.ofGlobalReads.Trip() }
 
 // CoveredByPosition reports whether a later call of RequestPosition covers all that s has seen at an unknown position.
 func CoveredByPosition(s *session.State) bool { return !s.HasOpenWrite() && !s.MayBeUnflushed() }
@@ -185,16 +182,25 @@ func (l *Ledger) locateWrites(ctx context.Context, s *session.State, queueTimeou
 	if s.LocatedUpTo() >= newest {
 		return true // the query of another caller has covered these writes
 	}
-	flags := forWrites
-	if s.MayBeUnflushed() {
-		flags |= forUnflushed
-	}
 	l.nodes.Awake(ctx)
-	pending := l.query.shared.Join(l.nodes, flags)
-	defer time.AfterFunc(queueTimeout, func() { l.query.shared.Hurry(l.nodes, pending) }).Stop()
-	answer, _, err := pending.Await(ctx)
+	answer, err := l.askForSession(ctx, s, queueTimeout)
 	if err == nil {
 		err = l.Located(answer.node, s, answer.call, newest, answer.stamp)
 	}
 	return err == nil && s.LocatedUpTo() >= newest
+}
+
+// askForSession sends a position query for the writes of s. Only the callers of the shared session wait for each other.
+func (l *Ledger) askForSession(ctx context.Context, s *session.State, queueTimeout time.Duration) (position, error) {
+	var flags nodes.Flags
+	if s.MayBeUnflushed() {
+		flags = forUnflushed
+	}
+	if s != &l.shared {
+		return l.askPrimary(ctx, flags)
+	}
+	pending := l.query.ofSharedSession.Join(l.nodes, flags)
+	defer time.AfterFunc(queueTimeout, func() { l.query.ofSharedSession.Hurry(l.nodes, pending) }).Stop()
+	answer, _, err := pending.Await(ctx)
+	return answer, err
 }
