@@ -516,3 +516,12 @@ func TestASlowPositionQueryOfOneSessionHoldsUpNoOtherRead(t *testing.T) {
 		}
 	})
 }
+
+func TestAReadWaitsForItsPositionBeyondTheProbeTimeout(t *testing.T) {
+	stage.Play(t, 2, stage.Rare+"&lsn=lazy&catch_up=5s&probe_timeout=1s", func(s *stage.Stage) {
+		s.Warm(stage.Insert)
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		s.Node(1).Inject("SELECT pg_catalog.pg_current_wal_flush_lsn()*", 2, pgfake.Fault{Delay: 1500 * time.Millisecond})
+		wantRead(s.Context(), s, s.DB, "after a slow position query, a read", "n2")
+	})
+}

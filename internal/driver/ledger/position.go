@@ -69,7 +69,9 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		call.OfOthers = !call.Relaxed
 	}
 	if err = nodes.Exchange(ctx, conn); err != nil || call.CommitLSN == 0 {
-		q.noteFailure(n, call, err)
+		if flags&forGlobalReads != 0 {
+			q.noteFailure(n, call, err)
+		}
 		return position{}, errors.Join(ErrUnknownPosition, err)
 	}
 	if !isProbed(l.nodes.View(), n, call) {
@@ -202,5 +204,8 @@ func (l *Ledger) askForSession(ctx context.Context, s *session.State, queueTimeo
 	pending := l.query.ofSharedSession.Join(l.nodes, flags)
 	defer time.AfterFunc(queueTimeout, func() { l.query.ofSharedSession.Hurry(l.nodes, pending) }).Stop()
 	answer, _, err := pending.Await(ctx)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the caller has more time than probe_timeout
+		return l.askPrimary(ctx, flags)
+	}
 	return answer, err
 }
