@@ -507,7 +507,7 @@ func TestASlowPositionQueryOfOneSessionHoldsUpNoOtherRead(t *testing.T) {
 		var reads sync.WaitGroup
 		defer reads.Wait()
 		reads.Go(func() { s.ReadNode(slow, s.DB) })
-		time.Sleep(20 * time.Millisecond)
+		s.Pass(20 * time.Millisecond)
 		begun := time.Now()
 		s.ReadNode(helios.WithConsistency(s.NewSession(), helios.Global), s.DB)
 		s.ReadNode(other, s.DB)
