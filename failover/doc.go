@@ -84,5 +84,6 @@
 //   - Before it ends in order, it reports that until [Assignment.Shutdown] shows it.
 //   - It rewinds its data only for a primary that is ready.
 //
-// The package reads no clock: the time is an argument, and only differences matter.
+// The package reads no clock: the time is an argument, and only differences matter. So the same code runs in a
+// simulation with lost messages, crashes and drifting clocks.
 package failover

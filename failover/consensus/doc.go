@@ -7,6 +7,9 @@
 // [failover.Member] and never changes. Its address may change when it joins again. Applying the log
 // gives a [failover.State].
 //
+// The store is our own, in the format of raft-boltdb/v2. That module would compile the archived boltdb/bolt into the companion.
+// acks.go, pulse.go and newcomer.go change how the library sends heartbeats and verifies leadership: read them before you update it.
+//
 // # Invariants
 //
 //   - A command is committed when a majority of the voters has it on disk. All nodes apply the

@@ -1,10 +1,13 @@
 // Package tracker finds the last commit of each table in the primary's physical WAL, and passes it to drivers. With that, a
 // replica may answer a global read although it lacks commits to other tables. See "Tracker of tables" in docs/internals/design.md.
 //
-//	tables.go    the pure core: records in, positions out
-//	service.go   decodes a source of WAL, and streams the positions over HTTP
-//	follower.go  the driver's end of that stream
-//	copy.go      what the driver knows from it
+//	tables.go     the pure core: records in, positions out
+//	service.go    decodes a source of WAL, and streams the positions over HTTP
+//	follower.go   the driver's end of that stream
+//	positions.go  what the driver knows from it
+//
+// The tracker knows files, not names, and hashes them into 4,096 buckets. So its memory and each driver's are fixed, and a collision
+// only costs offload. A stream has no queue: a slow driver gets several changes in one line.
 //
 // # Invariant
 //

@@ -9,6 +9,16 @@
 // disk, in the spool. A [Replicator] keeps track of what the subscribers have confirmed. A program
 // may use Buffer and Replicator without a Relay.
 //
+// # The way of the WAL
+//
+//  1. source.go connects to the best source, and receive.go reads its WAL into the buffer.
+//  2. stream.go writes WAL from the buffer to one subscriber. Older WAL comes from disk or from the source (backfill.go).
+//  3. replicator.go collects the subscribers' positions. The relay reports to the source what the policy and the commit gate allow.
+//  4. branch.go publishes the history of a new timeline. Subscribers continue on the same connection.
+//
+// A batch is what has arrived when the socket is free: no timer adds latency, and batches grow under load. Compression is chosen by
+// trial, because no single measurement shows whether link, processor, peer or source limits a stream.
+//
 // # Invariants
 //
 //   - The relay sends only WAL that it received, and the source sends only WAL that it has
@@ -20,6 +30,7 @@
 //     end of the WAL that was sent in the session, or to the start of the session if none was
 //     sent. A standby on an abandoned branch may report higher positions. If these
 //     positions counted, synchronous commits would succeed although no standby has their WAL.
+//     PostgreSQL itself lets such a standby release them.
 //   - Bytes in the unused part of a server's segment file are not sent. The server of
 //     Config.WALDir is never served from its own files: it would confirm WAL that it does not
 //     have.

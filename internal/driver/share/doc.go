@@ -2,7 +2,7 @@
 //
 // A node is crowded if it has more statements than connections, or concurrent ones behind a pooler. Reads
 // for such a node form a group. The first read is the leader: its caller waits for a connection, and then sends
-// all reads that have joined, with one Sync. There is no central sender, and several groups run at the same time.
+// all reads that have joined, with one Sync. A central sender would limit a machine with many processors, so several groups run at once.
 //
 //	sharer.go     Sharer.Do, which a caller of a read calls
 //	texts.go      which texts have been fast and small
