@@ -181,12 +181,15 @@ func (l *logicalSlots) surveyUncopied(ctx context.Context, own *sharedConn) (unc
 	return uncopied, []string{"their copies cannot be checked: " + firstLine(err)}
 }
 
+// orderLag is how long the primary waits for a switchover to appear in its copy of the log. It still takes writes meanwhile.
+const orderLag = 3 * time.Second
+
 // beginSwitchover is called on the primary, just before the target of a switchover checks its copies.
 func (l *logicalSlots) beginSwitchover(ctx context.Context) {
 	if l.cfg.State == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, logLag)
+	ctx, cancel := context.WithTimeout(ctx, orderLag)
 	defer cancel()
 	wait.Until(ctx, drainPoll, func() (bool, error) { return l.cfg.State().Switchover != nil, nil }) // without it, the switchover counts as not forced
 	s := l.cfg.State()
