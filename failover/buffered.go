@@ -16,7 +16,7 @@ import (
 //
 // It is also zero for a node that has failed to take over: a relay that does not deliver must not block every election.
 func (s *State) buffered(node string, sealed []Sealed) wal.Position {
-	mayLose := s.SyncSet.Need() == 0 && !s.last().Forced && node != s.Ruler()
+	mayLose := s.isUnforcedAsync() && node != s.Ruler()
 	far := s.furthest(sealed).Position
 	if !mayLose || s.failures()[node] > 0 || far.Timeline != s.Timeline {
 		return wal.Position{}

@@ -185,11 +185,14 @@ func (e *Engine) answersMissing() bool {
 	return n > 0
 }
 
+// isUnforcedAsync reports whether the present election may lose commits, although no operator has accepted that.
+func (s *State) isUnforcedAsync() bool { return s.SyncSet.Need() == 0 && !s.last().Forced }
+
 // awaitsSlowStandby reports whether an asynchronous election with WAL up to reach waits for a standby that reports, but
 // has not named its position. It does if it is known to lose WAL otherwise, and at most for one lease.
 func (e *Engine) awaitsSlowStandby(reach wal.Position) bool {
 	s := e.state
-	mayLose := s.SyncSet.Need() == 0 && !s.last().Forced && reach.Timeline == s.Timeline
+	mayLose := s.isUnforcedAsync() && reach.Timeline == s.Timeline
 	if !mayLose || e.reached(e.election.searchSince.Add(s.Settings.Lease)) {
 		return false
 	}
@@ -285,7 +288,7 @@ func (e *Engine) enoughAnswers(answers []Sealed) bool {
 func (e *Engine) lastPrimaryAnswer(best Sealed) (last Sealed, why string) {
 	s := e.state
 	name := s.Primary
-	mayHaveMore := s.SyncSet.Need() == 0 && !s.last().Forced && s.wasReady()
+	mayHaveMore := s.isUnforcedAsync() && s.wasReady()
 	mayAnswer := e.stays(name) && e.peer(name).Postgres != ServerHung
 	if !mayHaveMore || !mayAnswer || e.reached(e.election.searchSince.Add(s.Settings.Lease)) {
 		return Sealed{}, ""

@@ -183,7 +183,7 @@ func (e *Engine) standbyExceedsLimit() bool {
 // shortfall returns why only an operator may elect a node whose WAL will end at p, or "" if the engine may.
 func (e *Engine) shortfall(p wal.Position) string {
 	s := e.state
-	if s.last().Forced || s.SyncSet.Need() > 0 || p.Timeline != s.Timeline { // a newer timeline was begun by a node that has passed this test
+	if !s.isUnforcedAsync() || p.Timeline != s.Timeline { // a newer timeline was begun by a node that has passed this test
 		return ""
 	}
 	lastReady, end, shutdown := s.Ruler(), e.written().committed, e.watermark().Shutdown
