@@ -104,7 +104,7 @@ type Restarted struct {
 	Node  string    `json:"node"`
 	Epoch Epoch     `json:"epoch"`
 	At    time.Time `json:"at"`           // when the replica was back, by the leader's clock
-	By    string    `json:"by,omitempty"` // who has ordered it
+	By    string    `json:"by,omitempty"` // Restart.By of the order
 }
 
 // recordRestarted adds the replicas that are done in next, but not in last.

@@ -238,7 +238,9 @@ func (l *logicalSlots) fetch(ctx context.Context) (files logical.Files, err erro
 // isSwitchover reports whether an epoch has begun with a switchover whose old primary has stopped in order.
 func (l *logicalSlots) isSwitchover(epoch failover.Epoch) bool {
 	return l.cfg.State != nil && slices.ContainsFunc(l.cfg.State().History, func(t failover.Transition) bool {
-		return t.Epoch == epoch && t.Planned && (t.Lossless || t.To == "") // this copy of the log may not have the election yet
+		lacksElection := t.To == "" // this copy of the log may be behind
+		stoppedInOrder := t.Lossless || lacksElection
+		return t.Epoch == epoch && t.Planned && stoppedInOrder
 	})
 }
 

@@ -64,12 +64,13 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 	call.CommitsNothing = true
 	call.Relaxed = flags&forUnflushed != 0
 	unflushed := q.unflushed.Load()
-	if flags&forGlobalReads != 0 {
+	global := flags&forGlobalReads != 0
+	if global {
 		call.Relaxed = call.Relaxed || q.needsInsertLSN(unflushed) || l.cfg.HidesCommitMode
 		call.OfOthers = !call.Relaxed
 	}
 	if err = nodes.Exchange(ctx, conn); err != nil || call.CommitLSN == 0 {
-		if flags&forGlobalReads != 0 {
+		if global {
 			q.noteFailure(n, call, err)
 		}
 		return position{}, errors.Join(ErrUnknownPosition, err)
@@ -78,7 +79,7 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		n.Probe()
 		return position{}, ErrUnknownPosition
 	}
-	if flags&forGlobalReads == 0 {
+	if !global {
 		answer.call = new(*call)
 		return answer, nil
 	}

@@ -18,10 +18,11 @@ const advanceOriginalSQL = `SELECT pg_replication_slot_advance(slot_name, $2::te
 func (k *Keeper) advanceOriginals(ctx context.Context, on Replica, copies []slot) (failed error) {
 	for _, copied := range copies {
 		original := find(k.originals, copied.Name)
-		if original == nil || !copied.Synced || original.Invalid || copied.Confirmed <= original.Confirmed {
+		if !copied.Synced || original == nil || original.Invalid {
 			continue
 		}
-		if on.primaryHasKept(copied.Name, copied.Confirmed) {
+		isAhead := copied.Confirmed > original.Confirmed
+		if isAhead && on.primaryHasKept(copied.Name, copied.Confirmed) {
 			_, err := on.Primary.Exec(ctx, advanceOriginalSQL, copied.Name, copied.Confirmed.String())
 			failed = errors.Join(failed, err)
 		}
