@@ -171,7 +171,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.DurationVar(&c.FailoverWait, "failover_wait", c.FailoverWait, "how long a write waits for a primary before it is sent, if the cluster was reachable before; 0 does not wait")
 	fs.DurationVar(&c.ProbeInterval, "probe_interval", c.ProbeInterval, "time between two probes of a node while the cluster has a primary")
 	fs.DurationVar(&c.ProbeTimeout, "probe_timeout", c.ProbeTimeout, "time after which a probe has failed")
-	fs.DurationVar(&c.SleepAfter, "sleep_after", c.SleepAfter, "time without a statement after which the driver stops its probes and closes its connections, so that servers can sleep; 0 means never, but helios-pq rests while database/sql has no connection")
+	fs.DurationVar(&c.SleepAfter, "sleep_after", c.SleepAfter, "time without a statement after which the driver stops its probes and closes its connections, so that servers can sleep; 0 means never")
 	fs.IntVar(&c.PoolMaxConns, "pool_max_conns", c.PoolMaxConns, "maximum number of connections to one node")
 	fs.IntVar(&c.PoolMinConns, "pool_min_conns", c.PoolMinConns, "number of connections to one node that are kept open while idle")
 	fs.IntVar(&c.PoolMinIdleConns, "pool_min_idle_conns", c.PoolMinIdleConns, "number of idle connections to one node that are kept ready in addition to those in use")

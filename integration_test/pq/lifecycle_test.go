@@ -70,9 +70,9 @@ func TestPQGivesIdleConnectionsBack(t *testing.T) {
 			return backends(t, ctx, c) <= tt.idle
 		})
 		tt.db.SetMaxIdleConns(0)
-		harness.Await(t, name+": the end of all connections", func() bool {
+		harness.Await(t, name+": the end of the connections for statements", func() bool {
 			runtime.GC()
-			return backends(t, ctx, c) == 0
+			return backends(t, ctx, c) <= own
 		})
 		burst(t, ctx, tt.db, 1)
 		pgtest.OK(t, tt.db.Close())

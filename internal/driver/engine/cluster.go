@@ -48,8 +48,6 @@ type Config struct {
 	Tracer    func(context.Context, Execution) // may be nil
 	PgxTracer pgx.QueryTracer                  // may be nil
 	Dialect   *Dialect                         // nil for the behaviour of pgx
-
-	sleepsUnused bool // whether the probes stop only while no Conn is open
 }
 
 // NoLimit is the value of pool_max_conns for no limit. It is the highest max_connections.
@@ -57,11 +55,6 @@ const NoLimit = 262143
 
 // followsConns reports whether the pools have no limit of their own, but follow that of database/sql.
 func (c *Config) followsConns() bool { return c.Pool.MaxConns == NoLimit }
-
-// staysConnected reports whether the program has asked for connections that it does not use.
-func (c *Config) staysConnected() bool {
-	return c.Pool.MinConns > 0 || c.Pool.MinIdleConns > 0 || len(c.Companions.TLS) > 0
-}
 
 // crowd returns the number of statements that keep a node busy.
 func (c *Config) crowd() int {
@@ -120,9 +113,6 @@ func New(cfg *Config) *Cluster {
 		cfg.AfterConnect = names.record(cfg.AfterConnect)
 	}
 	cfg.WrapTracer = traced
-	if cfg.followsConns() && cfg.SleepAfter == 0 && !cfg.staysConnected() {
-		cfg.SleepAfter, cfg.sleepsUnused = unusedSleep, true
-	}
 	c := &Cluster{
 		config:   cfg,
 		names:    names,

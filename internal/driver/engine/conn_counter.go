@@ -17,33 +17,21 @@ type connCounter struct {
 	peak      int    // guarded by mu; highest value of open since the last trim
 	trimming  bool   // guarded by mu; whether trim is running
 	abandoned bool   // guarded by mu; see Abandon
-	letSleep  func() // guarded by mu; nil unless the probes are kept awake
 }
 
-const (
-	// trimEvery delays the end of surplus connections. Under load, database/sql closes and opens Conns all the time.
-	trimEvery = 500 * time.Millisecond
-	// unusedSleep is the time without an open Conn after which such pools also close the connections of the probes.
-	unusedSleep = 2 * time.Second
-)
+// trimEvery delays the end of surplus connections. Under load, database/sql closes and opens Conns all the time.
+const trimEvery = 500 * time.Millisecond
 
 func (c *connCounter) opened() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.open++
 	c.peak = max(c.peak, c.open)
-	if c.open == 1 && c.cluster.config.sleepsUnused {
-		c.letSleep = c.cluster.nodes.KeepAwake()
-	}
 }
 
 func (c *connCounter) closed() {
 	c.mu.Lock()
 	c.open--
-	if c.open == 0 && c.letSleep != nil {
-		c.letSleep()
-		c.letSleep = nil
-	}
 	starts := c.cluster.config.followsConns() && !c.trimming
 	c.trimming = c.trimming || starts
 	ends := c.abandoned && c.open == 0

@@ -264,6 +264,3 @@ func (s *Set) Trim(n int) bool {
 	}
 	return done
 }
-
-// KeepAwake keeps the probes running until release is called.
-func (s *Set) KeepAwake() (release func()) { return s.sleeper.hold() }
