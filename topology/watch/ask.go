@@ -260,14 +260,17 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 	o.CurrentLSN, o.InsertLSN = r.lsn(colFlush), r.lsn(colInsert).EndOfRecord(o.Settings.SegmentSize)
 	o.Snapshot = r.text(colSnapshot)
 	o.Timeline = wal.Timeline(r.hex(colTimeline))
-	if a.recovering != nil && a.recovering.Equal(o.StartedAt) && a.proof == front.ByWAL {
-		// The node was in recovery earlier on this connection. It was promoted and not restarted,
-		// because it has the same start time. So the last replay position is the switch point.
-		// On another connection, that position may be the end of a crash recovery, far beyond the
-		// switch point.
+	if a.proof == front.ByWAL && a.wasPromoted(r, o.StartedAt) {
 		o.SwitchLSN = replay
 	}
 	return o, r.err
+}
+
+// wasPromoted reports whether the last recovery of a primary has ended with a promotion. Otherwise its last replay position
+// may be the end of a crash recovery, far beyond the switch point. A crash ends all connections. It also clears the receive
+// position, which only a standby sets (WalRcvShmemInit and RequestXLogStreaming in walreceiverfuncs.c).
+func (a *asker) wasPromoted(r *reader, started time.Time) bool {
+	return r.row[colReceive] != nil || (a.recovering != nil && a.recovering.Equal(started))
 }
 
 // replicaTimeline returns the highest timeline that the replica is proven to be on, and the

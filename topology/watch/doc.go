@@ -29,7 +29,6 @@
 // shows the row has followed that timeline. The prober drops the view when no replica needs it.
 // It creates none while companions report the timelines, or if the database has an event trigger.
 //
-// A promoted node reports the switch point only to connections that were made while it was
-// in recovery. Newer connections can read it after
+// A promoted node reports the switch point until it restarts. From then on, a user can read it after
 // GRANT EXECUTE ON FUNCTION pg_read_file(text, bigint, bigint, boolean).
 package watch

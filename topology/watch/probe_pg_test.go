@@ -199,6 +199,9 @@ func TestSwitchPointStaysAfterACrashOfThePrimary(t *testing.T) {
 	pgtest.OK(t, c.Kill(c.Nodes[0]))
 	pgtest.OK(t, c.Promote(ctx, c.Nodes[1]))
 	position(t, c.Nodes[1])
+	if v, want := await(t, watchAs(t, c, ordinary), "n2 is the primary", primaryIs(1)), historyFile(t, c.Nodes[1]); !slices.Equal(v.History, want) {
+		t.Errorf("before the crash, the history for an ordinary user is %v, want %v", v.History, want)
+	}
 	pgtest.OK(t, c.Kill(c.Nodes[1]))
 	pgtest.OK(t, c.Start(ctx, c.Nodes[1]))
 

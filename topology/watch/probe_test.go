@@ -225,7 +225,7 @@ func TestPromotionIsSeenQuicklyWithItsSwitchPoint(t *testing.T) {
 	})
 }
 
-func TestSwitchPointIsUnknownToConnectionsMadeAfterThePromotion(t *testing.T) {
+func TestSwitchPointIsUnknownToNewConnectionsWithoutAReceivePosition(t *testing.T) {
 	tier.Quick(t)
 	probing(t, 2, func(b *bench) {
 		b.view(500 * time.Millisecond)

@@ -62,6 +62,28 @@ func TestTheFirstWriteAfterASleepFindsTheNewPrimary(t *testing.T) {
 	})
 }
 
+func TestAWriteThatIsLostDuringASleepIsReported(t *testing.T) {
+	stage.Play(t, 2, sleepy, func(s *stage.Stage) {
+		s.Node(2).StopReplay()
+		s.Exec(s.Context(), s.DB, sleepWrite)
+		fallAsleep(s)
+		stage.TakeOver(s)
+		s.WantError("the first read", s.DB.QueryRow(stage.Where).Scan(new(string)), helios.ErrWriteLost)
+	})
+}
+
+func TestTheTimelineOutlastsASleep(t *testing.T) {
+	stage.Play(t, 2, sleepy, func(s *stage.Stage) {
+		stage.TakeOver(s)
+		s.Exec(s.Context(), s.DB, sleepWrite)
+		fallAsleep(s)
+		s.Node(2).Kill()
+		s.Node(1).Start()
+		_, err := s.DB.Exec(sleepWrite)
+		s.WantError("Exec", err, helios.ErrNoPrimary)
+	})
+}
+
 func TestTheFirstReadAfterASleepSeesAllEarlierCommits(t *testing.T) {
 	for _, params := range []string{"", "&consistency=bounded:1s"} {
 		stage.Play(t, 2, sleepy+params, func(s *stage.Stage) {

@@ -196,6 +196,7 @@ func (c *Cluster) Promote(n *Node) wal.LSN {
 		highest = max(highest, other.timeline)
 	}
 	n.primary, n.timeline, n.insert, n.flush = true, highest+1, n.replay, n.replay
+	n.promoted = true
 	c.history = c.history.With(wal.Switch{Timeline: n.timeline, LSN: n.replay})
 	for _, other := range c.nodes {
 		other.caughtUpLocked()

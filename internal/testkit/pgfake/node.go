@@ -27,6 +27,7 @@ type Node struct {
 	pending    []replayed    // oldest first
 	started    time.Time     // time of the last start
 	down       bool          // refuses connections
+	promoted   bool          // since its last start
 	frozen     bool          // accepts connections, but does not answer
 	dark       bool          // the network holds back all packets to and from the node
 	refusal    *Error        // error for every startup
@@ -148,7 +149,7 @@ func (n *Node) Refuse() {
 func (n *Node) Start() {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	n.down, n.started = false, startOf(slices.Index(n.cluster.nodes, n))
+	n.down, n.promoted, n.started = false, false, startOf(slices.Index(n.cluster.nodes, n))
 	n.catchUpLocked()
 }
 

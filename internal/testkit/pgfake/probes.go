@@ -25,6 +25,9 @@ func (c *Cluster) AnswerProbes() {
 			if begun, ok := c.History().Begin(at.Timeline); ok {
 				replay = begun
 			}
+			if n.wasPromoted() {
+				receive = replay
+			}
 		} else {
 			receive, replay, received = at.LSN, at.LSN, int(at.Timeline)
 		}
@@ -36,4 +39,11 @@ func (c *Cluster) AnswerProbes() {
 			wal.DefaultSegmentSize, "read committed", readOnly, "150018", n.StartedAt().UnixMicro(), false, "2000-01-01 00:00:00+00", nil, c.SyncStandbys, flush, nil, nil, nil, nil,
 			int(c.SystemID), 0, "0/0", 1, "0/28"), true
 	})
+}
+
+// wasPromoted reports whether the node was promoted after its last start.
+func (n *Node) wasPromoted() bool {
+	n.cluster.mu.Lock()
+	defer n.cluster.mu.Unlock()
+	return n.promoted
 }
