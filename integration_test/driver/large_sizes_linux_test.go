@@ -104,6 +104,24 @@ func TestHandlesShareTheirProbesAndAllFollowAFailover(t *testing.T) {
 	}
 }
 
+// A probe that had to log in again would fail, and its node would count as down.
+func TestHandlesThatShareProbesNeedNoFurtherLogin(t *testing.T) {
+	tier.CI(t)
+	if harness.Major < 14 {
+		t.Skip("the server has no idle_session_timeout")
+	}
+	t.Parallel()
+	c, ctx := pgtest.New(t, pgtest.Options{}), pgtest.Context(t)
+	all := openIdleHandles(t, c, 4, "probe_interval=200ms", "probe_timeout=1m", "idle_session_timeout=3s")
+	const probes = " FROM pg_stat_activity WHERE application_name = 'helios probe'"
+	harness.Await(t, "a probe that has rested beyond the timeout", func() bool {
+		if n := harness.ValueOf[int](t, ctx, c.Primary(), "SELECT count(*)"+probes); n != len(all) {
+			t.Fatalf("%d of %d probes have their connection", n, len(all))
+		}
+		return harness.ValueOf[bool](t, ctx, c.Primary(), "SELECT bool_or(state_change < now() - interval '3.5 s')"+probes)
+	})
+}
+
 // BenchmarkIdleHandles reports the part of a core that 200 idle handles use, in the program and on the servers. Use -benchtime 60x.
 func BenchmarkIdleHandles(b *testing.B) {
 	c := pgtest.New(b, pgtest.Options{Replicas: 1, Settings: map[string]string{"max_connections": "700"}})

@@ -110,6 +110,7 @@ type asker struct {
 
 	noControl  bool         // the user may not read the control file
 	recovering *time.Time   // start time of the server when it was last in recovery during this connection; nil if it never was
+	mayRest    bool         // idle_session_timeout is off for this session
 	prefix     string       // precedes each query
 	proof      front.Proof  // the best one that the server has not refused
 	historyOf  wal.Timeline // the timeline whose history file was read or found missing

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -29,8 +30,8 @@ type peering struct {
 	taken int                       // answers of peers since then
 }
 
-// mostTaken is the number of answers of peers after which a watcher uses its own connection, so that it stays open.
-const mostTaken = 60
+// mostTaken is the number of answers of peers after which a watcher uses its own connection, so that no firewall closes it.
+const mostTaken = 30
 
 // join makes w a member of the group with this key, and of no other.
 func (w *watcher) join(key string) {
@@ -91,7 +92,7 @@ func isAlike(a, b *topology.Observation) bool {
 }
 
 // take adds the answer of a peer to the board. It returns false if w must probe by itself.
-func (w *watcher) take(o topology.Observation) bool {
+func (w *watcher) take(ctx context.Context, o topology.Observation) bool {
 	own := &w.peers.own
 	if !o.At.After(own.At) {
 		return true
@@ -101,7 +102,26 @@ func (w *watcher) take(o topology.Observation) bool {
 	if !isAlike(own, &o) || w.peers.taken > mostTaken || tendsBeacon {
 		return false
 	}
+	if !w.mayRest(ctx) {
+		return false
+	}
 	o.Node, o.PID, o.History, o.SwitchLSN = w.node, own.PID, nil, own.SwitchLSN
 	w.observe(&o)
 	return true
+}
+
+// mayRest reports whether the server lets the connection of w be idle. A new login may fail, because the password has
+// expired, and the node would then count as down.
+func (w *watcher) mayRest(ctx context.Context) bool {
+	const firstWithTimeout = 140000
+	a := w.asker
+	if a.mayRest || w.peers.own.Version < firstWithTimeout {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, w.timeout())
+	defer cancel()
+	defer a.closeAfter(ctx)()
+	_, err := a.query("SELECT pg_catalog.set_config('idle_session_timeout', '0', false)", 1)
+	a.mayRest = err == nil
+	return a.mayRest
 }

@@ -205,7 +205,7 @@ func (w *watcher) wait(ctx context.Context, begun time.Time) {
 		case <-timer.C:
 			return
 		case o := <-w.peers.told:
-			if timer.Stop(); !w.take(o) {
+			if timer.Stop(); !w.take(ctx, o) {
 				return
 			}
 			begun, spread = time.Now(), 1.25+0.2*rand.Float64() // longer than the peer's, which therefore goes on
