@@ -127,10 +127,24 @@ func (s *Set) accepted(last *login) {
 // because of this error. Otherwise it returns nil.
 func (n *Node) leftAlone(now time.Time) error {
 	last := n.login.Load()
-	if n.needed.Swap(false) || !now.Before(last.ended.Add(last.pause)) {
+	pause := last.pause
+	if pause > 0 && n.set.Routes().allRefuse() {
+		pause = LoginPauses.Longest // only a statement has a use for an earlier attempt
+	}
+	if n.needed.Swap(false) || !now.Before(last.ended.Add(pause)) {
 		return nil
 	}
 	return last.err
+}
+
+// allRefuse reports whether each node has refused the prober's last attempt to connect for a lasting reason.
+func (r *Routes) allRefuse() bool {
+	for _, n := range r.byName {
+		if fault.Permanent(n.login.Load().err) == nil {
+			return false
+		}
+	}
+	return true
 }
 
 // need ends the prober's pauses for all nodes.

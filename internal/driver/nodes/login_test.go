@@ -112,8 +112,8 @@ func TestIdleHandleRarelyConnectsToAServerThatRefusesIt(t *testing.T) {
 		prepare, change func(s *stage.Stage)
 		most            int32 // maximum number of dials in a minute, to both nodes together
 	}{
-		"the database was dropped":       {nothing, turnAway, 30},
-		"the database has never existed": {turnAway, nothing, 30},
+		"the database was dropped":       {nothing, turnAway, 14},
+		"the database has never existed": {turnAway, nothing, 14},
 		"the servers have never run":     {func(s *stage.Stage) { s.Node(1).Refuse(); s.Node(2).Refuse() }, nothing, 130},
 	} {
 		t.Run(name, func(t *testing.T) {
