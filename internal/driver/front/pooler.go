@@ -141,7 +141,7 @@ func IsTemporary(err error) bool {
 		return false
 	}
 	inMessage := func(part string) bool { return strings.Contains(answer.Message, part) }
-	lasting := []string{"does not exist", "authentication failed", "is not permitted to log in"} // after "cached error:"
+	lasting := []string{"no such ", "does not exist", "authentication failed", "is not permitted to log in"} // beside names with any words
 	temporary := []string{
 		"server", "timeout", "no more connections", "connections exceeded", "shutting down", "is disabled", "cannot connect", "the database system is",
 	}

@@ -78,6 +78,7 @@ func TestErrorsOfPgBouncerAreRecognized(t *testing.T) {
 		"no server":               {own("server conn crashed?"), true, false},
 		"long wait":               {own("query_wait_timeout"), true, false},
 		"startup parameter":       {own("unsupported startup parameter: search_path"), false, true},
+		"database named server":   {own("no such database: server"), false, false},
 		"wrong password":          {own("SASL authentication failed"), false, false},
 		"error of PostgreSQL":     {&pgconn.PgError{Code: "57014", Message: "canceling statement due to statement timeout"}, false, false},
 		"parameter named timeout": {&pgconn.PgError{Code: front.OwnCode, Message: "unsupported startup parameter: statement_timeout"}, false, true},
