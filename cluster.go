@@ -3,6 +3,7 @@ package helios
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 
 	"github.com/heliosdb/helios/internal/driver/engine"
@@ -20,13 +21,14 @@ func (c *Cluster) inner() *engine.Cluster { return (*engine.Cluster)(c) }
 // ClusterOf returns the cluster of db. db must have been opened with this driver, directly or
 // through a wrapping driver whose connections have a method Raw() driver.Conn.
 func ClusterOf(db *sql.DB) (*Cluster, error) {
-	if d, ok := db.Driver().(Driver); ok && d.connector != nil {
-		return d.connector.cluster, nil
+	known := clusterOfDriver(db.Driver())
+	if known != nil && !known.inner().Closing() {
+		return known, nil
 	}
-	if d, ok := db.Driver().(interface{ Cluster() *Cluster }); ok && d.Cluster() != nil { // that of heliospq
-		return d.Cluster(), nil
+	conn, err := db.Conn(context.Background()) // it opens the cluster again if another *sql.DB has closed it
+	if err != nil && known != nil {
+		return known, nil
 	}
-	conn, err := db.Conn(context.Background())
 	if err != nil {
 		return nil, fmt.Errorf("helios: cluster of this *sql.DB: %w", err)
 	}
@@ -40,6 +42,17 @@ func ClusterOf(db *sql.DB) (*Cluster, error) {
 		return err
 	})
 	return found, err
+}
+
+// clusterOfDriver returns the cluster of a connector's driver; nil for other drivers.
+func clusterOfDriver(d driver.Driver) *Cluster {
+	if own, ok := d.(Driver); ok && own.connector != nil {
+		return (*Cluster)(own.connector.opener.Cluster())
+	}
+	if pq, ok := d.(interface{ Cluster() *Cluster }); ok { // that of heliospq
+		return pq.Cluster()
+	}
+	return nil
 }
 
 // Close closes all connections and waits for all goroutines of the cluster. Running statements

@@ -23,11 +23,11 @@ import (
 	"github.com/heliosdb/helios/pool"
 )
 
-// Connector opens connections on one cluster. All *sql.DB made from it share the cluster.
-// Closing one of them closes the cluster. If the program drops a connector without Close, and has not asked for its
-// cluster, the cluster is closed with its last connection.
+// Connector opens connections on one cluster. All *sql.DB made from it share the cluster. Closing one of them closes the
+// cluster, and the next connection of another one opens it again. If the program drops a connector without Close, and has
+// not asked for its cluster, the cluster is closed with its last connection.
 type Connector struct {
-	cluster *Cluster
+	opener  *engine.Opener
 	cleanup runtime.Cleanup
 }
 
@@ -120,7 +120,7 @@ func WithOnNotification(f func(*pgconn.PgConn, *pgconn.Notification)) ClusterOpt
 	return func(s *extras) { s.notification = f }
 }
 
-// WithOnOpen calls f with the new cluster before it is used, for instance to export its metrics. When
+// WithOnOpen calls f with each new cluster before it is used, for instance to export its metrics. When
 // the cluster is closed, the driver calls the function that f has returned, unless it is nil.
 func WithOnOpen(f func(c *Cluster) (closed func())) ClusterOption {
 	return func(s *extras) { s.opened = append(s.opened, f) }
@@ -144,15 +144,18 @@ func NewConnector(cfg *Config, options ...ClusterOption) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster := (*Cluster)(engine.New(settings))
+	c := &Connector{opener: engine.NewOpener(settings, s.announce)}
+	c.cleanup = runtime.AddCleanup(c, (*engine.Opener).Abandon, c.opener)
+	return c, nil
+}
+
+// announce calls the functions of WithOnOpen.
+func (s *extras) announce(c *engine.Cluster) {
 	for _, opened := range s.opened {
-		if closed := opened(cluster); closed != nil {
-			cluster.inner().OnClose(closed)
+		if closed := opened((*Cluster)(c)); closed != nil {
+			c.OnClose(closed)
 		}
 	}
-	c := &Connector{cluster: cluster}
-	c.cleanup = runtime.AddCleanup(c, (*engine.Cluster).Abandon, cluster.inner())
-	return c, nil
 }
 
 // Connect implements driver.Connector. It does not need the network: a [Conn] borrows a
@@ -167,32 +170,25 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 
 func (c *Connector) connect(ctx context.Context) (*engine.Conn, error) {
 	defer runtime.KeepAlive(c) // until the cluster counts the connection
-	conn, err := c.cluster.inner().NewConn()
-	if err != nil {
-		return nil, err
-	}
-	if conn.ResetSession(ctx) != nil {
-		return nil, cmp.Or(conn.Close(), ErrClosed)
-	}
-	return conn, nil
+	return c.opener.Connect(ctx)
 }
 
 // Driver implements driver.Connector.
 func (c *Connector) Driver() driver.Driver { return Driver{connector: c} }
 
-// Cluster returns the cluster on which the connector's connections run.
+// Cluster returns the cluster on which the connector's connections run. After Close, that is the closed one until the next
+// connection.
 func (c *Connector) Cluster() *Cluster {
 	c.cleanup.Stop()
-	return c.cluster
+	return (*Cluster)(c.opener.Cluster())
 }
 
 // Close implements io.Closer. The Close method of *sql.DB calls it. If no connection is in use, all
 // goroutines of the cluster have ended and all its network connections are closed before it returns.
 // Otherwise Close does not wait: running statements, open rows, transactions and each sql.Conn go on, and the
-// cluster is closed when the last of them ends. [Cluster.Close] ends them at once.
+// cluster is closed when the last of them ends. [Cluster.Close] ends them at once. A later Connect opens a new cluster.
 func (c *Connector) Close() error {
-	c.cleanup.Stop()
-	c.cluster.inner().CloseWhenUnused()
+	c.opener.Close()
 	return nil
 }
 

@@ -41,7 +41,7 @@ func (Driver) OpenConnector(dsn string) (driver.Connector, error) {
 // opened has the connectors of [Driver.Open].
 var opened engine.Registry[*Connector]
 
-// Open implements driver.Driver. database/sql calls OpenConnector instead. Connections with the same dsn share a
+// Open implements driver.Driver. database/sql calls OpenConnector instead. Connections with the same dsn and environment share a
 // cluster, which is closed with the last of them. Its pools have no limit, unless pool_max_conns is set.
 func (Driver) Open(dsn string) (driver.Conn, error) {
 	return opened.Open(dsn, func() (*Connector, error) {

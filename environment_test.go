@@ -67,7 +67,7 @@ func TestTheEnvironmentSendsTheLogToStandardError(t *testing.T) {
 		t.Setenv(logVariable, level)
 		connector, err := NewConnector(cfg)
 		must.OK(t, err)
-		log := connector.cluster.inner().Config().Log
+		log := connector.Cluster().inner().Config().Log
 		log.Info("too low")
 		log.Warn("heard")
 		connector.Close()

@@ -1,7 +1,6 @@
 package heliospgx
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -18,12 +17,9 @@ type poolConnector struct{ pool *Pool }
 
 // Connect implements driver.Connector.
 func (c poolConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	dc, err := c.pool.cluster.NewConn()
+	dc, err := c.pool.cluster.Connect(ctx)
 	if err != nil {
 		return nil, err
-	}
-	if dc.ResetSession(ctx) != nil {
-		return nil, cmp.Or(dc.Close(), helios.ErrClosed)
 	}
 	return (*helios.Conn)(dc), nil
 }

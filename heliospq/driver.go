@@ -6,7 +6,8 @@ import (
 	"database/sql/driver"
 	"errors"
 	"reflect"
-	"runtime"
+	"slices"
+	"sync/atomic"
 
 	"github.com/jmoiron/sqlx"
 
@@ -43,7 +44,7 @@ func (Driver) OpenConnector(dsn string) (driver.Connector, error) { return NewCo
 // opened has the connectors of [Driver.Open].
 var opened engine.Registry[*Connector]
 
-// Open implements driver.Driver. Connections with the same dsn share a cluster, which is closed with the last of them.
+// Open implements driver.Driver. Connections with the same dsn and environment share a cluster, which is closed with the last of them.
 func (Driver) Open(dsn string) (driver.Conn, error) {
 	return opened.Open(dsn, func() (*Connector, error) { return NewConnector(dsn) }, func(c *Connector) (driver.Conn, *engine.Conn, error) {
 		conn, err := c.connect(context.Background())
@@ -65,9 +66,8 @@ func Open(dsn string, options ...helios.ClusterOption) (*sql.DB, error) {
 
 // A Connector opens connections on one cluster. It takes the place of pq.Connector.
 type Connector struct {
-	inner   *helios.Connector
-	codec   *codec
-	cleanup runtime.Cleanup // see helios.Connector
+	inner *helios.Connector
+	codec *codec
 }
 
 // errTwoHooks means that an option has replaced the function that applies keys for TLS. Connections would not verify the server.
@@ -81,21 +81,25 @@ func NewConnector(dsn string, options ...helios.ClusterOption) (*Connector, erro
 	if err != nil {
 		return nil, err
 	}
-	inner, err := helios.NewConnector(s.config, append(s.options, options...)...)
-	if err != nil {
-		return nil, err
-	}
-	c := &Connector{inner: inner, codec: &codec{binaryParameters: s.binaryParameters}}
-	cluster := (*engine.Cluster)(inner.Cluster())
-	if s.changeTLS != nil && reflect.ValueOf(cluster.Config().BeforeConnect).Pointer() != reflect.ValueOf(s.changeTLS).Pointer() {
-		return nil, errors.Join(errTwoHooks, inner.Close())
-	}
+	c := &Connector{codec: &codec{binaryParameters: s.binaryParameters}}
 	dialect := &engine.Dialect{Arguments: c.codec.appendArguments, Reader: c.codec.reader}
 	if !s.keepsStatements {
 		dialect.Untyped = c.codec.untyped
 	}
-	cluster.UseDialect(dialect, s.levelByDefault)
-	c.cleanup = runtime.AddCleanup(c, (*engine.Cluster).Abandon, cluster)
+	var hook atomic.Uintptr // the function of WithBeforeConnect that has prevailed
+	useDialect := helios.WithOnOpen(func(opened *helios.Cluster) func() {
+		cluster := (*engine.Cluster)(opened)
+		cluster.UseDialect(dialect, s.levelByDefault)
+		hook.Store(reflect.ValueOf(cluster.Config().BeforeConnect).Pointer())
+		return nil
+	})
+	c.inner, err = helios.NewConnector(s.config, slices.Concat(s.options, []helios.ClusterOption{useDialect}, options)...)
+	if err != nil {
+		return nil, err
+	}
+	if s.changeTLS != nil && hook.Load() != reflect.ValueOf(s.changeTLS).Pointer() {
+		return nil, errors.Join(errTwoHooks, c.Close())
+	}
 	return c, nil
 }
 
@@ -109,7 +113,6 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (c *Connector) connect(ctx context.Context) (*conn, error) {
-	defer runtime.KeepAlive(c) // until the cluster counts the connection
 	inner, err := c.inner.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -122,13 +125,7 @@ func (c *Connector) connect(ctx context.Context) (*conn, error) {
 func (c *Connector) Driver() driver.Driver { return Driver{c} }
 
 // Cluster returns the cluster on which the connections run.
-func (c *Connector) Cluster() *helios.Cluster {
-	c.cleanup.Stop()
-	return c.inner.Cluster()
-}
+func (c *Connector) Cluster() *helios.Cluster { return c.inner.Cluster() }
 
 // Close is like [helios.Connector.Close].
-func (c *Connector) Close() error {
-	c.cleanup.Stop()
-	return c.inner.Close()
-}
+func (c *Connector) Close() error { return c.inner.Close() }

@@ -201,15 +201,14 @@ func (c *Cluster) Counts() Counts {
 // divided by the golden ratio, which keeps all seeds far apart.
 const seedStep = 0x9E3779B97F4A7C15
 
-// NewConn returns a connection for database/sql. It does not need the network.
+// NewConn returns a connection that need not be closed. It does not need the network.
 func (c *Cluster) NewConn() (*Conn, error) {
 	if err := c.nodes.Start(); err != nil {
 		return nil, err
 	}
 	number := c.conns.Add(1)
 	args := make([]any, 0, 4) // a whole cache line, so that other Conns do not share it
-	c.openConns.opened()
-	return &Conn{cluster: c, opened: true, number: number, seed: number * seedStep, args: args}, nil
+	return &Conn{cluster: c, number: number, seed: number * seedStep, args: args}, nil
 }
 
 // PickBy returns the replica to which strategy would send a read.

@@ -7,16 +7,16 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// A connCounter counts the open Conns of a cluster. Pools without a limit of their own keep only as many connections, so that
+// A connCounter counts the Conns that database/sql has open. Pools without a limit of their own keep only as many connections, so that
 // the limits of database/sql apply to them. It is safe for concurrent use.
 type connCounter struct {
 	cluster *Cluster
 
 	mu        sync.Mutex
-	open      int    // guarded by mu
-	peak      int    // guarded by mu; highest value of open since the last trim
-	trimming  bool   // guarded by mu; whether trim is running
-	abandoned bool   // guarded by mu; see Abandon
+	open      int  // guarded by mu
+	peak      int  // guarded by mu; highest value of open since the last trim
+	trimming  bool // guarded by mu; whether trim is running
+	abandoned bool // guarded by mu; see endWithLast
 }
 
 // trimEvery delays the end of surplus connections. Under load, database/sql closes and opens Conns all the time.
@@ -60,14 +60,10 @@ func (c *connCounter) trim() {
 	}
 }
 
-// Abandon closes the cluster as soon as no Conn is open. It is for a cluster to which the application has lost its last
-// reference.
-func (c *Cluster) Abandon() {
-	c.openConns.mu.Lock()
-	c.openConns.abandoned = true
-	unused := c.openConns.open == 0
-	c.openConns.mu.Unlock()
-	if unused {
-		time.AfterFunc(0, c.CloseWhenUnused) // a cleanup of the runtime must not block
-	}
+// endWithLast sets whether the cluster is closed with its last Conn. It returns the number of open ones.
+func (c *connCounter) endWithLast(ends bool) (open int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.abandoned = ends
+	return c.open
 }

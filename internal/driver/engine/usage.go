@@ -21,6 +21,9 @@ func (c *Cluster) CloseWhenUnused() {
 	c.closeIfUnused()
 }
 
+// Closing reports whether CloseWhenUnused was called.
+func (c *Cluster) Closing() bool { return c.usage.closing.Load() }
+
 // Closed returns a channel that is closed when the cluster is.
 func (c *Cluster) Closed() <-chan struct{} { return c.usage.closed }
 

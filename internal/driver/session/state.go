@@ -83,6 +83,14 @@ func (s *State) SawWrite(t Token, tables router.Tables) {
 	s.byTable.wrote(tables, uint64(t.LSN))
 }
 
+// Inherit makes s see what from has seen, and count its writes as its own.
+func (s *State) Inherit(from *State) {
+	if cur := from.seen.Load(); cur != nil {
+		s.SawWrite(Token{cur.systemID, cur.timeline, wal.LSN(cur.lsn.Load())}, router.Tables{})
+		s.Advance(Token{cur.systemID, cur.timeline, wal.LSN(cur.written.Load())})
+	}
+}
+
 // advance is like Advance. The parameter written is the end of the session's own writes, or 0 after
 // a read.
 func (s *State) advance(t Token, written uint64) {
