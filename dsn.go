@@ -24,7 +24,7 @@ import (
 // a key occurs several times, the last value wins. The schemes postgres, postgresql and
 // postgres-helios mean the same as helios. Settings that dsn leaves out come from PG* environment
 // variables, the service file and the password file, as with pgx. The variable
-// HELIOS_DRIVER_DEFAULTS has defaults for [Keys], such as "consistency=global catch_up=20ms". White space and
+// HELIOS_DRIVER_DEFAULTS has defaults for [Keys] and default_query_exec_mode, such as "consistency=global". White space and
 // plain quotes around dsn are ignored. Typographic quotes, and prefixes such as psql, jdbc:
 // and DATABASE_URL=, cause an error that names them.
 //
@@ -209,8 +209,8 @@ func (c *Config) DSN() string {
 	params, own := c.changed(), c.keys()
 	defaults, _ := defaultsOfEnvironment() // ParseDSN returns the error
 	for _, key := range append(slices.Sorted(maps.Keys(defaults)), sessionAttrsKey) {
-		if !slices.ContainsFunc(params, func(p dsn.Pair) bool { return p.Key == key }) {
-			params = append(params, dsn.Pair{Key: key, Value: own.Lookup(key).Value.String()})
+		if f := own.Lookup(key); f != nil && !slices.ContainsFunc(params, func(p dsn.Pair) bool { return p.Key == key }) {
+			params = append(params, dsn.Pair{Key: key, Value: f.Value.String()})
 		}
 	}
 	if c.hasDefaultLevel() && defaults["consistency"] == c.Consistency.String() {

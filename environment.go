@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -20,16 +21,25 @@ const (
 // unquoted returns the value of a variable without the white space and the quotes that env files leave around it.
 func unquoted(value string) string { return strings.Trim(value, " \t\r\n\"'") }
 
-// defaultsOfEnvironment returns the defaults for the keys of [Keys]. They are separated by white space or &.
+// statementKeys are the keys of pgx that may have a default. They change how statements are sent, and not where to.
+var statementKeys = []string{"default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity"}
+
+// defaultsOfEnvironment returns the defaults for [Keys] and statementKeys. They are separated by white space or &.
 func defaultsOfEnvironment() (dsn.Pairs, error) {
 	pairs, own := dsn.Pairs{}, DefaultConfig().keys()
 	for i, field := range strings.FieldsFunc(unquoted(os.Getenv(defaultsVariable)), func(r rune) bool { return r == '&' || unicode.IsSpace(r) }) {
 		key, value, found := strings.Cut(field, "=")
 		f := own.Lookup(key)
-		if !found || f == nil { // the text is not quoted, because it may be a connection string with a password
+		if !found || (f == nil && !slices.Contains(statementKeys, key)) { // the text is not quoted, because it may be a connection string with a password
 			return nil, fmt.Errorf("%s: entry %d is not key=value with a key that helios defines; write for example consistency=global catch_up=20ms", defaultsVariable, i+1)
 		}
-		if err := setFlag(f, value); err != nil {
+		var err error
+		if f != nil {
+			err = setFlag(f, value)
+		} else {
+			err = checkParam(key, value)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", defaultsVariable, err)
 		}
 		pairs[key] = value

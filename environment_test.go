@@ -27,9 +27,21 @@ func TestTheEnvironmentHasDefaultsForTheKeysOfHelios(t *testing.T) {
 	}
 }
 
+func TestTheEnvironmentMaySetTheExecMode(t *testing.T) {
+	t.Setenv(defaultsVariable, "default_query_exec_mode=describe_exec")
+	for text, want := range map[string]string{"host=h1": "describe_exec", "host=h1 default_query_exec_mode=exec": "exec"} {
+		c, err := ParseDSN(text)
+		must.OK(t, err)
+		if again, err := ParseDSN(c.DSN()); err != nil || again.Params["default_query_exec_mode"] != want {
+			t.Errorf("ParseDSN(%q) = %v, %v, want the mode %s", c.DSN(), again, err, want)
+		}
+	}
+}
+
 func TestWrongDefaultsNameTheVariableButNoPassword(t *testing.T) {
 	for value, want := range map[string]string{
 		"consistency=globl":                 `consistency: "globl" is not one of`,
+		"default_query_exec_mode=fast":      "default_query_exec_mode: ",
 		"global":                            "entry 1 is not key=value",
 		"lsn=lazy password=hush":            "entry 2 is not key=value with a key that helios defines",
 		"postgres://app:hush@h1/db?lsn=off": "entry 1",
