@@ -75,6 +75,15 @@ func TestAReadWaitsOnlyForWritesToItsTables(t *testing.T) {
 	}
 }
 
+func TestASessionReadWaitsOnlyForItsTablesIfTheDefaultIsGlobal(t *testing.T) {
+	playTables(t, "consistency=global", func(s *stage.Stage) {
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		if got := s.ReadNode(helios.WithConsistency(s.Context(), helios.PerSession), s.DB); got != "n2" {
+			s.Errorf("%s has answered after a write to another table, want n2", got)
+		}
+	})
+}
+
 func TestATriggerOfAnotherProgramCountsForEarlierWrites(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
 		answerObjects(s, scriptedTables(":relid 20001"))

@@ -128,7 +128,7 @@ func New(cfg *Config) *Cluster {
 	if !cfg.PrimaryOnly && !cfg.ReplicasOnly {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
 	}
-	tables := !cfg.TrackAll && cfg.LSN != ledger.Off && cfg.Level.Kind != LevelGlobal
+	tables := !cfg.TrackAll && cfg.LSN != ledger.Off
 	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Tables: tables, Timeout: cfg.ProbeTimeout, Log: cfg.Log})
 	book := ledger.Config{Mode: cfg.LSN, Tables: tables, PrimaryReads: cfg.fallsBack(), SessionTimeout: cfg.SessionTimeout}
 	book.HidesCommitMode = setsCommitMode(conn.RuntimeParams)
