@@ -229,6 +229,8 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		a.Zone, a.Weight = cfg.ZoneOf(i), cfg.WeightOf(i)
 		e.Addresses = append(e.Addresses, a)
 	}
+	first := e.Addresses[0].Config
+	cfg.User, cfg.Database = first.User, cmp.Or(first.Database, first.User) // the environment may change before a node is added
 	if urls := cfg.patroniURLs(); len(urls) > 0 {
 		var roots *x509.CertPool // those of sslrootcert, else of the system
 		if nodeTLS := e.Addresses[0].Config.TLSConfig; nodeTLS != nil {

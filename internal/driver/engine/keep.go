@@ -232,6 +232,7 @@ func (dc *Conn) warnOfLostState() {
 // Functions for calledBy.
 const (
 	dbConn    = "database/sql.(*DB).Conn"
+	dbClose   = "database/sql.(*DB).Close"
 	connClose = "database/sql.(*Conn).Close"
 )
 
