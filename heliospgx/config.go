@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/pgfiles"
 )
 
@@ -19,6 +20,7 @@ import (
 // DSN. The result is a copy: changes have no effect on the pool.
 func (p *Pool) Config() *pgxpool.Config {
 	config, own := p.config.Copy(), p.cluster.Config()
+	useAddresses(config.ConnConfig, own.Addresses)
 	config.MaxConnLifetime, config.MaxConnIdleTime = own.Pool.MaxLifetime, own.Pool.MaxIdle
 	if config.MaxConnIdleTime == 0 { // for pgxpool, 0 would close every idle connection
 		config.MaxConnIdleTime = forever
@@ -38,23 +40,39 @@ func poolConfig(own *engine.Config) (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("helios: %w", err)
 	}
-	to, from := config.ConnConfig, own.Addresses[0].Config
-	to.Password = from.Password
-	to.RuntimeParams = maps.Clone(from.RuntimeParams)
-	to.DialFunc, to.LookupFunc, to.Tracer = from.DialFunc, from.LookupFunc, from.Tracer
-	to.OnNotice, to.OnNotification = from.OnNotice, from.OnNotification
+	useAddresses(config.ConnConfig, own.Addresses)
 
 	limits := &own.Pool
 	config.MaxConns, config.MinConns, config.MinIdleConns = int32(limits.MaxConns), int32(limits.MinConns), int32(limits.MinIdleConns)
+	if limits.MaxConns == engine.NoLimit {
+		config.MaxConns = max(int32(helios.DefaultConfig().PoolMaxConns), config.MinConns)
+	}
 	config.MaxConnLifetime, config.MaxConnLifetimeJitter = cmp.Or(limits.MaxLifetime, config.MaxConnLifetime), limits.Jitter
 	config.MaxConnIdleTime = cmp.Or(limits.MaxIdle, config.MaxConnIdleTime)
 	config.HealthCheckPeriod, config.PingTimeout = cmp.Or(limits.CheckPeriod, config.HealthCheckPeriod), own.PingTimeout
 	return config, nil
 }
 
+// useAddresses gives to the settings with which the driver connects to the first address, and the others as fallbacks. It keeps
+// the validator that finds the primary, unless the application has its own.
+func useAddresses(to *pgx.ConnConfig, all []nodes.Address) {
+	from, findsPrimary := all[0].Current(), to.ValidateConnect
+	to.Config, to.Tracer, to.DefaultQueryExecMode = from.Config, from.Tracer, from.DefaultQueryExecMode
+	to.StatementCacheCapacity, to.DescriptionCacheCapacity = from.StatementCacheCapacity, from.DescriptionCacheCapacity
+	if to.ValidateConnect == nil {
+		to.ValidateConnect = findsPrimary
+	}
+	for _, a := range all[1:] {
+		next := a.Current()
+		to.Fallbacks = append(to.Fallbacks, &pgconn.FallbackConfig{Host: next.Host, Port: next.Port, TLSConfig: next.TLSConfig})
+		to.Fallbacks = append(to.Fallbacks, next.Fallbacks...)
+	}
+}
+
 // withLimits gives cfg the limits of a configuration of pgxpool.
 func withLimits(cfg *helios.Config, config *pgxpool.Config) *helios.Config {
-	cfg.PoolMaxConns, cfg.PoolMinConns, cfg.PoolMinIdleConns = int(config.MaxConns), int(config.MinConns), int(config.MinIdleConns)
+	cfg.PoolMaxConns, cfg.PoolMinIdleConns = int(config.MaxConns), int(config.MinIdleConns)
+	cfg.PoolMinConns = int(min(config.MinConns, config.MaxConns)) // pgxpool accepts more, and opens MaxConns
 	cfg.PoolMaxConnLifetime, cfg.PoolMaxConnLifetimeJitter = config.MaxConnLifetime, config.MaxConnLifetimeJitter
 	cfg.PoolMaxConnIdleTime = config.MaxConnIdleTime
 	cfg.PoolHealthCheckPeriod, cfg.PoolPingTimeout = config.HealthCheckPeriod, config.PingTimeout

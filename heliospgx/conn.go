@@ -30,7 +30,8 @@ func (c *Conn) Release() {
 		return
 	}
 	c.finishLast()
-	c.dc.Close() //nolint:errcheck // it returns an error only for a connection with its own cluster
+	c.dc.Close() //nolint:errcheck // it always returns nil
+	c.pool.places.free(c.dc)
 	c.pool.idle.Put(c.dc)
 	c.dc, c.pool = nil, nil
 }

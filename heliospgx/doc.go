@@ -15,7 +15,7 @@
 //     error if there is none. It carries the BEGIN, and decides together with the options on which node the
 //     transaction runs.
 //   - State on the server, such as SET or a temporary table, ends with Release, or with a single call of the Pool.
-//   - The hooks are options of Open, such as [helios.WithPrepareConn]. There is no AcquireAllIdle, ShouldPing,
+//   - The hooks are options of Open, such as [helios.WithPrepareConn]. There is no AcquireAllIdle,
 //     AcquireTracer or ReleaseTracer.
 //   - Rows.Conn returns nil. Rows.TypeMap works.
 //   - BeginQuery, CommitQuery and Batch.BeginTx are refused.

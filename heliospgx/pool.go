@@ -22,6 +22,7 @@ type Pool struct {
 	config  *pgxpool.Config // see poolConfig
 	owned   bool            // whether Close closes db
 	idle    sync.Pool       // of *engine.Conn without state
+	places  *places         // nil if the pools of the nodes have a limit
 }
 
 // Open returns a pool for the cluster that dsn describes, with the options of [helios.Open]. It
@@ -35,7 +36,7 @@ func Open(dsn string, options ...helios.ClusterOption) (*Pool, error) {
 }
 
 // NewWithConfig takes the place of pgxpool.NewWithConfig. config must come from pgxpool.ParseConfig, and may have been
-// changed. Its numbers of connections apply to each node, and ShouldPing has no effect. See also [helios.ConfigOf].
+// changed. Its numbers of connections apply to each node, and ShouldPing only to a PrimaryPool. See also [helios.ConfigOf].
 func NewWithConfig(_ context.Context, config *pgxpool.Config, options ...helios.ClusterOption) (*Pool, error) {
 	cfg, err := helios.ConfigOf(config.ConnConfig)
 	if err != nil {
@@ -47,7 +48,7 @@ func NewWithConfig(_ context.Context, config *pgxpool.Config, options ...helios.
 	}
 	p, err := owning(sql.OpenDB(connector))
 	if p != nil {
-		p.config = config.Copy()
+		p.config.ShouldPing = config.ShouldPing
 	}
 	return p, err
 }
@@ -66,7 +67,8 @@ func owning(db *sql.DB) (*Pool, error) {
 }
 
 // FromDB returns a pool that shares the connections and sessions of db, which must have been opened
-// with helios. Closing the pool leaves db open.
+// with helios. Closing the pool leaves db open. Without pool_max_conns, as is usual for helios-pq, the calls of
+// the pool count for db.SetMaxOpenConns.
 func FromDB(db *sql.DB) (*Pool, error) {
 	known, err := helios.ClusterOf(db)
 	if err != nil {
@@ -77,7 +79,11 @@ func FromDB(db *sql.DB) (*Pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Pool{db: db, status: known.Status, cluster: cluster, config: config}, nil
+	p := &Pool{db: db, status: known.Status, cluster: cluster, config: config}
+	if cluster.Config().Pool.MaxConns == engine.NoLimit {
+		p.places = &places{db: db}
+	}
+	return p, nil
 }
 
 // DB returns the *sql.DB with which the pool shares everything, for functions such as [helios.Fresh]
@@ -110,13 +116,19 @@ func (p *Pool) take(ctx context.Context) (*engine.Conn, error) {
 	if dc.ResetSession(ctx) != nil {
 		return nil, helios.ErrClosed
 	}
+	if err := p.places.take(ctx, dc); err != nil {
+		dc.Release()
+		return nil, err
+	}
 	return dc, nil
 }
 
 // giveBack releases everything that dc holds after a single call. If the call has left session
 // state, this is logged, as with a *sql.DB.
 func (p *Pool) giveBack(dc *engine.Conn) {
-	if dc.Release() {
+	usable := dc.Release()
+	p.places.free(dc)
+	if usable {
 		p.idle.Put(dc)
 	}
 }

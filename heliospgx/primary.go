@@ -95,10 +95,7 @@ func (h *primaryHooks) beforeConnect(ctx context.Context, config *pgx.ConnConfig
 	if err != nil {
 		return err
 	}
-	if reflect.ValueOf(config.ValidateConnect).Pointer() == reflect.ValueOf(h.dsn.ValidateConnect).Pointer() {
-		config.ValidateConnect = nil // the role of the node is known
-	}
-	if err := node.Direct(ctx, config, config.Password == h.dsn.Password, h.own.BeforeConnect); err != nil {
+	if err := node.Direct(ctx, config, h.dsn, h.own.BeforeConnect); err != nil {
 		return err
 	}
 	h.cluster.Observe(node, config)

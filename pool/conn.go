@@ -41,6 +41,8 @@ type Conn struct {
 	proof           front.Proof
 	namedProof      namedProof // used only if unnamed is set
 
+	afterReset  pgconn.AfterConnectFunc
+	heldBack    heldBack
 	beforeClose func(*pgx.Conn) // nil if there is none, or if it was called
 
 	slot  int32  // index in the pool's slots; written by the pool only
@@ -114,6 +116,8 @@ type DialOptions struct {
 	// AfterConnect prepares a new session. It is called again after the session's state was
 	// reset. May be nil.
 	AfterConnect func(context.Context, *pgx.Conn) error
+	// AfterReset is called after the session's state was reset, before AfterConnect. May be nil.
+	AfterReset pgconn.AfterConnectFunc
 	// BeforeClose is called by Conn.Close. May be nil.
 	BeforeClose func(*pgx.Conn)
 	// StatementCapacity is the maximum number of prepared statements on the connection.
@@ -156,7 +160,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 			return build(r, w)
 		}
 		// pgx calls this for each attempt; the last attempt is the successful one.
-		c.in, c.out.to, c.side = inbox{from: r}, w, pgxSide{conn: c, owns: true}
+		c.in, c.out.to, c.side = inbox{from: r, longest: config.MaxProtocolMessageBodyLen}, w, pgxSide{conn: c, owns: true}
 		return build(&c.side, pgxWriter{c, w})
 	}
 	conn, err := pgx.ConnectConfig(context.WithValue(ctx, connecting{}, true), config)
@@ -177,7 +181,7 @@ func Dial(ctx context.Context, o DialOptions) (*Conn, error) {
 	}
 	// A pooler repeats the parameters of an old login (pgbouncer/pgbouncer#859).
 	c.inRecovery = c.pg.ParameterStatus("in_hot_standby") == "on" && (o.Path == nil || !o.Path.Pooler.Found)
-	c.beforeClose = o.BeforeClose
+	c.afterReset, c.beforeClose = o.AfterReset, o.BeforeClose
 	return c, nil
 }
 

@@ -18,9 +18,10 @@ import (
 // over, the buffer of the other must be empty (see TakeBack). Both read from the same source,
 // which includes data that pgx has read in the background.
 type inbox struct {
-	from   io.Reader
-	buf    []byte
-	rp, wp int // buf[rp:wp] was received and not handled yet
+	from    io.Reader
+	longest int // the application's limit for the body of a message; 0 for none
+	buf     []byte
+	rp, wp  int // buf[rp:wp] was received and not handled yet
 
 	kept []byte // the results of a call with Whole, as messages
 }
@@ -45,6 +46,8 @@ func (in *inbox) next() (kind byte, body []byte, err error) {
 		switch {
 		case need < headerSize || need > 1+longestBody:
 			return 0, nil, fmt.Errorf("the server sent a message of %d bytes", need-1)
+		case in.longest > 0 && need-headerSize > in.longest:
+			return 0, nil, &pgproto3.ExceededMaxBodyLenErr{MaxExpectedBodyLen: in.longest, ActualBodyLen: need - headerSize}
 		case len(have) >= need:
 			in.rp += need
 			return have[0], have[headerSize:need:need], nil
@@ -111,7 +114,7 @@ func (in *inbox) releaseIfEmpty() bool {
 		return false
 	}
 	reuseBuffer(in.buf)
-	*in = inbox{from: in.from, kept: in.kept}
+	*in = inbox{from: in.from, longest: in.longest, kept: in.kept}
 	return true
 }
 

@@ -105,6 +105,11 @@ func (c *Conn) reset(ctx context.Context, text string, afterConnect func(context
 		return err
 	}
 	c.dropNotifications()
+	if c.afterReset != nil {
+		if err := c.Use(ctx, func(ctx context.Context, conn *pgx.Conn) error { return c.afterReset(ctx, conn.PgConn()) }); err != nil {
+			return fmt.Errorf("after-connect hook: %w", err)
+		}
+	}
 	if err := c.prepareSession(ctx, afterConnect); err != nil {
 		return err
 	}

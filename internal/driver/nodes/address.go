@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/safecancel"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/pool"
@@ -20,14 +19,12 @@ import (
 
 // An address is the part of a node that makes and keeps connections.
 type address struct {
-	name     string
-	ordinal  int // the index of the node in Hints
-	config   *pgx.ConnConfig
-	renew    func(*pgconn.Config) // see Address
-	ordinary bool                 // likewise
-	pool     *pool.Pool
-	spare    *pool.Pool // see Own
-	cancels  *safecancel.Checker
+	name    string
+	ordinal int // the index of the node in Hints
+	source  Address
+	pool    *pool.Pool
+	spare   *pool.Pool // see Own
+	cancels *safecancel.Checker
 
 	login   atomic.Pointer[login]          // the prober's last attempt to connect; never nil
 	needed  atomic.Bool                    // whether a statement waits for a node; the prober then does not pause
@@ -43,50 +40,31 @@ const dialTimeout = 5 * time.Second
 
 // openAddress makes the pool, without connections.
 func (n *Node) openAddress(a Address, ordinal int) {
-	n.name, n.ordinal, n.config = a.Name, ordinal, a.Config
-	n.renew, n.ordinary = a.Renew, a.Ordinary
+	n.name, n.ordinal, n.source = a.Name, ordinal, a
 	n.login.Store(&login{next: make(chan struct{})})
 	// The checker makes connections of its own, because waiting commits may have all those of the pool.
 	n.cancels = &safecancel.Checker{Connect: func(ctx context.Context) (*pgconn.PgConn, error) {
-		config, _, err := n.nextConfig(ctx)
+		config, err := n.ownConfig(ctx, "")
 		if err != nil {
 			return nil, err
 		}
+		n.steer(config)
 		return pgconn.ConnectConfig(ctx, &config.Config)
 	}}
 	cfg := n.set.cfg.Pool
-	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dialInTime, cmp.Or(max(n.config.ConnectTimeout, 0), queueLimit)
+	cfg.Name, cfg.Dial, cfg.DialTimeout = n.name, n.dialInTime, cmp.Or(max(n.source.Config.ConnectTimeout, 0), queueLimit)
 	cfg.Clean = func(ctx context.Context, conn *pool.Conn) error { return n.restore(ctx, conn, n.DialLimit()) }
 	n.pool, n.spare = pool.New(cfg), newSpare(cfg)
 }
 
 // DialLimit returns the time limit for one attempt to connect to the node.
-func (n *Node) DialLimit() time.Duration { return cmp.Or(max(n.config.ConnectTimeout, 0), dialTimeout) }
-
-// Endpoint returns the host name, IP address or socket directory, and the port.
-func (n *Node) Endpoint() (host string, port uint16) { return n.config.Host, n.config.Port }
-
-// nextConfig returns the configuration for one attempt to connect to the server of the node.
-func (n *Node) nextConfig(ctx context.Context) (*pgx.ConnConfig, *front.Path, error) {
-	config, err := n.baseConfig(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	return config, n.steer(config), nil
+func (n *Node) DialLimit() time.Duration {
+	return cmp.Or(max(n.source.Config.ConnectTimeout, 0), dialTimeout)
 }
 
-// baseConfig returns the configuration for one attempt to connect to the address, as Config.BeforeConnect changes it.
-func (n *Node) baseConfig(ctx context.Context) (*pgx.ConnConfig, error) {
-	config := n.config.Copy()
-	if n.renew != nil {
-		n.renew(&config.Config)
-	}
-	if before := n.set.cfg.BeforeConnect; before != nil {
-		if err := before(ctx, config); err != nil {
-			return nil, &beforeConnectError{err}
-		}
-	}
-	return config, nil
+// Endpoint returns the host name, IP address or socket directory, and the port.
+func (n *Node) Endpoint() (host string, port uint16) {
+	return n.source.Config.Host, n.source.Config.Port
 }
 
 func (n *Node) dialInTime(ctx context.Context) (*pool.Conn, error) {
@@ -102,24 +80,22 @@ func (n *Node) dialInTime(ctx context.Context) (*pool.Conn, error) {
 // dial makes one connection for the pool. It records a failure in the node's fitness.
 func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 	s := n.set
-	config, path, err := n.nextConfig(ctx)
-	if err != nil {
+	config := n.source.Current()
+	if err := n.beforeConnect(ctx, config); err != nil {
 		return nil, err
 	}
-	if s.Routes().ReadablePrimary != n { // otherwise its probes have shown that it is read-only for another reason
-		refuseUnconfirmed(&config.Config)
-	}
-	n.cancels.Install(&config.Config)
+	afterLogin := config.AfterConnect
+	path := n.forStatements(config)
 	s.cfg.trace(config)
-	keepStateless(config, path)
 	conn, err := pool.Dial(ctx, pool.DialOptions{
 		Config:            config,
 		Path:              path,
 		Traffic:           n.counts.nextTraffic(),
 		OnStatus:          n.roleReported,
 		AfterConnect:      s.cfg.AfterConnect,
+		AfterReset:        afterLogin,
 		BeforeClose:       s.cfg.BeforeClose,
-		StatementCapacity: n.config.StatementCacheCapacity,
+		StatementCapacity: n.source.Config.StatementCacheCapacity,
 	})
 	if err == nil {
 		err = n.comparePath(ctx, conn)
@@ -150,13 +126,6 @@ func (n *Node) noticeDemotion(ctx context.Context, conn *pool.Conn) {
 	}
 	if conn.InRecovery() || conn.Peek().PgConn().CustomData()[standbyKey] != nil {
 		n.Doubt(errors.New("the server reports that it is a standby"))
-	}
-}
-
-// keepStateless keeps pgx from leaving state behind a pooler. path may be nil.
-func keepStateless(config *pgx.ConnConfig, path *front.Path) {
-	if path != nil {
-		path.Pooler.KeepStateless(config)
 	}
 }
 
@@ -216,14 +185,6 @@ func (n *Node) afterRelease(_ context.Context, conn *pgx.Conn) error {
 	}
 	return nil
 }
-
-// A beforeConnectError is an error of the function of Config.BeforeConnect. It says nothing about the
-// node.
-type beforeConnectError struct{ error }
-
-func (e *beforeConnectError) Error() string { return "WithBeforeConnect: " + e.error.Error() }
-
-func (e *beforeConnectError) Unwrap() error { return e.error }
 
 // Hints remembers the physical connection that one caller has used last on each node. The zero value
 // is ready for use.

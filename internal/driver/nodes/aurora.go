@@ -61,12 +61,11 @@ func (l *auroraLink) list(ctx context.Context) (front.Listing, error) {
 func (l *auroraLink) ask(ctx context.Context, n *Node) (front.Listing, error) {
 	if l.conn == nil || l.node != n {
 		l.close()
-		config, _, err := n.nextConfig(ctx)
+		config, err := n.ownConfig(ctx, watch.ApplicationName)
 		if err != nil {
 			return front.Listing{}, err
 		}
-		config.OnNotice, config.OnNotification = nil, nil
-		config.RuntimeParams["application_name"] = watch.ApplicationName
+		n.steer(config)
 		l.conn, err = pgconn.ConnectConfig(ctx, &config.Config)
 		if err != nil {
 			return front.Listing{}, err

@@ -40,8 +40,6 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 		s.loginEnded(n, begun, err)
 		return nil, err
 	}
-	config.OnNotice, config.OnNotification = nil, nil
-	config.RuntimeParams["application_name"] = watch.ApplicationName
 	refuseUnconfirmed(&config.Config)
 	if len(n.entrance.nodes()) > 1 { // otherwise the node stands for any server to which the address leads now
 		n.steer(config)
@@ -62,11 +60,11 @@ func (s *Set) prepareProbe(ctx context.Context, name string) (connect func(conte
 	}, nil
 }
 
-// probeConfig is like baseConfig, with connect_timeout as its limit.
+// probeConfig is like ownConfig, with connect_timeout as its limit.
 func (n *Node) probeConfig(ctx context.Context) (*pgx.ConnConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.DialLimit())
 	defer cancel()
-	config, err := n.baseConfig(ctx)
+	config, err := n.ownConfig(ctx, watch.ApplicationName)
 	n.firstConfigAt.CompareAndSwap(0, n.set.Elapsed())
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = &beforeConnectError{fmt.Errorf("no result within connect_timeout (%v): %w", n.DialLimit(), errors.Unwrap(err))}
@@ -237,26 +235,23 @@ func (e *unreachableError) Error() string {
 // Unwrap returns ErrNoPrimary and the reasons.
 func (e *unreachableError) Unwrap() []error { return append([]error{fault.ErrNoPrimary}, e.nodes...) }
 
-// FromHook makes pool.DialError show the whole text.
-func (*beforeConnectError) FromHook() {}
-
 // searchPath matches that setting in the parameter options.
 var searchPath = regexp.MustCompile(`search_path=\S*`)
 
 // peers implements watch.Prober.Peers. Its result has all on which the answer to a probe depends.
 func (s *Set) peers(name string) string {
 	n := s.node(name)
-	if n == nil || !n.ordinary || len(n.entrance.nodes()) > 1 {
+	if n == nil || !n.source.Ordinary || len(n.entrance.nodes()) > 1 {
 		return ""
 	}
 	if p := n.path.Load(); p == nil || !p.Direct || p.Pooler.Found {
 		return ""
 	}
-	params := maps.Clone(n.config.RuntimeParams)
+	params := maps.Clone(n.source.Config.RuntimeParams)
 	maps.DeleteFunc(params, func(key, _ string) bool {
 		return key == "search_path" || key == "application_name" || strings.Contains(key, ".")
 	})
 	params["options"] = searchPath.ReplaceAllString(params["options"], "")
 	_, server := n.Address()
-	return fmt.Sprintf("%q %q %q %q %v %v %q", name, server, n.config.User, n.config.Database, s.probeInterval(), s.Proof(), params)
+	return fmt.Sprintf("%q %q %q %q %v %v %q", name, server, n.source.Config.User, n.source.Config.Database, s.probeInterval(), s.Proof(), params)
 }

@@ -118,7 +118,9 @@ func (n *Node) Doubt(why error) {
 // a failure of the node are ignored: SQL errors, the caller's own timeout, a reached connection
 // limit, and errors of Config.BeforeConnect.
 func (n *Node) Blame(err error) {
-	if _, own := errors.AsType[*beforeConnectError](err); own || errors.Is(err, front.ErrOtherServer) || (!pool.Counts(err) && !front.IsTemporary(err)) {
+	_, own := errors.AsType[*beforeConnectError](err)
+	nodeIsWell := own || errors.Is(err, front.ErrOtherServer) || errors.Is(err, errUnwanted)
+	if nodeIsWell || (!pool.Counts(err) && !front.IsTemporary(err)) {
 		return
 	}
 	n.counts.failures.Add(1)

@@ -61,7 +61,7 @@ const triesPerServer = 8
 // may be well: a balancer with leastconn gives all new connections to a server that has just returned.
 func (n *Node) steer(config *pgx.ConnConfig) *front.Path {
 	p := n.path.Load()
-	if p == nil || config.Host != n.config.Host || config.Port != n.config.Port { // Config.BeforeConnect may choose the host
+	if p == nil || config.Host != n.source.Config.Host || config.Port != n.source.Config.Port { // Config.BeforeConnect may choose the host
 		return p
 	}
 	tries := 1
@@ -111,7 +111,7 @@ func (n *Node) visit(ctx context.Context, record string, plain bool) (find, erro
 
 // connectTo makes a connection for a few queries to a record of the entrance. plain means without TLS.
 func (n *Node) connectTo(ctx context.Context, record string, plain bool) (*pgconn.PgConn, *front.Trail, error) {
-	config, err := n.baseConfig(ctx)
+	config, err := n.ownConfig(ctx, watch.ApplicationName)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -119,8 +119,6 @@ func (n *Node) connectTo(ctx context.Context, record string, plain bool) (*pgcon
 		front.WithoutTLS(&config.Config)
 	}
 	config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{record}, nil }
-	config.OnNotice, config.OnNotification = nil, nil
-	config.RuntimeParams["application_name"] = watch.ApplicationName
 	trail := front.Follow(&config.Config)
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
 	return conn, trail, err

@@ -25,8 +25,8 @@ func (n *Node) Refuses(err error) bool {
 	if _, own := errors.AsType[*beforeConnectError](err); !ok || own {
 		return false
 	}
-	astray := n.astray.Load() && errors.Is(err, front.ErrOtherServer)
-	if !astray && (!isAnswer(dial.Err) || pool.Counts(dial.Err)) {
+	byDriver := errors.Is(err, errUnwanted) || (n.astray.Load() && errors.Is(err, front.ErrOtherServer))
+	if !byDriver && (!isAnswer(dial.Err) || pool.Counts(dial.Err)) {
 		return false
 	}
 	if n.fitness.refuses(dial, time.Now()) {

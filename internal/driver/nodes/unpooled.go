@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -16,26 +17,25 @@ import (
 // This file makes connections that do not belong to the pool.
 
 // Direct changes config, which is for one connection that pgx makes and owns, so that the connection goes to n. It
-// is closed when another node becomes the primary, and when the set is closed. If nodePassword is set, the
-// password is that for n, which the password file may choose by the host. before, which may be nil, is called after
-// Config.BeforeConnect.
-func (n *Node) Direct(ctx context.Context, config *pgx.ConnConfig, nodePassword bool, before func(context.Context, *pgx.ConnConfig) error) error {
-	own := n.config.Copy()
+// is closed when another node becomes the primary, and when the set is closed. The password and the validator become
+// those for n, unless they differ from those of original. before, which may be nil, is called after Config.BeforeConnect.
+func (n *Node) Direct(ctx context.Context, config, original *pgx.ConnConfig, before func(context.Context, *pgx.ConnConfig) error) error {
+	own := n.source.Current()
 	config.Host, config.Port, config.TLSConfig, config.Fallbacks = own.Host, own.Port, own.TLSConfig, own.Fallbacks
-	if nodePassword {
+	if config.Password == original.Password {
 		config.Password = own.Password
 	}
-	if first := n.set.cfg.BeforeConnect; first != nil {
-		if err := first(ctx, config); err != nil {
-			return fault.Unsent(n.name, &beforeConnectError{err})
-		}
+	if reflect.ValueOf(config.ValidateConnect).Pointer() == reflect.ValueOf(original.ValidateConnect).Pointer() {
+		config.ValidateConnect = own.ValidateConnect
+	}
+	if err := n.beforeConnect(ctx, config); err != nil {
+		return fault.Unsent(n.name, err)
 	}
 	if before != nil {
 		if err := before(ctx, config); err != nil {
 			return err
 		}
 	}
-	keepStateless(config, n.steer(config))
 	dial := config.DialFunc
 	config.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		socket, err := dial(ctx, network, addr)
@@ -44,19 +44,17 @@ func (n *Node) Direct(ctx context.Context, config *pgx.ConnConfig, nodePassword 
 		}
 		return n.closeWithPrimary(socket)
 	}
-	refuseUnconfirmed(&config.Config)
-	n.cancels.Install(&config.Config)
+	n.forStatements(config)
 	return nil
 }
 
 // DialExtra makes a connection like those of the pool, but with another application_name. The caller must close it.
 func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Conn, error) {
-	config, path, err := n.nextConfig(ctx)
+	config, err := n.ownConfig(ctx, applicationName)
 	if err != nil {
 		return nil, err
 	}
-	config.OnNotice, config.OnNotification, config.Tracer = nil, nil, nil
-	config.RuntimeParams["application_name"] = applicationName
+	path := n.steer(config)
 	n.set.cfg.trace(config)
 	keepStateless(config, path)
 	conn, err := pool.Dial(ctx, pool.DialOptions{Config: config, Path: path, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
@@ -73,11 +71,12 @@ func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Con
 func (n *Node) DialListener(ctx context.Context) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, n.DialLimit(), fmt.Errorf("no connection within %v", n.DialLimit()))
 	defer cancel()
-	config, path, err := n.nextConfig(ctx)
-	if path.Shares() {
-		return nil, fault.Unsent(n.name, path.Pooler.Refuse("Listen"))
-	}
+	config := n.source.Current()
+	err := n.beforeConnect(ctx, config)
 	if err == nil {
+		if path := n.steer(config); path.Shares() {
+			return nil, fault.Unsent(n.name, path.Pooler.Refuse("Listen"))
+		}
 		refuseUnconfirmed(&config.Config)
 		var pg *pgconn.PgConn
 		if pg, err = n.connectOwn(ctx, config, map[string]string{"statement_timeout": "0"}); err == nil { // LISTEN takes long if many notifications are stored
