@@ -93,7 +93,7 @@ type Statement struct {
 	Deallocates bool
 	// ByCatalog is set if the statement is a read only according to the [Catalog]. Another program may
 	// have changed the database since. A standby would refuse to write, but the primary would not: send
-	// the statement there like a write.
+	// the statement there in a read-only transaction, or like a write.
 	ByCatalog bool
 	// Functions contains the functions that are the only reason for the class Write, because they are
 	// unknown or may write. If all of them only read, the statement is a read. Names are in the form of

@@ -109,8 +109,8 @@ func TestFunctionsThatOnlyReadRunOnReplicas(t *testing.T) {
 }
 
 // The catalog may have changed since the driver has read it. So on the primary, a function that only
-// reads according to the catalog is executed like a write.
-func TestOnThePrimaryACallOfAFunctionIsAWrite(t *testing.T) {
+// reads according to the catalog gets a read-only transaction.
+func TestOnThePrimaryACallOfAFunctionCannotWriteUnnoticed(t *testing.T) {
 	stage.Play(t, 2, stage.Rare, func(s *stage.Stage) {
 		answerPrice(s, scriptedFunction{})
 		call(s)
@@ -119,15 +119,23 @@ func TestOnThePrimaryACallOfAFunctionIsAWrite(t *testing.T) {
 		session := helios.NewSession()
 		ctx := helios.WithSession(helios.Primary(s.Context()), session)
 		stage.One[int](s, ctx, s.DB, "SELECT price()")
-		s.WantExecuted("BEGIN", "n1")
+		s.WantExecuted("BEGIN READ ONLY", "n1")
 		s.WantExecuted("COMMIT", "n1")
 		if session.Token() == (helios.Token{}) {
 			s.Error("the session does not know the position of the call")
 		}
+
+		s.Node(2).StopReplay()
+		writes := pgfake.Row(1)
+		writes.Writes = true
+		s.Handle("SELECT price()", writes)
+		stage.One[int](s, ctx, s.DB, "SELECT price()")
+		s.WantExecuted("SELECT price()", "n1", "n1")
+		wantRead(s, "after a call that has written", "n1")
 	})
 }
 
-// A call on the primary is sent like a write. If that made later reads wait for its position, a program
+// A call of an unknown function is sent like a write. If that made later reads wait for its position, a program
 // that calls functions all the time would never leave the primary.
 func TestCallsOfFunctionsLeaveThePrimary(t *testing.T) {
 	for _, lsn := range []string{"eager", "lazy", "off&consistency=eventual", "eager&resolve=all", "lazy&resolve=all"} {

@@ -53,6 +53,7 @@ type Conn struct {
 	lost             bool   // whether the connection has failed, so that its state is lost
 
 	keeping keeping
+	access  access
 	writes  lastWrites
 }
 

@@ -23,7 +23,8 @@ func (r *run) announce() {
 		r.announceRead()
 	}
 	switch {
-	case !r.conn.Result().Whole || r.place.replica || r.released:
+	case r.place.replica, r.q.guarded:
+	case !r.conn.Result().Whole || r.released:
 	case r.conn.Idle():
 		r.recorded, r.result = true, r.outcome(r.conn.Result())
 	default:
@@ -78,7 +79,7 @@ func (r *run) finish(ctx context.Context, err error) error {
 // has written and read.
 func (r *run) outcome(call *pool.Call) error {
 	if outcome.Failed(call) {
-		if r.place.replica && fault.RefusedByStandby(call.Err) {
+		if (r.place.replica || r.q.guarded) && fault.RefusedByStandby(call.Err) {
 			r.q.stmt.Learn() // too late for this call
 		}
 		if r.q.batch != nil {
@@ -100,6 +101,9 @@ func (r *run) outcome(call *pool.Call) error {
 	case !q.writes() && r.place.unlocated != 0 && call.CommitLSN != 0:
 		return c.ledger.Located(r.place.node, q.session, call, r.place.unlocated, r.stamp)
 	case !q.writes(), q.stmt.Is(router.EndsWithSession):
+		return nil
+	case r.unwritten && !call.Warned:
+		r.recordUnwritten()
 		return nil
 	case q.stmt.ByCatalog && tx == nil && call.Identify && call.CommitLSN != 0:
 		return r.calledFunctions(call)
@@ -241,7 +245,7 @@ func (r *run) lostCall() outcome.Call {
 	switch {
 	case r.q.repeatable():
 		l.Effect = outcome.ReadsOnly
-	case r.inOpenTx():
+	case r.inOpenTx(), r.unwritten:
 		l.Effect = outcome.CommitsNothing
 	case stmt.Is(router.EndsWithSession):
 		l.Effect = outcome.ChangesSession
@@ -283,7 +287,7 @@ func (r *run) recordPartialCommit(call *pool.Call) {
 		c.ledger.SawOutside(q.session)
 	}
 	switch {
-	case !q.writes() || !mayCommitEarly(q.stmt, call) || r.inOpenTx():
+	case !q.writes(), r.unwritten, r.inOpenTx(), !mayCommitEarly(q.stmt, call):
 	case c.config.LSN == ledger.Off:
 		c.ledger.LostOutside(r.place.node, q.session)
 	case r.wasNotExecuted(call):

@@ -62,6 +62,7 @@ type situation struct {
 	place   *place
 	batch   bool
 	tracked bool // see query.tracked
+	guarded bool // see query.guarded
 	writes  bool // see query.writes
 
 	inTx       bool   // whether the statement belongs to a transaction of database/sql
@@ -104,6 +105,9 @@ func (s *situation) frame() (f frame) {
 		f = frame{Check: p.mustProve, CheckApart: s.provesApart, Look: s.tracked}
 	case !s.writes:
 		f = frame{ReadLSN: p.unlocated != 0 || p.checkVisible, Look: s.tracked}
+		if s.guarded {
+			f.Begin, f.End = "BEGIN READ ONLY", pool.HelperCommit
+		}
 	case s.onPrimary:
 		f = s.ofWrite()
 	}
@@ -172,7 +176,7 @@ func (s *situation) coversUnflushed(f *frame) bool {
 	case s.place.unflushed && (f.ReadLSN || s.stmt.ByCatalog): // the position is also for earlier writes
 		return true
 	default: // a session must see commits that the functions have seen before their flush
-		return s.stmt.ByCatalog && s.ownSession
+		return s.stmt.ByCatalog && s.ownSession && !s.guarded
 	}
 }
 

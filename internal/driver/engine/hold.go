@@ -35,7 +35,7 @@ func (r *run) executeHeld(ctx context.Context) (pool.Event, error) {
 		}
 	}
 	r.conn, r.place = dc.held, place{node: dc.heldNode, reason: reasonHeld, cause: dc.heldCause()}
-	r.q.placed(r.q.onReplica)
+	r.q.placed(r.q.onReplica, false)
 	if dc.keeping.active || dc.cluster.config.Dialect != nil {
 		r.conn.UseSchema(dc.cluster.catalog.Version())
 	}

@@ -128,6 +128,7 @@ func (dc *Conn) lend(ctx context.Context) (*pgx.Conn, error) {
 		l.observer.Include(dc.taken)
 	}
 	l.observer.Include(ctx)
+	dc.access = access{wrote: true}
 	if t := dc.tx; t != nil && !t.onReplica { // the application may do anything in the transaction
 		t.wrote, t.unidentified, t.setsLocal, t.hidesSet = true, true, true, true
 		t.touched, t.footprint = true, router.Footprint{}

@@ -42,6 +42,7 @@ type query struct {
 
 	needsUTF8    bool // see fitsOneShot
 	treatAsWrite bool // whether it may write although it looks like a read: a standby has refused it, or the catalog is in doubt
+	guarded      bool // whether the driver sends it in a read-only transaction, see placed
 	ownPath      bool // whether stmt holds for any search_path
 	hidesSet     bool // whether code that the text does not show may change a setting, even during the commit
 	readOnlyTx   bool // whether the statement is part of a transaction that may run on a replica
@@ -251,27 +252,9 @@ func (q *query) hint() router.Hint {
 	return q.stmt.Hint
 }
 
-// placed is called when q is about to be sent. The catalog may have changed since the driver has read
-// it. So on the primary, a statement that only reads according to the catalog is sent as a write, unless
-// its transaction is read-only.
-func (q *query) placed(onReplica bool) {
-	if q.stmt.ByCatalog && !onReplica && !q.readOnlyTx {
-		q.treatAsWrite, q.tracked = true, false
-	}
-}
-
 // writes reports whether the statement may change data or state of the primary.
 func (q *query) writes() bool {
 	return (q.stmt.Class >= router.Write || q.treatAsWrite) && !q.onReplica
-}
-
-// onlyControls reports whether the statement only changes settings or savepoints. A transaction of such statements and
-// reads commits nothing.
-func (q *query) onlyControls() bool {
-	s := q.stmt
-	toSavepoint := s.Verb == "ROLLBACK" || s.Is(router.Savepoint)
-	ofSettings := s.Verb == "SET" || s.Verb == "SHOW" || s.Is(router.SetsConstants)
-	return s.Count == 1 && q.batch == nil && (toSavepoint || ofSettings)
 }
 
 // onlyReads reports whether neither q nor its transaction writes. Only such statements have a

@@ -146,6 +146,8 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 	switch {
 	case void && t.repeated < 1:
 		t.repeated++
+	case r.q.guarded && refused.Code == fault.CodeReadOnly:
+		r.learnWrite(refused)
 	case r.place.replica && r.refusedByReplica(refused):
 		t.toPrimary = true
 	case r.place.replica && fault.ConflictsWithRecovery(refused) && r.othersMayAnswer(t):
@@ -217,16 +219,20 @@ func (r *run) forgetStatements() {
 // recovery. The statement must then run on the primary. If recovery is certainly the reason, the
 // driver sends this SQL text to the primary from then on.
 func (r *run) refusedByReplica(refused *pgconn.PgError) bool {
-	c := r.dc.cluster
-	if !fault.PerhapsByStandby(refused) || c.config.ReplicasOnly {
+	if !fault.PerhapsByStandby(refused) || r.dc.cluster.config.ReplicasOnly {
 		return false
 	}
+	r.learnWrite(refused)
+	return true
+}
+
+// learnWrite makes the next attempt a write. If the refusal leaves no doubt, the text is one from then on.
+func (r *run) learnWrite(refused *pgconn.PgError) {
 	if fault.RefusedByStandby(refused) {
 		r.q.stmt.Learn()
-		c.counts.learned.Add(1)
+		r.dc.cluster.counts.learned.Add(1)
 	}
-	r.q.treatAsWrite = true // the statement may write
-	return true
+	r.q.treatAsWrite = true
 }
 
 // levelRefused reports whether a replica has refused the isolation level instead of the statement.

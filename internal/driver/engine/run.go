@@ -34,6 +34,7 @@ type run struct {
 	deferredOn    wal.Timeline      // set if this write does not ask for its WAL position: the timeline of the primary
 	touchedBefore bool              // whether earlier statements had changed the session state on conn
 	inBlock       bool              // whether a transaction block was open before this statement
+	unwritten     bool              // whether the statement belongs to a transaction, and can neither write nor commit a write
 	trace         *trace            // for WithTracer and the log; nil if neither needs it
 	watchdog      *nodes.Watchdog   // watches conn if the node is down; nil if the node is up
 	shared        *sharedRead       // nil unless the read has tried to join a group
@@ -106,7 +107,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
 			continue
 		}
-		r.q.placed(r.place.replica)
+		r.q.placed(r.place.replica, dc.tx == nil)
 		mayJoinGroup := t.attempts == 0 && !t.alone && t.strong == nil
 		if s := &dc.cluster.sharing; mayJoinGroup && s.worthTrying(r) {
 			result := s.try(ctx, r, t)

@@ -26,6 +26,7 @@ func (r *run) chooseFrame() frame {
 		place:          &r.place,
 		batch:          q.batch != nil,
 		tracked:        q.tracked,
+		guarded:        q.guarded,
 		writes:         q.writes(),
 		inBlock:        r.conn.TxStatus() != 'I',
 		provesApart:    r.place.mustProve && r.checkApart(),
@@ -87,7 +88,7 @@ func (r *run) keepsResults() bool {
 	if r.place.replica {
 		return r.dc.tx == nil && (r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write)
 	}
-	return r.q.writes() && !r.inOpenTx()
+	return r.q.guarded || (r.q.writes() && !r.inOpenTx())
 }
 
 // send prepares the statement, sends it in the frame f, and waits for its first event.
@@ -174,6 +175,7 @@ func (r *run) markState() {
 	stmt := r.q.stmt
 	r.touchedBefore = r.conn.Touched()
 	r.inBlock = r.conn.TxStatus() != 'I'
+	r.noteAccess()
 	if r.q.writes() {
 		r.dc.writes.note(r.conn, r.dc.number)
 	}
@@ -309,6 +311,8 @@ func (r *run) resultsAreVoid(refused *pgconn.PgError) bool {
 	switch {
 	case r.place.replica:
 		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused)
+	case r.q.guarded:
+		return refused.Code == fault.CodeReadOnly
 	case r.q.batch != nil:
 		return refused.Code == fault.CodeReadOnly && !r.q.stmt.TxControl && !r.q.stmt.Is(router.MayCommitEarly)
 	default:

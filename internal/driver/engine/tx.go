@@ -243,7 +243,7 @@ func (t *tx) asksIdentity(q *query) bool {
 // beforeSend records what the statement may do, before it is sent.
 func (t *tx) beforeSend(q *query) {
 	t.begun = true
-	t.wrote = t.wrote || (q.writes() && !q.onlyControls())
+	t.wrote = t.wrote || (q.writes() && t.dc.access.wrote)
 	t.setsLocal, t.hidesSet = t.setsLocal || q.setsLocal(), t.hidesSet || q.hidesSet
 	if t.onReplica && q.setsLocal() && !q.stmt.EndsWithTx {
 		t.noteSettings(q)

@@ -122,6 +122,20 @@ func TestWriteWithoutASessionContinuesAfterALoss(t *testing.T) {
 	})
 }
 
+func TestAProgramThatOnlyWritesLearnsOfALossFromAnyRead(t *testing.T) {
+	stage.Play(t, 2, "", func(s *stage.Stage) {
+		s.Node(2).StopReplay()
+		s.Exec(s.Context(), s.DB, stage.Insert)
+		stage.TakeOver(s)
+		for range 100 {
+			s.Exec(s.Context(), s.DB, stage.Insert)
+			s.Pass(time.Minute)
+		}
+		_, err := s.DB.Exec("SELECT 1")
+		s.WantError("the read", err, helios.ErrWriteLost)
+	})
+}
+
 func TestLostWriteIsReportedOncePerSession(t *testing.T) {
 	stage.Play(t, 3, "", func(s *stage.Stage) {
 		s.ReadNode(s.Context(), s.DB)

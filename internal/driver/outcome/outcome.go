@@ -68,6 +68,11 @@ func (c *Resolver) Outcome(ctx context.Context, l *Call, err error) error {
 		return c.interruptedOutcome(ctx, l, err)
 	}
 	switch answer := l.answer(lost); {
+	case succeeded(l.Answers) && l.Effect <= CommitsNothing:
+		if l.Session != nil {
+			c.ledger.SawOutside(l.Session)
+		}
+		return nil
 	case succeeded(l.Answers):
 		c.ledger.WroteAtUnknownLSN(l.Node, l.Session, l.Mode)
 		return nil

@@ -1,0 +1,103 @@
+package engine
+
+import (
+	"regexp"
+
+	"github.com/heliosdb/helios/router"
+)
+
+// This file knows which calls on the primary cannot write. They are not recorded as writes, and their outcome is never unknown.
+
+// An access follows one transaction, of BeginTx or of an executed BEGIN. The zero value has executed nothing.
+type access struct {
+	readOnly  bool // whether the server refuses writes until its end
+	savepoint bool // whether it has one; ROLLBACK TO also undoes SET TRANSACTION
+	wrote     bool // whether its COMMIT may have an effect
+}
+
+var (
+	setsReadOnly = regexp.MustCompile(`(?i)^\s*(begin|start|set\s+transaction)\b[\w\s,]*\bread\s+only\b[\w\s,;]*$`)
+	// mayWriteAnyway finds what may end that mode, and what it permits. A function cannot end it, because its
+	// transaction has a snapshot (check_transaction_read_only in variable.c).
+	mayWriteAnyway = regexp.MustCompile(`(?i)\bwrite\b|transaction_read_only|\breset\b|notify\b|\blo_?(creat|from|import|put|trunc|unlink|write)`)
+)
+
+// note is called before q is sent. It reports whether q may write.
+func (a *access) note(q *query) (writes bool) {
+	if !q.writes() {
+		return false
+	}
+	stmt := q.stmt
+	switch {
+	case !a.readOnly && !stmt.TxControl:
+	case stmt.TxControl && !q.onlyControls(), mayWriteAnyway.MatchString(stmt.SQL):
+		a.readOnly = false
+	case !a.savepoint && stmt.TxControl && setsReadOnly.MatchString(stmt.SQL):
+		a.readOnly = true
+	}
+	a.savepoint = a.savepoint || stmt.Is(router.Savepoint)
+	writes = !a.readOnly && !q.onlyControls()
+	a.wrote = a.wrote || writes
+	return writes
+}
+
+var endsPrepared = regexp.MustCompile(`(?i)\bprepared\b`)
+
+// onlyControls reports whether the statement only changes settings, or begins or ends a transaction or a savepoint. A transaction of such
+// statements and reads commits nothing.
+func (q *query) onlyControls() bool {
+	s := q.stmt
+	if s.Count != 1 || q.batch != nil {
+		return false
+	}
+	switch s.Verb {
+	case "SET", "SHOW", "BEGIN", "START", "SAVEPOINT", "RELEASE":
+		return true
+	case "COMMIT", "END", "ROLLBACK", "ABORT":
+		return !endsPrepared.MatchString(s.SQL)
+	default:
+		return s.Is(router.SetsConstants)
+	}
+}
+
+// noteAccess updates the access of the Conn before the statement is sent, and sets r.unwritten.
+func (r *run) noteAccess() {
+	dc, q := r.dc, &r.q
+	if !r.inBlock {
+		dc.access = access{readOnly: dc.tx != nil && !dc.tx.begun && dc.tx.declaredReadOnly}
+	}
+	if dc.loan.active { // pgx may have executed anything
+		dc.access = access{wrote: true}
+	}
+	inTx := r.inBlock || dc.tx != nil || q.stmt.TxControl
+	if !inTx {
+		r.unwritten = false
+		return
+	}
+	commits := q.stmt.Verb == "COMMIT" || q.stmt.Verb == "END"
+	r.unwritten = !dc.access.note(q) && (!commits || !dc.access.wrote)
+}
+
+// recordUnwritten is called after a statement with r.unwritten that is no plain read, such as a FETCH or the call of a volatile function.
+func (r *run) recordUnwritten() {
+	q := &r.q
+	showsRows := q.hasSession() && !q.onlyControls()
+	rolledBack := r.dc.access.wrote && r.conn.TxStatus() == 'I' // its writes have met the rows of others
+	if showsRows || rolledBack || q.runsUnknownCode() {         // such code may write through another connection
+		r.dc.cluster.ledger.SawOutside(q.session)
+	}
+}
+
+// placed is called when q is about to be sent. The catalog may have changed since the driver has read it. So on the primary, a
+// statement that only reads according to the catalog gets a read-only transaction, if the driver can repeat it after a refusal.
+// Otherwise it is sent as a write, unless its own transaction is read-only.
+func (q *query) placed(onReplica, mayRepeat bool) {
+	q.guarded = false
+	if !q.stmt.ByCatalog || onReplica || q.readOnlyTx {
+		return
+	}
+	plain := q.stmt.Class == router.Read && !q.stmt.Is(router.TouchesState) // others may ask for transaction_read_only
+	if q.guarded = plain && mayRepeat && !q.treatAsWrite; !q.guarded {
+		q.treatAsWrite, q.tracked = true, false
+	}
+}
