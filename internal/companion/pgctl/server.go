@@ -69,6 +69,9 @@ func (i *Instance) Start(ctx context.Context) error {
 	if err := i.requirePrimarys(ctx); err != nil {
 		return i.failed(err)
 	}
+	if err := i.completeFirstSegments(ctx); err != nil {
+		return i.failed(err)
+	}
 	if i.beforeStart != nil {
 		i.beforeStart(ctx)
 	}
