@@ -17,6 +17,7 @@
 //     after each of its calls has begun.
 //   - A read gets an answer only if the whole transaction has succeeded. Otherwise its caller executes it
 //     alone. This package returns no error and repeats nothing.
+//   - One stall of a node keeps a text out of groups only until a few of its reads have been fast again.
 //   - The arguments of a read are not used after Sharer.Do has returned.
 //
 // Everything is safe for concurrent use, except a Read, which belongs to its caller.

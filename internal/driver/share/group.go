@@ -32,6 +32,7 @@ type group struct {
 	outcome    Outcome          // of the reads that are not spoilt
 	bound      pool.Sight
 	generation uint64
+	begun      time.Time // of the round trip with the reads; zero before it
 	took       time.Duration
 	timed      bool // whether took is set
 }
@@ -169,7 +170,7 @@ func (g *group) prepareMissing(ctx context.Context) error {
 // exchange sends the reads, with one proof before them and one position after them, and reads the answers.
 func (g *group) exchange(ctx context.Context) error {
 	conn, prove, look, primary := g.conn, false, false, false
-	begun := time.Now()
+	g.begun = time.Now()
 	for i, r := range g.reads {
 		r.spoilt = !r.bind(conn, g.prepared[i])
 		if !r.spoilt {
@@ -192,7 +193,7 @@ func (g *group) exchange(ctx context.Context) error {
 	if err == nil {
 		err = g.receive(ctx, call)
 	}
-	g.took, g.timed = time.Since(begun), err == nil || errors.Is(err, errSlow)
+	g.took, g.timed = time.Since(g.begun), err == nil || errors.Is(err, errSlow)
 	g.bound = call.Sight
 	if err == nil && prove {
 		return g.checkProof(call)
@@ -282,9 +283,9 @@ func (g *group) failed(err error) {
 	case errors.Is(err, errSlow), refused != nil && len(g.sent) == 0:
 		// It is not known which read is the cause: the server sends its answers together. The other texts
 		// are trusted again as soon as their reads have run alone.
+		incident := len(g.sent) > 0 && g.line.late(g.begun) // new connections are often slow to prepare
 		for _, r := range g.reads {
-			r.text.doubt()
-			r.Alone.suspect = true
+			r.text.doubt(incident)
 		}
 	case refused == nil:
 	case refused.Code == fault.CodeNoStatement:

@@ -24,6 +24,8 @@ type line struct {
 	pace      pace      // guarded by mu
 	measuring bool      // guarded by mu; whether pace.trip is being measured
 	measured  time.Time // guarded by mu; the end of the last such measurement
+	stalled   bool      // guarded by mu; whether the node has answered nothing since the last incident
+	resumed   time.Time // guarded by mu; the first answer after that incident
 }
 
 // join adds r to the open group. If there is none, it returns a new one, which the caller must lead.
@@ -81,8 +83,30 @@ func (l *line) end(g *group) {
 	if g.timed {
 		l.pace.sawGroup(g.took, len(g.sent))
 	}
+	if g.outcome == Answered {
+		l.resumeLocked()
+	}
 	if l.open != nil && l.hasLaneLocked() {
 		l.admitLocked(l.open)
+	}
+}
+
+// late records that a group which was sent at begun has exceeded its time limit, and reports whether that is a new
+// incident. An incident includes all groups that are sent before the node answers again.
+func (l *line) late(begun time.Time) (incident bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.stalled || begun.Before(l.resumed) {
+		return false
+	}
+	l.stalled = true
+	return true
+}
+
+// resumeLocked records an answer of the node.
+func (l *line) resumeLocked() {
+	if l.stalled {
+		l.stalled, l.resumed = false, time.Now()
 	}
 }
 
@@ -90,6 +114,7 @@ func (l *line) end(g *group) {
 func (l *line) judge(took time.Duration) (fast, slow bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.resumeLocked()
 	return l.pace.known && took <= l.pace.fast(), l.pace.known && l.pace.sawAlone(took)
 }
 

@@ -31,6 +31,13 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 		}
 		return n
 	}
+	incidents := func(n int) {
+		for range n {
+			text.doubt(true)
+			text.doubt(true) // a second read of the same group
+			runs()
+		}
+	}
 	for _, step := range []struct {
 		name   string
 		change func()
@@ -38,10 +45,14 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 	}{
 		{"new", func() {}, penaltyAtFirst},
 		{"fast once more", func() { text.addPenalty(-1) }, 0},
-		{"doubted twice", func() { text.doubt(); text.doubt() }, penaltyAtFirst},
-		{"harmful, then doubted", func() { text.addPenalty(penaltyForHarm); text.doubt() }, penaltyForHarm},
-		{"slow once", text.delayed, penaltyForDelay},
-		{"harmful, then slow again", func() { text.addPenalty(penaltyForHarm); text.addPenalty(-100); text.delayed() }, penaltyForHarm},
+		{"doubted twice", func() { text.doubt(false); text.doubt(false) }, penaltyAtFirst},
+		{"harmful, then doubted", func() { text.addPenalty(penaltyForHarm); text.doubt(false) }, penaltyForHarm},
+		{"slow twice", func() { text.delayed(); text.delayed() }, penaltyAtFirst},
+		{"slow after three incidents", func() { incidents(3); text.delayed() }, penaltyAtFirst},
+		{"in a fourth incident", func() { incidents(1) }, 0},
+		{"slow after that", text.delayed, penaltyForHarm},
+		{"slow again", func() { text.delayed(); text.addPenalty(-100); text.delayed() }, penaltyForHarm},
+		{"slow after an answer in a group", func() { text.answered(); text.delayed() }, penaltyAtFirst},
 		{"harmful for a long time", func() { text.addPenalty(1 << 20) }, maxPenalty},
 	} {
 		if step.change(); runs() != step.want {

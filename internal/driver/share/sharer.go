@@ -138,6 +138,9 @@ func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
 			outcome = r.await(ctx)
 		}
 	}
+	if outcome == Answered {
+		r.text.answered()
+	}
 	return outcome
 }
 
@@ -209,7 +212,6 @@ type Stopwatch struct {
 	sharer   *Sharer
 	sql      string
 	text     text
-	suspect  bool          // whether the group of the read has exceeded its time limit
 	begun    time.Time     // zero unless an execution is being measured
 	took     time.Duration // until the first answer
 	answered bool
@@ -235,7 +237,7 @@ func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
 	}
 	w.begun = time.Time{}
 	switch fast, slow := w.sharer.line(n).judge(w.took); {
-	case conn.Received()-w.received > smallSize, slow && w.suspect:
+	case conn.Received()-w.received > smallSize:
 		w.text.addPenalty(penaltyForHarm)
 	case slow:
 		w.text.delayed()
