@@ -241,3 +241,12 @@ func TestBenchWALRefusesInvalidFlags(t *testing.T) {
 		})
 	}
 }
+
+func TestBenchStallsItsOwnServers(t *testing.T) {
+	tier.Nightly(t)
+	needPostgres(t)
+	r, _ := runBench(t, "--local", "--stall", "80ms", "--duration", "4500ms", "--workload", "share", "--concurrency", "4", "--conns", "2")
+	if got := drivers(t, r, "share", 4); len(got) != 5 || !strings.Contains(r.Server, "stopped for 80ms every 4s") {
+		t.Errorf("drivers %q on %q, want five drivers, and the stall", got, r.Server)
+	}
+}

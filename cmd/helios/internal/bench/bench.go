@@ -79,6 +79,7 @@ the time of database/sql itself.
 			fs.DurationVar(&b.duration, "duration", 5*time.Second, "`DURATION` of each measurement, for all its drivers together")
 			fs.DurationVar(&b.link, "link", 0, "add `DURATION` to each round trip, with a proxy in this process (driver --local)")
 			fs.DurationVar(&b.lag, "lag", 0, "the replica replays each commit after `DURATION` (driver --local)")
+			fs.DurationVar(&b.stall, "stall", 0, "stop the servers for `DURATION` every 4s (driver --local)")
 			fs.StringVar(&b.profile, "cpuprofile", "", "write a CPU profile with the label \"driver\" to `FILE` (driver)")
 			fs.IntVar(&b.conns, "conns", 20, "at most `N` connections to a node, for each driver")
 			fs.IntVar(&b.goroutines, "goroutines", 10_000, "`N` goroutines for crowd")
@@ -102,7 +103,8 @@ type bench struct {
 	workload, laps, profile string
 	concurrency             numbers
 	subscribers             numbers
-	duration, link, lag     time.Duration
+	duration, link          time.Duration
+	lag, stall              time.Duration
 	conns, goroutines       int
 
 	workloads []workload
@@ -195,6 +197,10 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 		return nil, refuse("--link needs --local, and must not be negative")
 	case b.lag < 0 || (b.lag > 0 && !b.local):
 		return nil, refuse("--lag needs --local, and must not be negative")
+	case b.stall < 0 || b.stall > longestStall:
+		return nil, refuse("--stall must be from 0 to %v", longestStall)
+	case b.stall > 0 && !b.local:
+		return nil, refuse("--stall needs --local")
 	case b.oneServer && (!b.local || b.lag > 0):
 		return nil, refuse("--one-server needs --local, and excludes --lag")
 	case b.conns < 1 || b.conns > maxConns:
@@ -232,6 +238,8 @@ func (b *bench) measure(ctx context.Context, s cli.Streams, cfg *helios.Config) 
 	if err := b.target.delayReplay(ctx, b.lag); err != nil {
 		return nil, err
 	}
+	endStalls := b.target.startStalls(ctx, b.stall)
+	defer func() { err = errors.Join(err, endStalls()) }()
 	stopProfile, err := startProfile(b.profile)
 	if err != nil {
 		return nil, err
