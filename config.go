@@ -74,6 +74,10 @@ type Config struct {
 	// writing, even if the catalog says otherwise. Each is a function name, with or without its schema.
 	ReadFunctions, WriteFunctions []string
 
+	// HarmlessExtensions names extensions and libraries with code in C that read and write only the tables that a
+	// statement names. With code that is neither here nor on the driver's list, each write counts for all tables.
+	HarmlessExtensions []string
+
 	// Patroni names the REST API of Patroni, each as host:port, with https:// in front for TLS. The value :port
 	// means this port on each of Hosts, and auto means :8008. The driver also uses the members that Patroni
 	// lists, and sends them the same password as Hosts.
@@ -189,6 +193,7 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.TextVar(&c.ShareReads, "share_reads", c.ShareReads, "whether concurrent small reads are sent together: `on | off`")
 	fs.Var((*nameList)(&c.ReadFunctions), "read_functions", "functions of the application that only read, even if the catalog says otherwise: `price_of,app.report`")
 	fs.Var((*nameList)(&c.WriteFunctions), "write_functions", "functions of the application that must run on the primary, even if the catalog says otherwise: `audit,app.next_number`")
+	fs.Var((*nameList)(&c.HarmlessExtensions), "harmless_extensions", "further extensions and libraries in C that hide no table from a statement: `pg_uuidv7,rdsutils`")
 	fs.TextVar(&c.TargetSessionAttrs, sessionAttrsKey, c.TargetSessionAttrs, "which nodes may be used, as in libpq: `any | read-write | read-only | primary | standby | prefer-standby`")
 	fs.Var((*nameList)(&c.Patroni), "patroni", "REST API of Patroni, which lists the members; :port means this port on each host, auto means :8008: `host:port,https://host:port`")
 	fs.Var((*nameList)(&c.Companion), "companion", "companion servers to listen to; :port means this port on each host, auto means :7101: `host:port,host:port`")
@@ -247,6 +252,7 @@ func (c *Config) Clone() *Config {
 	n.Zones = slices.Clone(c.Zones)
 	n.Weights = slices.Clone(c.Weights)
 	n.ReadFunctions, n.WriteFunctions = slices.Clone(c.ReadFunctions), slices.Clone(c.WriteFunctions)
+	n.HarmlessExtensions = slices.Clone(c.HarmlessExtensions)
 	n.Tracker = slices.Clone(c.Tracker)
 	n.Companion, n.Patroni = slices.Clone(c.Companion), slices.Clone(c.Patroni)
 	return &n

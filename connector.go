@@ -213,7 +213,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		},
 		Level: cfg.Consistency.level, DefaultLevel: cfg.hasDefaultLevel(), LSN: ledger.Mode(cfg.LSN), CatchUp: cfg.CatchUp,
 		GlobalCatchUp: cfg.globalCatchUp(), CatchUpByDefault: cfg.globalCatchUp() != cfg.CatchUp, SessionTimeout: cfg.SessionTimeout,
-		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions,
+		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions, HarmlessExtensions: cfg.HarmlessExtensions,
 		Target: cfg.TargetSessionAttrs.String(), TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
 		ShareReads: cfg.ShareReads == ShareOn, ConnString: cfg.connString, PingTimeout: cfg.PoolPingTimeout,

@@ -138,6 +138,7 @@ func TestEveryKeySetsItsField(t *testing.T) {
 		"target_session_attrs": {"prefer-standby", func(c *Config) {
 			c.TargetSessionAttrs = TargetPreferStandby
 		}},
+		"harmless_extensions":   {"rum,rdsutils", func(c *Config) { c.HarmlessExtensions = []string{"rum", "rdsutils"} }},
 		"read_functions":        {"price_of,app.report", func(c *Config) { c.ReadFunctions = []string{"price_of", "app.report"} }},
 		"write_functions":       {"audit", func(c *Config) { c.WriteFunctions = []string{"audit"} }},
 		"companion":             {"h1:7777,[::1]:7777", func(c *Config) { c.Companion = []string{"h1:7777", "[::1]:7777"} }},

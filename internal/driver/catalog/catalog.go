@@ -26,6 +26,7 @@ const maxNames = 8192
 type Config struct {
 	// Functions has the functions of the DSN. If it is nil, the database is never asked, and only the text decides.
 	Functions *router.Catalog
+	Harmless  []string      // the key harmless_extensions
 	Tables    bool          // whether the tables of statements are needed
 	Timeout   time.Duration // the longest wait of a statement
 	Log       *slog.Logger

@@ -11,6 +11,7 @@
 //	query.go    its query, which locks no table of the application
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to
+//	extensions.go  the code in C that leaves the tables of a read known
 //
 // The query follows the OIDs in stored definitions. Functions such as pg_get_viewdef would lock every table
 // below a view, and could fill the server's lock table. A check compares the xmin of the catalog's rows.

@@ -20,6 +20,7 @@ type graph struct {
 	objects   map[key]*object
 	fetched   map[key]bool    // the objects that are recent enough
 	functions *router.Catalog // has the functions of the DSN
+	harmless  []string        // the extensions and libraries of the DSN
 
 	needed  map[key]bool // all objects that were looked at
 	missing map[key]bool // those of them that must be fetched
@@ -164,6 +165,7 @@ func (w *walk) name(s step, o *object) {
 	case s.name.Kind != router.OperatorName:
 		w.follow(s, l, s.change)
 	case s.name.Text == builtInCasts:
+		w.database(l)
 		w.enter(hop{label: "a cast between built-in types"}, func() { w.follow(s, l, 0) })
 	case s.name.Text == anyType:
 		w.enter(hop{label: "the type of a column in some schema"}, func() { w.follow(s, l, 0) })

@@ -90,7 +90,7 @@ func (f *follower) findFiles() {
 // walkOnReplica returns the files for each entry, or nil. It relies on no object that was read before.
 func (f *follower) walkOnReplica(ctx context.Context, entries []*entry) []*nameFiles {
 	at := wal.Position{Timeline: f.nodes.View().Timeline, LSN: 1<<64 - 1}
-	g := graph{objects: map[key]*object{}, fetched: map[key]bool{}, functions: f.cfg.Functions, needed: map[key]bool{}}
+	g := graph{objects: map[key]*object{}, fetched: map[key]bool{}, functions: f.cfg.Functions, harmless: f.cfg.Harmless, needed: map[key]bool{}}
 	for g.missing = (&round{entries: entries}).keys(); len(g.missing) > 0; {
 		keys := slices.Collect(maps.Keys(g.missing))
 		objects, position, ok := f.replica.read(ctx, at.Timeline, keys, nil)

@@ -310,7 +310,7 @@ func (f *follower) resolve(ctx context.Context, due *round) (map[*entry]result, 
 		if err := f.fetch(ctx, due, missing); err != nil {
 			return nil, err
 		}
-		g := graph{objects: f.objects, fetched: due.fetched, functions: f.cfg.Functions, missing: map[key]bool{}}
+		g := graph{objects: f.objects, fetched: due.fetched, functions: f.cfg.Functions, harmless: f.cfg.Harmless, missing: map[key]bool{}}
 		for _, e := range due.entries {
 			if _, done := results[e]; !done {
 				g.needed = map[key]bool{}

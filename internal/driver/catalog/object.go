@@ -45,7 +45,7 @@ func keyOf(n name) key {
 
 // Names of operators that the query answers with calls that no text names. No real operator has such a name.
 const (
-	builtInCasts = "::"    // the casts between built-in types; the router adds it to each statement
+	builtInCasts = "::"    // the casts between built-in types, and the database's code in C; the router adds it to each statement
 	anyType      = "::any" // the casts, checks and operator classes of all types
 )
 
@@ -83,6 +83,9 @@ type links struct {
 
 	triggers []trigger
 	buckets  []tracker.Bucket // of the files of the relation itself
+
+	modules  []module // that of a function, or those of all functions in C
+	preloads []module // the libraries that the server loads by itself
 
 	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
 	locks    bool // there is a FOR UPDATE or the like
@@ -169,6 +172,10 @@ func (l *links) add(field, value, rest string) {
 		if _, err := fmt.Sscanf(value, "%d/%d", &database, &file); err == nil && file != 0 {
 			l.buckets = append(l.buckets, tracker.BucketOf(database, file))
 		}
+	case "module":
+		l.modules = append(l.modules, parseModule(value))
+	case "preload":
+		l.preloads = append(l.preloads, parseModule("/"+value))
 	case "fires":
 		l.addTrigger(value, function, 0)
 	case "deletes":

@@ -17,6 +17,17 @@ WITH asked AS MATERIALIZED (
  -- Sorting and hashing call the functions of an operator class.
  SELECT amproclefttype, amproc::oid FROM pg_amproc a
  WHERE oid >= 16384 AND (SELECT prolang NOT IN (12, 13) FROM pg_proc p WHERE p.oid = amproc)
+), modules AS MATERIALIZED (
+ -- The code in C (language 13) that initdb has not installed, and the libraries that are loaded without a call. Only some roles may
+ -- see the first two settings (GUC_SUPERUSER_ONLY in guc.c). See extensions.go.
+ SELECT concat(':module ', regexp_replace(extname, ODD_CHARACTER, '?', 'g'), '/', regexp_replace(regexp_replace(probin, DIRECTORY, ''), ODD_CHARACTER, '?', 'g')) AS link
+ FROM (SELECT DISTINCT probin, (SELECT refobjid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e' LIMIT 1) AS owner
+  FROM pg_proc p WHERE oid >= 16384 AND prolang = 13) m, LATERAL (SELECT (SELECT extname FROM pg_extension WHERE oid = owner)) e
+ UNION ALL
+ SELECT ':preload ' || regexp_replace(regexp_replace(btrim(library, ' "'), DIRECTORY, ''), ODD_CHARACTER, '?', 'g')
+ FROM unnest(string_to_array(concat_ws(',', CASE WHEN pg_has_role('pg_read_all_settings', 'USAGE') THEN
+  concat_ws(',', current_setting('shared_preload_libraries'), current_setting('session_preload_libraries')) END,
+  current_setting('local_preload_libraries')), ',')) AS library WHERE btrim(library, ' "') <> ''
 ), named AS MATERIALIZED (
  SELECT n, old, kind, name, kind LIKE '_*' AS anywhere,
   CASE WHEN schema = '' THEN spaces ELSE ARRAY(SELECT oid FROM pg_namespace WHERE nspname = schema::name) END AS spaces
@@ -24,8 +35,10 @@ WITH asked AS MATERIALIZED (
 ), names AS MATERIALIZED (
  SELECT n, old, coalesce(CASE
   -- A cast between built-in types belongs to no type of the application.
-  WHEN kind LIKE 'O%' AND name = 'BUILT_IN_CASTS' THEN
-   (SELECT string_agg(':maycall ' || castfunc, '' ORDER BY castfunc) FROM casts WHERE castsource < 16384 AND casttarget < 16384)
+  WHEN kind LIKE 'O%' AND name = 'BUILT_IN_CASTS' THEN concat(
+   (SELECT string_agg(':maycall ' || castfunc, '' ORDER BY castfunc) FROM casts WHERE castsource < 16384 AND casttarget < 16384),
+   (SELECT string_agg(link, '' ORDER BY link) FROM modules),
+   (SELECT ':relid ' || c.oid FROM pg_extension, pg_class c WHERE extname = 'postgis' AND relname = 'spatial_ref_sys' AND relnamespace = extnamespace))
   -- All that the type of any column may call. Of the domains whose checks call the same functions, one is enough.
   WHEN kind LIKE 'O%' AND name = 'ANY_TYPE' THEN
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(link, '' ORDER BY link) END FROM (

@@ -233,4 +233,5 @@ var objectsTemplate string
 var objectsSQL = strings.NewReplacer(
 	"MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_PARTITIONS", strconv.Itoa(maxPartitions),
 	"MAX_DEFINITION", strconv.Itoa(maxDefinition), "BUILT_IN_CASTS", builtInCasts, "ANY_TYPE", anyType,
+	"ODD_CHARACTER", `'[^-.0-9A-Z_a-z]'`, "DIRECTORY", `E'^.*[/\\\\]'`,
 ).Replace(regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(objectsTemplate, ""))

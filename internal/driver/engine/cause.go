@@ -151,7 +151,9 @@ func (c *chooser) whyBehindAllCommits(r *nodes.Routes, q *query) offload.Cause {
 	}
 	switch table, known := catalog.LastWritten(q.stmt, tables); {
 	case !known:
-		return offload.Cause{Text: committed + cmp.Or(catalog.WhyReadsAll(q.stmt).Text, "the tables of the read are not known"), Remedy: ledger.WaitForReplica}
+		cause := catalog.WhyReadsAll(q.stmt)
+		cause.Text = committed + cmp.Or(cause.Text, "the tables of the read are not known")
+		return cause.Or(ledger.WaitForReplica)
 	case table == "":
 		return offload.Cause{Text: "a commit counts for all tables: DDL, ANALYZE, or one from before the start of the tracker", Remedy: "avoid frequent DDL, also of temporary tables"}
 	default:

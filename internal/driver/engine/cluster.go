@@ -34,6 +34,7 @@ type Config struct {
 	CatchUpByDefault              bool          // whether the program has not asked for GlobalCatchUp
 	MinReplicas                   int
 	ReadFunctions, WriteFunctions []string
+	HarmlessExtensions            []string
 
 	Target                 string // the value of target_session_attrs
 	TrackAll               bool
@@ -129,7 +130,7 @@ func New(cfg *Config) *Cluster {
 		functions = router.NewCatalog(cfg.ReadFunctions, cfg.WriteFunctions)
 	}
 	tables := !cfg.TrackAll && cfg.LSN != ledger.Off
-	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Tables: tables, Timeout: cfg.ProbeTimeout, Log: cfg.Log})
+	c.catalog = catalog.New(c.nodes, catalog.Config{Functions: functions, Harmless: cfg.HarmlessExtensions, Tables: tables, Timeout: cfg.ProbeTimeout, Log: cfg.Log})
 	book := ledger.Config{Mode: cfg.LSN, Tables: tables, PrimaryReads: cfg.fallsBack(), SessionTimeout: cfg.SessionTimeout}
 	book.HidesCommitMode = setsCommitMode(conn.RuntimeParams)
 	if cfg.BeforeConnect == nil { // this function can choose another database

@@ -28,7 +28,8 @@ func (l *Ledger) WhyBehind(read Reader) offload.Cause {
 		return offload.Cause{Text: "this process has written, and the connection string makes each write count for all tables", Remedy: useSessions}
 	case read.Stmt.Footprint.Reads.Generation == 0:
 		c := catalog.WhyReadsAll(read.Stmt)
-		return offload.Cause{Text: "this process has written, and " + cmp.Or(c.Text, "the read may use any table"), Remedy: useSessions}
+		c.Text = "this process has written, and " + cmp.Or(c.Text, "the read may use any table")
+		return c.Or(useSessions)
 	}
 	oid, culprit := l.shared.LastAffecting(read.Stmt.Footprint.Reads)
 	if name := catalog.TableName(read.Stmt, oid); name != "" {
@@ -52,11 +53,7 @@ func whyAllTables(stmt *router.Statement) offload.Cause {
 	default:
 		c = offload.Cause{Text: summary + " counts for all tables, because it returns or locks rows that others may have written", Remedy: "leave out RETURNING or the lock"}
 	}
-	if c.Remedy != "" {
-		c.Remedy += "; or "
-	}
-	c.Remedy += useSessions
-	return c
+	return c.Or(useSessions)
 }
 
 // culprit returns the statement because of which w counts for all tables, or nil.

@@ -14,6 +14,14 @@ import (
 // A Cause says what keeps one read on the primary, and what would move it. It has no data of the application.
 type Cause struct{ Text, Remedy string }
 
+// Or returns c with a further remedy after its own.
+func (c Cause) Or(remedy string) Cause {
+	if c.Remedy != "" {
+		remedy = c.Remedy + "; or " + remedy
+	}
+	return Cause{c.Text, remedy}
+}
+
 // A Cost converts to helios.PrimaryRead, which describes the fields.
 type Cost struct {
 	SQL    string        `json:"sql"`

@@ -1,0 +1,108 @@
+package catalog
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file decides which compiled code of a database leaves the tables of a read known. Such code can keep rows anywhere, as
+// Citus does in shards and TimescaleDB in compressed chunks. It needs no call for that: the hooks of the planner are enough.
+
+// A module is code that the driver cannot read. One of its fields may be empty.
+type module struct {
+	extension string // "" if the code belongs to none
+	library   string // the name of the file, without directory, version and suffix; "" if the code is not in C
+}
+
+// libraryEnding matches the version and the suffix in a name such as postgis-3.so.
+var libraryEnding = regexp.MustCompile(`(-[0-9][0-9.]*)?(\.(so|dylib|dll))?$`)
+
+// parseModule reads a value such as postgis/postgis-3.
+func parseModule(value string) module {
+	extension, library, _ := strings.Cut(value, "/")
+	return module{extension, libraryEnding.ReplaceAllString(library, "")}
+}
+
+// harmlessExtensions has the library of each extension whose source shows all of this:
+//
+//   - No hook changes which rows a statement reads or writes.
+//   - It changes rows only with the heap's own WAL records, which a tracker decodes.
+//   - Its IMMUTABLE functions read no table. The others are judged by their declaration, see walk.body.
+//
+// These fail: pg_surgery logs whole pages (heap_surgery.c). IMMUTABLE functions of postgis_raster execute SQL from their arguments
+// (rtpg_mapalgebra.c), and those of address_standardizer read the tables that their arguments name.
+var harmlessExtensions = libraries(
+	// PostgreSQL's contrib/NAME, and contrib/spi. These open no table, or only that of their trigger.
+	`adminpack autoinc btree_gin btree_gist citext cube dict_int dict_xsyn earthdistance fuzzystrmatch hstore insert_username
+	intarray:_int isn lo ltree moddatetime old_snapshot pg_logicalinspect pg_trgm pg_walinspect pgcrypto seg sslinfo tcn
+	tsm_system_rows tsm_system_time unaccent uuid-ossp`,
+	// Likewise in contrib. These open tables only in functions that are not IMMUTABLE, or for an index or a foreign table.
+	`amcheck bloom dblink file_fdw pageinspect pg_buffercache pg_freespacemap pg_prewarm pg_visibility pgrowlocks pgstattuple
+	postgres_fdw refint tablefunc xml2:pgxml`,
+	// PostgreSQL's src/pl. A function in another language than PL/pgSQL counts as unknown code.
+	`plpgsql plperl plperlu:plperl plpython3u:plpython3 pltcl pltclu:pltcl`,
+	// The hooks in pg_stat_statements.c and pgaudit.c only measure and log. Those in hypopg.c, pg_hint_plan.c and hll.c only choose plans.
+	// Those of pg_tle (tleextension.c, clientauth.c, passcheck.c) are for DDL and logins.
+	`pg_stat_statements pgaudit hypopg pg_hint_plan hll pg_tle`,
+	// pgvector opens a table only to build its index (hnswbuild.c, ivfbuild.c). Supabase's vault opens none.
+	`vector supabase_vault`,
+	// These use tables in workers and volatile functions: job_metadata.c of pg_cron, repack.c, core.c of pg_net, lib.rs of pg_graphql.
+	`pg_cron pg_repack pg_net pg_graphql`,
+	// IMMUTABLE functions of PostGIS read spatial_ref_sys (lwgeom_cache.c, lwgeom_transform.c), so objects.sql adds that table to
+	// each read. No function in postgis_topology.c is IMMUTABLE.
+	`postgis postgis_topology`,
+)
+
+// harmlessPreloads are libraries that change no rows of a statement by being loaded. The hooks of the first three in contrib, and
+// of supautils.c, only log and check. pg_partman_bgw.c is a worker. TimescaleDB (extension_check in loader.c) and Citus
+// (CitusHasBeenLoaded in distributed_planner.c) act only in a database with their extension.
+var harmlessPreloads = []string{"auth_delay", "auto_explain", "passwordcheck", "supautils", "pg_partman_bgw", "timescaledb", "citus"}
+
+// libraries reads lists of extensions. A library with another name follows after a colon.
+func libraries(lists ...string) map[string]string {
+	of := map[string]string{}
+	for entry := range strings.FieldsSeq(strings.Join(lists, " ")) {
+		extension, library, _ := strings.Cut(entry, ":")
+		of[extension] = cmp.Or(library, extension)
+	}
+	return of
+}
+
+// isChecked reports whether m is a part of one of harmlessExtensions. The name of the extension is not enough for code in C.
+func (m module) isChecked() bool {
+	library, listed := harmlessExtensions[m.extension]
+	return listed && (m.library == "" || m.library == library)
+}
+
+// isHarmlessPreload reports whether the server may load a library without a call of its functions.
+func isHarmlessPreload(library string) bool {
+	return harmlessExtensions[library] == library || slices.Contains(harmlessPreloads, library)
+}
+
+// database notes what each read of the database depends on.
+func (w *walk) database(l *links) {
+	for _, m := range l.modules {
+		switch {
+		case m.extension == "":
+			w.unknownModule("library", m.library)
+		case !m.isChecked():
+			w.unknownModule("extension", m.extension)
+		}
+	}
+	for _, m := range l.preloads {
+		if !isHarmlessPreload(m.library) {
+			w.unknownModule("library", m.library)
+		}
+	}
+}
+
+// unknownModule notes code in C that is on no list of the driver.
+func (w *walk) unknownModule(kind, name string) {
+	if !slices.Contains(w.harmless, name) {
+		w.readsAll = true
+		w.notes.readsAll.Text = kind + " " + name + " has code in C that may keep rows in any table"
+		w.notes.readsAll.Remedy = "if it hides no table from a statement, add " + name + " to the key harmless_extensions"
+	}
+}
