@@ -180,8 +180,8 @@ func (r *useReader) name() {
 	case lead.kind == dot && r.next.kind != open: // (x).f may mean f(x)
 		r.add(FunctionName, "", r.identifier(), 0)
 	case r.next.kind == open:
-		if (!bare || w < listWord) && !r.readsOwnSetting(schema) {
-			r.add(FunctionName, schema, r.identifier(), 0)
+		if !bare || w < listWord {
+			r.call(schema)
 		}
 	case r.beginsRelation(lead) && (!bare || !r.is(r.cur, "SELECT", "WITH", "TABLE", "ONLY", "LATERAL")):
 		r.add(RelationName, schema, r.identifier(), 0)
@@ -195,6 +195,16 @@ func (r *useReader) name() {
 	}
 	if bare {
 		r.keyword()
+	}
+}
+
+// call handles the name of a function.
+func (r *useReader) call(schema string) {
+	switch {
+	case !r.readsOwnSetting(schema):
+		r.add(FunctionName, schema, r.identifier(), 0)
+	case schema == "": // this kind of name means only functions of the application
+		r.add(AttributeName, "", r.identifier(), 0)
 	}
 }
 

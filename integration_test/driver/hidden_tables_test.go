@@ -100,8 +100,9 @@ const (
 	// ownExtension makes an extension with code in C that no driver knows.
 	ownExtension = "CREATE EXTENSION tablefunc SCHEMA hidden; UPDATE pg_extension SET extname = 'shards' WHERE extname = 'tablefunc';"
 	// readsInC is declared as if it read no table.
-	readsInC = "CREATE FUNCTION hidden.peek(text, OUT a int, OUT b int) RETURNS SETOF record LANGUAGE c IMMUTABLE AS '$libdir/tablefunc', 'crosstab';"
-	peek     = "SELECT b FROM hidden.peek('SELECT 1, 1, max(n) FROM hidden.rows')"
+	readsInC     = "CREATE FUNCTION hidden.peek(text, OUT a int, OUT b int) RETURNS SETOF record LANGUAGE c IMMUTABLE AS '$libdir/tablefunc', 'crosstab';"
+	peek         = "SELECT b FROM hidden.peek('SELECT 1, 1, max(n) FROM hidden.rows')"
+	countsHidden = " AS 'SELECT count(*) FROM hidden.rows';"
 )
 
 var hiddenTables = map[string]hiddenTable{
@@ -110,6 +111,22 @@ var hiddenTables = map[string]hiddenTable{
 		"CREATE EXTENSION citext SCHEMA hidden;" + readsInC + "ALTER EXTENSION citext ADD FUNCTION hidden.peek", insertHidden, peek, "extension citext",
 	},
 	"a function in C without an extension": {readsInC, insertHidden, peek, "library tablefunc"},
+	"another name for a built-in function": {
+		"CREATE FUNCTION hidden.dump(regclass, bool, bool, text) RETURNS xml LANGUAGE internal IMMUTABLE AS 'table_to_xml'",
+		insertHidden, "hidden.dump('hidden.rows', random() < 2, true, '')", "function dump",
+	},
+	"a function of an extension with the name of a built-in one": {
+		"CREATE EXTENSION intagg SCHEMA hidden; CREATE FUNCTION hidden.similarity() RETURNS bigint LANGUAGE sql STABLE" + countsHidden +
+			"ALTER EXTENSION intagg ADD FUNCTION hidden.similarity", insertHidden, "hidden.similarity()", "table rows",
+	},
+	"a variant of such a function in a harmless extension": {
+		"CREATE EXTENSION citext SCHEMA hidden; CREATE FUNCTION hidden.st_srid() RETURNS bigint LANGUAGE sql STABLE" + countsHidden +
+			"ALTER EXTENSION citext ADD FUNCTION hidden.st_srid", insertHidden, "hidden.st_srid()", "function st_srid",
+	},
+	"a function with the name current_setting": {
+		"CREATE FUNCTION current_setting(text, hidden.rows) RETURNS bigint LANGUAGE sql STABLE" + countsHidden,
+		insertHidden, "current_setting('app.x', ROW(1))", "table rows",
+	},
 	"spatial_ref_sys": {
 		"CREATE EXTENSION intagg SCHEMA hidden; UPDATE pg_extension SET extname = 'postgis' WHERE extname = 'intagg'; CREATE TABLE hidden.spatial_ref_sys (n int);" +
 			"CREATE FUNCTION hidden.st_asgeojson(int) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN (SELECT count(*) FROM hidden.spatial_ref_sys); END';" +

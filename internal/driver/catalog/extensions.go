@@ -76,6 +76,17 @@ func (m module) isChecked() bool {
 	return listed && (m.library == "" || m.library == library)
 }
 
+// ownsNames reports whether the router's list of functions means those of m. Any other extension may use their names for something else.
+func (m module) ownsNames() bool {
+	return m.isChecked() || m.extension == "postgis_raster" || m.extension == "timescaledb"
+}
+
+// isChecked reports whether the tables of a function with a name from that list are those that the list says. Some variants
+// in postgis_topology have the names of PostGIS, and read tables (topology/sql).
+func (o *object) isChecked() bool {
+	return slices.ContainsFunc(o.onUse.modules, module.isChecked) && (o.language == "c" || o.has("i"))
+}
+
 // isHarmlessPreload reports whether the server may load a library without a call of its functions.
 func isHarmlessPreload(library string) bool {
 	return harmlessExtensions[library] == library || slices.Contains(harmlessPreloads, library)

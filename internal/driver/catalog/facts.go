@@ -303,7 +303,9 @@ func (w *walk) function(s step, o *object) {
 		w.sets = w.sets || f.Class == router.Write
 		return
 	}
-	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, generation); found && (system || o.has(flagExtension)) {
+	ownsName := system || slices.ContainsFunc(o.onUse.modules, module.ownsNames)
+	if f, found := router.BuiltIn(router.Name{Kind: router.FunctionName, Text: o.name}, generation); found && ownsName {
+		w.readsAll = w.readsAll || (!system && !o.isChecked())
 		if !w.isJudged(s) {
 			w.raise(f.Class, " acts on one server, or asks about it", "")
 		}
@@ -312,7 +314,7 @@ func (w *walk) function(s step, o *object) {
 		w.readsAll, w.writesAll = w.readsAll || f.Use.Reads.Generation == 0, w.writesAll || f.Use.Writes.Generation == 0
 		return
 	}
-	if s.implied && o.isCompiled() && o.has("i") {
+	if s.implied && o.isCompiled() && o.isPure() {
 		return
 	}
 	w.derived = w.derived || !system
@@ -341,7 +343,7 @@ func (w *walk) isJudged(s step) bool {
 func (w *walk) body(s step, o *object) {
 	switch {
 	case o.isCompiled(): // the declaration is all that is known
-		w.readsAll, w.writesAll = w.readsAll || !o.has("i"), w.writesAll || o.has("v")
+		w.readsAll, w.writesAll = w.readsAll || !o.isPure(), w.writesAll || o.has("v")
 		w.sets = w.sets || (o.has("v") && s.oid >= firstUserOID) // such as synchronous_commit, in a trigger
 	case o.language != "sql" && o.language != "plpgsql":
 		w.unknownCode(" is written in " + o.language)

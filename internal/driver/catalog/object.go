@@ -66,6 +66,7 @@ type object struct {
 const (
 	flagUnlogged  = "U" // or temporary
 	flagExtension = "X"
+	flagAlias     = "A" // the function is another name for a built-in one that is not immutable
 	flagCrowded   = "M" // the table has more than maxPartitions partitions, and its links lack them
 	flagOwnPath   = "P" // the function runs with another search_path or role than its caller
 )
@@ -73,6 +74,9 @@ const (
 func (o *object) has(flag string) bool { return strings.Contains(o.flags, flag) }
 
 func (o *object) isCompiled() bool { return o.language == "c" || o.language == "internal" }
+
+// isPure reports whether a compiled function depends only on its arguments.
+func (o *object) isPure() bool { return o.has("i") && !o.has(flagAlias) }
 
 // links are the objects that stored expressions and queries refer to.
 type links struct {

@@ -20,11 +20,11 @@ WITH asked AS MATERIALIZED (
 ), modules AS MATERIALIZED (
  -- The code in C (language 13) that initdb has not installed, and the libraries that are loaded without a call. Only some roles may
  -- see the first two settings (GUC_SUPERUSER_ONLY in guc.c). See extensions.go.
- SELECT concat(':module ', regexp_replace(extname, ODD_CHARACTER, '?', 'g'), '/', regexp_replace(regexp_replace(probin, DIRECTORY, ''), ODD_CHARACTER, '?', 'g')) AS link
+ SELECT MODULE_LINK AS link
  FROM (SELECT DISTINCT probin, (SELECT refobjid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e' LIMIT 1) AS owner
   FROM pg_proc p WHERE oid >= 16384 AND prolang = 13) m, LATERAL (SELECT (SELECT extname FROM pg_extension WHERE oid = owner)) e
  UNION ALL
- SELECT ':preload ' || regexp_replace(regexp_replace(btrim(library, ' "'), DIRECTORY, ''), ODD_CHARACTER, '?', 'g')
+ SELECT ':preload ' || PRELOADED_FILE
  FROM unnest(string_to_array(concat_ws(',', CASE WHEN pg_has_role('pg_read_all_settings', 'USAGE') THEN
   concat_ws(',', current_setting('shared_preload_libraries'), current_setting('session_preload_libraries')) END,
   current_setting('local_preload_libraries')), ',')) AS library WHERE btrim(library, ' "') <> ''
@@ -73,10 +73,11 @@ WITH asked AS MATERIALIZED (
      UNION ALL
      (SELECT oid, provolatile FROM pg_proc WHERE anywhere AND proname = name AND prokind <> 'p' LIMIT 2 * MAX_VARIANTS)) p
     ORDER BY CASE WHEN oid >= 16384 THEN oid END, provolatile DESC, oid) p))
-  -- t.f calls a function with one argument if t has no such column (ParseFuncOrColumn in parse_func.c).
+  -- t.f calls a function with one argument if t has no such column (ParseFuncOrColumn in parse_func.c). For current_setting, see router/uses.go.
   WHEN kind LIKE 'A%' THEN
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || oid, '' ORDER BY oid) END FROM (
-    SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind = 'f' AND 1 BETWEEN pronargs - pronargdefaults AND pronargs
+    SELECT oid FROM pg_proc WHERE proname = name AND oid::int8 >= 16384 AND prokind = 'f'
+     AND (1 BETWEEN pronargs - pronargdefaults AND pronargs OR name = 'current_setting')
      AND (anywhere OR array_position(spaces, pronamespace) IS NOT NULL) LIMIT MAX_VARIANTS + 1) p)
   ELSE
    (SELECT CASE WHEN count(*) > MAX_VARIANTS THEN ':many true' ELSE string_agg(':funcid ' || code, '' ORDER BY code) END FROM (
@@ -159,13 +160,17 @@ UNION ALL
 SELECT n, f.* FROM asked, LATERAL (
  SELECT p.xmin::text, (SELECT nspname::text FROM pg_namespace s WHERE s.oid = pronamespace), proname::text,
   concat(provolatile, CASE WHEN prosecdef OR proconfig::text ~* 'search_path|role|authorization' THEN 'P' END,
-   (SELECT 'X' FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = id AND deptype = 'e' LIMIT 1)),
+   CASE WHEN module IS NOT NULL THEN 'X' END,
+   CASE WHEN id >= 16384 AND prolang = 12 AND prokind <> 'a' THEN
+    (SELECT 'A' FROM pg_proc b WHERE b.oid < 16384 AND b.prosrc = p.prosrc HAVING bool_and(b.provolatile <> 'i')) END),
   -- The column prosqlbody exists from PostgreSQL 14 on.
-  CASE WHEN id >= 16384 THEN left(concat_ws(' ', to_jsonb(p) ->> 'prosqlbody', proargdefaults::text,
+  CASE WHEN id >= 16384 THEN left(concat_ws(' ', module, to_jsonb(p) ->> 'prosqlbody', proargdefaults::text,
    array_to_string(ARRAY[0, prorettype]::oid[] || coalesce(proallargtypes, proargtypes::oid[]), ':resulttype '),
    (SELECT array_to_string(ARRAY[0, aggtransfn, aggfinalfn, aggcombinefn, aggserialfn, aggdeserialfn, aggmtransfn, aggminvtransfn, aggmfinalfn]::oid[], ':opfuncid ')
     FROM pg_aggregate WHERE aggfnoid = id)), MAX_DEFINITION) ELSE '' END,
   '', CASE WHEN id < 16384 THEN 'internal' ELSE (SELECT lanname::text FROM pg_language l WHERE l.oid = prolang) END,
   CASE WHEN id >= 16384 AND prolang NOT IN (12, 13) THEN left(prosrc, MAX_DEFINITION) ELSE '' END
- FROM pg_proc p WHERE oid = id AND p.xmin::text <> old OFFSET 0) f
+ FROM pg_proc p, LATERAL (SELECT (
+  SELECT MODULE_LINK FROM pg_depend, pg_extension e WHERE classid = 'pg_proc'::regclass AND objid = id AND deptype = 'e' AND e.oid = refobjid LIMIT 1) AS module) m
+ WHERE oid = id AND p.xmin::text <> old OFFSET 0) f
 WHERE kind = 'f'

@@ -233,5 +233,11 @@ var objectsTemplate string
 var objectsSQL = strings.NewReplacer(
 	"MAX_VARIANTS", strconv.Itoa(maxVariants), "MAX_PARTITIONS", strconv.Itoa(maxPartitions),
 	"MAX_DEFINITION", strconv.Itoa(maxDefinition), "BUILT_IN_CASTS", builtInCasts, "ANY_TYPE", anyType,
-	"ODD_CHARACTER", `'[^-.0-9A-Z_a-z]'`, "DIRECTORY", `E'^.*[/\\\\]'`,
+	"MODULE_LINK", "concat(':module ', "+wordSQL("extname")+", '/', "+fileSQL("probin")+")", "PRELOADED_FILE", fileSQL(`btrim(library, ' "')`),
 ).Replace(regexp.MustCompile(`(?m)^\s*--.*\n`).ReplaceAllString(objectsTemplate, ""))
+
+// wordSQL returns SQL that makes a name fit for a link, by replacing its odd characters.
+func wordSQL(name string) string { return "regexp_replace(" + name + ", '[^-.0-9A-Z_a-z]', '?', 'g')" }
+
+// fileSQL is like wordSQL, for the last part of a path.
+func fileSQL(path string) string { return wordSQL("regexp_replace(" + path + `, E'^.*[/\\\\]', '')`) }
