@@ -190,13 +190,16 @@ func (r *useReader) name() {
 	case isType, r.next.isText(r.src) && (!bare || w < listWord): // the type of a constant stands before it
 		r.add(RelationName, schema, r.identifier(), 0)
 	}
-	if schema != "" && r.next.kind != open {
+	if (schema != "" && r.next.kind != open) || r.namesLocker() {
 		r.add(AttributeName, "", r.identifier(), 0)
 	}
 	if bare {
 		r.keyword()
 	}
 }
+
+// namesLocker reports whether cur may be the system column xmax. It changes with a lock on the row, which is no write of its table.
+func (r *useReader) namesLocker() bool { return r.is(r.cur, "XMAX") || r.text(r.cur) == `"xmax"` }
 
 // call handles the name of a function.
 func (r *useReader) call(schema string) {

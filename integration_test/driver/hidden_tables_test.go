@@ -102,6 +102,8 @@ const (
 	// readsInC is declared as if it read no table.
 	readsInC     = "CREATE FUNCTION hidden.peek(text, OUT a int, OUT b int) RETURNS SETOF record LANGUAGE c IMMUTABLE AS '$libdir/tablefunc', 'crosstab';"
 	peek         = "SELECT b FROM hidden.peek('SELECT 1, 1, max(n) FROM hidden.rows')"
+	withChild    = "CREATE TABLE hidden.child (n int REFERENCES hidden.rows);"
+	lockHidden   = "INSERT INTO hidden.child VALUES (0)" // the check of the foreign key locks the row
 	countsHidden = " AS 'SELECT count(*) FROM hidden.rows';"
 )
 
@@ -133,6 +135,16 @@ var hiddenTables = map[string]hiddenTable{
 			"ALTER EXTENSION postgis ADD FUNCTION hidden.st_asgeojson",
 		"INSERT INTO hidden.spatial_ref_sys VALUES (1)", "SELECT hidden.st_asgeojson(n) FROM hidden.rows", "table spatial_ref_sys",
 	},
+	"pg_input_is_valid": {
+		"CREATE FUNCTION hidden.total() RETURNS bigint LANGUAGE sql STABLE" + countsHidden + "CREATE DOMAIN hidden.even AS int CHECK (hidden.total() % 2 = 0)",
+		insertHidden, "pg_input_is_valid('1', 'hidden.even')", "function pg_input_is_valid",
+	},
+	"xmax":           {withChild, lockHidden, "SELECT xmax FROM hidden.rows", "column xmax"},
+	"xmax in a view": {withChild + "CREATE VIEW hidden.locks AS SELECT xmax AS locker FROM hidden.rows", lockHidden, "TABLE hidden.locks", "relation locks"},
+	"xmax in a function": {
+		withChild + `CREATE FUNCTION hidden.locker() RETURNS xid LANGUAGE sql STABLE AS 'SELECT (r)."xmax" FROM hidden.rows r'`, lockHidden, "hidden.locker()", "column xmax",
+	},
+	"age of a transaction": {"", "INSERT INTO busy VALUES (1)", "SELECT age(xmin) FROM hidden.rows", "function age"},
 }
 
 func TestAReadSeesWritesToTablesThatItDoesNotName(t *testing.T) {
@@ -144,6 +156,9 @@ func TestAReadSeesWritesToTablesThatItDoesNotName(t *testing.T) {
 	s := newPausedScene(t)
 	for name, tt := range hiddenTables {
 		t.Run(name, func(t *testing.T) {
+			if name == "pg_input_is_valid" && harness.Major < 16 {
+				t.Skip("it needs PostgreSQL 16")
+			}
 			ctx := pgtest.Context(t)
 			harness.PgxExec(t, ctx, s.primary, "CREATE SCHEMA hidden; CREATE TABLE hidden.rows (n int PRIMARY KEY); INSERT INTO hidden.rows VALUES (0)")
 			defer harness.PgxExec(t, ctx, s.primary, "DROP SCHEMA hidden CASCADE")

@@ -161,6 +161,9 @@ func (w *walk) name(s step, o *object) {
 	case s.change != 0 && len(l.relations) == 0: // the target may be created until the statement runs, or UPDATE was the name of a column
 		w.readsAll, w.writesAll = true, true
 	}
+	if s.name.Name == (router.Name{Kind: router.AttributeName, Text: "xmax"}) {
+		w.enter(hop{label: "column xmax"}, w.readLocks)
+	}
 	switch {
 	case s.name.Kind != router.OperatorName:
 		w.follow(s, l, s.change)
@@ -194,6 +197,15 @@ func (w *walk) follow(s step, l *links, change router.Events) {
 	if l.locks || l.modifies {
 		w.raise(router.Write, " locks or changes rows", "")
 	}
+	if l.xmax {
+		w.readLocks()
+	}
+}
+
+// readLocks notes that the current object shows locks on rows. A write to any table may take one, as for a foreign key.
+func (w *walk) readLocks() {
+	w.blame(!w.readsAll, false, " shows locks on rows, which any write may take", "")
+	w.readsAll = true
 }
 
 func (w *walk) object(s step, o *object) {

@@ -93,6 +93,7 @@ type links struct {
 
 	modifies bool // there is an INSERT, UPDATE, DELETE or MERGE
 	locks    bool // there is a FOR UPDATE or the like
+	xmax     bool // it reads that system column, which a lock on the row changes
 	many     bool // a name has so many objects that plain tables were left out
 	tooMany  bool // even without them
 }
@@ -188,6 +189,8 @@ func (l *links) add(field, value, rest string) {
 		l.addTrigger(value, relation, router.Updates)
 	case "commandType": // CmdType in nodes.h
 		l.modifies = l.modifies || value != "1"
+	case "varattno": // MaxTransactionIdAttributeNumber in sysattr.h
+		l.xmax = l.xmax || value == "-4"
 	case "hasForUpdate":
 		l.locks = l.locks || value == "true"
 	case "many":
