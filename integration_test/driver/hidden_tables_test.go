@@ -145,6 +145,10 @@ var hiddenTables = map[string]hiddenTable{
 		withChild + `CREATE FUNCTION hidden.locker() RETURNS xid LANGUAGE sql STABLE AS 'SELECT (r)."xmax" FROM hidden.rows r'`, lockHidden, "hidden.locker()", "column xmax",
 	},
 	"age of a transaction": {"", "INSERT INTO busy VALUES (1)", "SELECT age(xmin) FROM hidden.rows", "function age"},
+	"a catalog after VACUUM FULL": {
+		"VACUUM FULL pg_largeobject_metadata", "SELECT lo_create(100000 + $n)",
+		"SELECT count(pg_describe_object(2613, 100000 + i, 0)) FROM generate_series(1, 2000) i", "",
+	},
 }
 
 func TestAReadSeesWritesToTablesThatItDoesNotName(t *testing.T) {

@@ -94,6 +94,9 @@ func isHarmlessPreload(library string) bool {
 
 // database notes what each read of the database depends on.
 func (w *walk) database(l *links) {
+	for _, bucket := range l.buckets { // built-in functions read catalogs without naming them
+		w.buckets[bucket] = "pg_catalog.*"
+	}
 	for _, m := range l.modules {
 		switch {
 		case m.extension == "":

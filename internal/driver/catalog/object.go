@@ -86,7 +86,7 @@ type links struct {
 	held, implied []uint32
 
 	triggers []trigger
-	buckets  []tracker.Bucket // of the files of the relation itself
+	buckets  []tracker.Bucket // of the files of the relation itself, or of the catalogs that were rewritten
 
 	modules  []module // that of a function, or those of all functions in C
 	preloads []module // the libraries that the server loads by itself
