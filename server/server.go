@@ -161,7 +161,7 @@ func New(cfg Config, listeners *Listeners, log Membership, node Node) *Server {
 	s.mux.PermitRaft = s.access.checkNode
 	var tables api.Streamer
 	if r := node.Relay(); r != nil {
-		s.tracker = tracker.NewService(r.ReadWAL, cfg.Log)
+		s.tracker = tracker.NewService(r.FollowWAL, cfg.Log)
 		tables = s.tracker
 	}
 	s.api = api.New(api.Config{

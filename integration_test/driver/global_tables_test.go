@@ -30,8 +30,15 @@ import (
 // startTracker starts a tracker for the cluster at an address. stop may be called several times.
 func startTracker(t testing.TB, c *pgtest.Cluster, address string) (stop func()) {
 	t.Helper()
+	stop = startTrackerOf(t, c.Nodes, address)
+	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), "CHECKPOINT")) // it lists the running transactions
+	return stop
+}
+
+func startTrackerOf(t testing.TB, nodes []*pgtest.Node, address string) (stop func()) {
+	t.Helper()
 	var source []*pgconn.Config
-	for _, n := range c.Nodes {
+	for _, n := range nodes {
 		one, err := relay.ParseSource(n.DSN())
 		pgtest.OK(t, err)
 		source = append(source, one...)
@@ -48,7 +55,6 @@ func startTracker(t testing.TB, c *pgtest.Cluster, address string) (stop func())
 		running.Wait()
 	}
 	t.Cleanup(stop)
-	pgtest.OK(t, c.Primary().Exec(pgtest.Context(t), "CHECKPOINT")) // it lists the running transactions
 	return stop
 }
 

@@ -31,9 +31,9 @@ type Commit struct {
 	LSN    wal.LSN `json:"lsn"`
 }
 
-// A Source passes WAL of one timeline to take, without a gap, until an error. It calls begin first. It is the method
-// ReadWAL of a relay.
-type Source func(ctx context.Context, begin func(system uint64, start wal.Position), take func([]byte) error) error
+// A Source passes WAL of one timeline to take, without a gap, until an error. It calls begin first. The bytes before
+// provenLSN may be of another history. It is the method FollowWAL of a relay.
+type Source func(ctx context.Context, begin func(system uint64, start wal.Position, provenLSN wal.LSN), take func([]byte) error) error
 
 // A Service decodes the WAL of a source while drivers listen. It is safe for concurrent use.
 type Service struct {
@@ -54,6 +54,10 @@ type reading struct {
 	timeline wal.Timeline
 	decoder  *wal.Decoder
 	tables   *tables
+
+	provenLSN wal.LSN // records that begin before it do not count
+	nextLSN   wal.LSN // of the next byte
+	mayMisfit bool    // whether the decoder relies on bytes before provenLSN to find the next record
 }
 
 const (
@@ -101,22 +105,17 @@ func (s *Service) change(f func()) {
 	s.changed = make(chan struct{})
 }
 
-func (s *Service) begin(system uint64, start wal.Position) {
-	// The decoder skips a record that began before its first page, and that may be a commit.
-	s.change(func() { s.reading = &reading{system, start.Timeline, wal.NewDecoder(start.LSN), newTables(start.LSN)} })
+func (s *Service) begin(system uint64, start wal.Position, provenLSN wal.LSN) {
+	r := &reading{
+		system: system, timeline: start.Timeline, decoder: wal.NewDecoder(start.LSN), tables: newTables(provenLSN),
+		provenLSN: provenLSN, nextLSN: start.LSN, mayMisfit: start.LSN < provenLSN,
+	}
+	s.change(func() { s.reading = r })
 }
 
 func (s *Service) take(data []byte) (err error) {
 	s.change(func() {
-		r := s.reading
-		r.decoder.Feed(data)
-		for record := r.decoder.Next(); record != nil; record = r.decoder.Next() {
-			if !r.tables.ready() {
-				r.tables.floor = record.End // it also covers the record that the decoder has skipped
-			}
-			r.tables.add(record)
-		}
-		if err = r.decoder.Err(); err == nil && s.listeners == 0 && time.Since(s.leftAt) > unusedFor {
+		if err = s.reading.decode(data); err == nil && s.listeners == 0 && time.Since(s.leftAt) > unusedFor {
 			err = errUnused
 		}
 		if err != nil {
@@ -124,6 +123,26 @@ func (s *Service) take(data []byte) (err error) {
 		}
 	})
 	return err
+}
+
+// decode takes the next bytes of the WAL.
+func (r *reading) decode(data []byte) error {
+	r.nextLSN += wal.LSN(len(data))
+	r.decoder.Feed(data)
+	for record := r.decoder.Next(); record != nil; record = r.decoder.Next() {
+		if record.LSN < r.provenLSN {
+			continue
+		}
+		if !r.tables.ready() {
+			r.tables.floor = record.End // it also covers the records that were skipped, which may be commits
+		}
+		r.mayMisfit = false
+		r.tables.add(record)
+	}
+	if r.decoder.Err() != nil && r.mayMisfit { // the next reading would fail at the same place
+		r.decoder, r.mayMisfit = wal.NewDecoder(r.nextLSN), false
+	}
+	return r.decoder.Err()
 }
 
 // ErrUnavailable is the error of Stream if the service cannot tell the tables of commits yet, or has too many listeners.

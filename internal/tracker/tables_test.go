@@ -53,7 +53,7 @@ func decode(t *testing.T, records []walfake.Record) (s *Service, end wal.LSN) {
 	}
 	s = NewService(nil, nil)
 	s.listeners = 1
-	s.begin(1, wal.Position{Timeline: 1, LSN: started})
+	s.begin(1, wal.Position{Timeline: 1, LSN: started}, started)
 	if err := s.take(log.Bytes()); err != nil {
 		t.Fatal(err)
 	}

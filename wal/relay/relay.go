@@ -77,6 +77,8 @@ type sourceState struct {
 	up    bool
 	err   error     // why the relay is not connected; nil if it is
 	lost  time.Time // end of the last connection that lasted for at least steadyTime
+
+	firstLSN wal.LSN // if up, where the WAL of this connection begins
 }
 
 // steadyTime is how long a connection must last for the source to count as present. A
@@ -330,7 +332,7 @@ func (r *Relay) disconnect(err *replication.Error) {
 // the relay is connected.
 func (r *Relay) setSourceState(cfg *pgconn.Config, err error) {
 	old, now := r.source.Load(), time.Now()
-	next := &sourceState{addr: old.addr, cfg: old.cfg, since: now, up: err == nil, err: err, lost: old.lost}
+	next := &sourceState{addr: old.addr, cfg: old.cfg, since: now, up: err == nil, err: err, lost: old.lost, firstLSN: r.buffer.Head()}
 	if old.missing(now) == 0 {
 		next.lost = now
 	}
@@ -341,6 +343,7 @@ func (r *Relay) setSourceState(cfg *pgconn.Config, err error) {
 		next.since = old.since
 	}
 	r.source.Store(next)
+	r.buffer.wake()
 }
 
 // setBranch sets the branch of history of the WAL in the buffer, and wakes the sessions.

@@ -37,7 +37,7 @@ func Run(ctx context.Context, cfg Config, l net.Listener) error {
 	if err != nil {
 		return err
 	}
-	service := tracker.NewService(r.ReadWAL, cfg.Log)
+	service := tracker.NewService(r.FollowWAL, cfg.Log)
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET "+tracker.Path, func(w http.ResponseWriter, request *http.Request) {
 		if !cfg.permits(request) {
