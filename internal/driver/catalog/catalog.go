@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
@@ -56,8 +57,9 @@ type Catalog struct {
 	wake    chan struct{} // has an element if a round is due
 	begin   sync.Once
 
-	wakeForFiles chan struct{} // has an element if files are wanted
-	filesAgain   atomicMoment  // the earliest next look-up of files
+	wakeForFiles chan struct{}                     // has an element if files are wanted
+	filesAgain   atomicMoment                      // the earliest next look-up of files
+	stream       atomic.Pointer[tracker.Positions] // for which they were last wanted
 
 	mu         sync.Mutex
 	names      map[name]*entry // guarded by mu

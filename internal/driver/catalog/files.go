@@ -22,6 +22,7 @@ type nameFiles struct {
 	tables  map[tracker.Bucket]string // the names for LastWritten
 	all     bool                      // whether the name may depend on more than these
 	at      wal.Position              // the look-up has seen all commits up to here
+	stream  *tracker.Positions        // began before the look-up; another stream may have another history with the same positions
 	ended   moment                    // of the look-up
 }
 
@@ -39,8 +40,8 @@ func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Positions, begu
 	for _, source := range stmt.Sources() {
 		e := entryOf(source)
 		f := e.files.Load()
-		if f == nil || f.at.Timeline != of.Timeline || f.at.LSN < floor {
-			c.wantFiles(e)
+		if !f.holdFor(of, floor) {
+			c.wantFiles(e, of)
 			known = false
 			continue
 		}
@@ -52,7 +53,18 @@ func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Positions, begu
 	return last, known
 }
 
-func (c *Catalog) wantFiles(e *entry) {
+// holdFor reports whether the files are those at the floor of a stream. f may be nil.
+func (f *nameFiles) holdFor(stream *tracker.Positions, floor wal.LSN) bool {
+	if f == nil || f.stream != stream {
+		return false
+	}
+	return f.at.Timeline == stream.Timeline && f.at.LSN >= floor
+}
+
+func (c *Catalog) wantFiles(e *entry, of *tracker.Positions) {
+	if c.stream.Load() != of {
+		c.stream.Store(of)
+	}
 	if !e.filesWanted.Load() {
 		e.filesWanted.Store(true)
 	}
@@ -80,9 +92,9 @@ func (f *follower) findFiles() {
 	f.mu.Unlock()
 	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), filesLimit, errTimeout)
 	defer cancel()
-	found := f.walkOnReplica(ctx, wanted)
-	for i, files := range found {
-		files.ended = f.now()
+	stream := f.stream.Load()
+	for i, files := range f.walkOnReplica(ctx, wanted) {
+		files.stream, files.ended = stream, f.now()
 		wanted[i].files.Store(files)
 	}
 }
