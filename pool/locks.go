@@ -37,12 +37,12 @@ func (c *Conn) UnlockExcept(ctx context.Context, locks string) error {
 	}
 }
 
-// ResetExceptLocks is like Restore for an idle connection, but keeps its advisory locks.
+// ResetExceptLocks is like Restore for an idle connection, but keeps its advisory locks and the values of sequences.
 func (c *Conn) ResetExceptLocks(ctx context.Context, afterConnect func(context.Context, *pgx.Conn) error) error {
 	if c.lasting {
 		return errLasting
 	}
-	err := c.reset(ctx, strings.Replace(resetSession, unlockAll, "", 1), afterConnect)
+	err := c.reset(ctx, strings.NewReplacer(unlockAll, "", discardSequences, "").Replace(resetSession), afterConnect)
 	c.dirty = true
 	return err
 }

@@ -19,9 +19,12 @@ import (
 // resetSession resets the session's state, but keeps prepared statements. It does what DISCARD
 // ALL does (discard.c), without DEALLOCATE ALL and DISCARD PLANS. Unlike DISCARD ALL, it may run
 // in a transaction block.
-const resetSession = `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *;` + unlockAll + ` DISCARD TEMP; DISCARD SEQUENCES`
+const resetSession = `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *;` + unlockAll + ` DISCARD TEMP` + discardSequences
 
-const unlockAll = ` SELECT pg_catalog.pg_advisory_unlock_all();`
+const (
+	unlockAll        = ` SELECT pg_catalog.pg_advisory_unlock_all();`
+	discardSequences = `; DISCARD SEQUENCES`
+)
 
 // lookFurther is sent after resetSession if the session has executed code whose effects the driver
 // does not know, such as a function of the application. It sets a new seed for random(). It also

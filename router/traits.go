@@ -68,6 +68,8 @@ const (
 	ReadsLastValue
 	// SetsConstants is like OnlySets, for values that follow from the text and its arguments alone.
 	SetsConstants
+	// OnlyLastValue is like ReadsLastValue, for a text that uses no other state.
+	OnlyLastValue
 
 	traitsKnown Trait = 1 << 31
 )
@@ -113,6 +115,7 @@ func (s *Statement) findTraits() uint32 {
 	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
 	set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
 	set(ReadsLastValue, s.UsesState && s.hasName("lastval", "currval"))
+	set(OnlyLastValue, all&ReadsLastValue != 0 && !s.SetsLocal && !s.without("lastval", "currval").UsesState)
 	set(SetsConstants, all&OnlySets != 0 && (s.Verb == "SET" || (all&UsesTransactionTime == 0 && s.onlyCalls("set_config", "current_setting"))))
 	s.traits.Store(uint32(all))
 	return uint32(all)

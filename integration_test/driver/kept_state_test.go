@@ -128,6 +128,67 @@ func TestLastvalNeverReturnsTheValueOfAnotherCaller(t *testing.T) {
 	callers.Wait()
 }
 
+func TestLastvalFollowsACallOfTheDB(t *testing.T) {
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE orders (id serial);
+		CREATE FUNCTION place() RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE 'INSERT INTO orders DEFAULT VALUES'; END$$`))
+	db := open(t, c)
+	db.ExecContext(ctx, "SELECT lastval()") // the program's first call may fail in any case
+	for want := 1; want <= 20; want++ {
+		harness.Exec(t, ctx, db, []string{"INSERT INTO orders DEFAULT VALUES", "SELECT place()"}[want%2])
+		for _, text := range []string{"SELECT lastval()", "SELECT max(id) FROM orders", "SELECT currval('orders_id_seq')"} {
+			if got := harness.Value[int](t, ctx, db, text); got != want {
+				t.Fatalf("%s = %d, want %d", text, got, want)
+			}
+		}
+	}
+	harness.Await(t, "a read on the replica", func() bool { return harness.Value[bool](t, ctx, db, "SELECT pg_is_in_recovery()") })
+	harness.Exec(t, ctx, db, "SET application_name = 'first caller'")
+	if got := harness.Value[string](t, ctx, db, "SHOW application_name"); got != "" {
+		t.Errorf("application_name is %q", got)
+	}
+}
+
+// A settingUp is a connector of the application, which executes a text on each connection unless that is empty.
+type settingUp struct {
+	driver.Connector
+	text  string
+	calls int
+}
+
+func (c *settingUp) Connect(ctx context.Context) (driver.Conn, error) {
+	c.calls++
+	conn, err := c.Connector.Connect(ctx)
+	if err == nil && c.text != "" {
+		_, err = conn.(driver.ExecerContext).ExecContext(ctx, c.text, nil)
+	}
+	return conn, err
+}
+
+func TestAConnectorRunsAgainOnlyIfItsStateHasEnded(t *testing.T) {
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Shared: true}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, `CREATE FUNCTION tenant() RETURNS text LANGUAGE plpgsql AS $$BEGIN RETURN coalesce(current_setting('app.tenant', true), ''); END$$;
+		CREATE FUNCTION enter() RETURNS text LANGUAGE plpgsql AS $$BEGIN RETURN set_config('app.tenant', 'a', false); END$$`))
+	for text, want := range map[string]string{"": "", "SET app.tenant = 'a'": "a", "SELECT enter()": "a"} {
+		inner, err := helios.Driver{}.OpenConnector(c.DSN())
+		pgtest.OK(t, err)
+		defer inner.(*helios.Connector).Close()
+		connector := &settingUp{Connector: inner, text: text}
+		db := sql.OpenDB(connector)
+		defer db.Close()
+		for range 5 {
+			if got := harness.Value[string](t, ctx, db, "SELECT tenant()"); got != want {
+				t.Errorf("after %q, the tenant is %q, want %q", text, got, want)
+			}
+		}
+		if text == "" && connector.calls != 1 {
+			t.Errorf("a connector without state has run %d times, want once", connector.calls)
+		}
+	}
+}
+
 // insertAndAsk checks lastval after an insert on a sql.Conn.
 func insertAndAsk(ctx context.Context, db *sql.DB, insert string) error {
 	s, err := db.Conn(ctx)

@@ -14,17 +14,19 @@ import (
 // A Conn is a connection of database/sql or heliospgx. helios.Conn says when it keeps a physical connection.
 // One goroutine at a time uses it. In the code, dc is a *Conn and conn is a *pool.Conn.
 type Conn struct {
-	cluster    *Cluster
-	number     uint64 // sequence number in the cluster; chooses the shard of counters
-	seed       uint64 // state of the balancer's random numbers for this Conn
-	hints      nodes.Hints
-	args       []any     // buffer for the arguments of the current statement
-	execRun    run       // the run of ExecContext; each call reuses it
-	onClose    func()    // may be nil
-	opened     bool      // whether Cluster.openConns counts the Conn
-	invalid    bool      // whether IsValid has reported the end of its state
-	preparedAt time.Time // see AsPrepared
-	counted    bool      // whether the cluster counts the Conn as taken, see usage
+	cluster     *Cluster
+	number      uint64 // sequence number in the cluster; chooses the shard of counters
+	seed        uint64 // state of the balancer's random numbers for this Conn
+	hints       nodes.Hints
+	args        []any     // buffer for the arguments of the current statement
+	execRun     run       // the run of ExecContext; each call reuses it
+	onClose     func()    // may be nil
+	opened      bool      // whether Cluster.openConns counts the Conn
+	invalid     bool      // whether IsValid has reported the end of its state
+	reused      bool      // whether database/sql has taken it back before
+	initialized bool      // whether a connector of the application may have left state on it
+	preparedAt  time.Time // see AsPrepared
+	counted     bool      // whether the cluster counts the Conn as taken, see usage
 
 	// Memory for later statements and transactions, so that they rarely allocate.
 	freeCursor  *cursor // a released cursor; nil if there is none
@@ -132,11 +134,12 @@ func (dc *Conn) ResetSession(ctx context.Context) error {
 // IsValid implements driver.Validator. database/sql calls it when it returns the Conn to its pool,
 // so IsValid releases what the Conn holds, unless it must be kept.
 //
-// A Conn has all of its state, or is invalid. database/sql then asks the connector for another one, and a connector of
-// the application sets its state again.
+// A Conn that loses state on which the application relies is invalid. database/sql then asks the connector for another one,
+// and a connector of the application sets its state again.
 func (dc *Conn) IsValid() bool {
+	dc.reused = true
 	if fate := dc.keep(); fate != stateKept {
-		dc.invalid = fate == stateEnds || dc.lost
+		dc.invalid = dc.lost || (fate == stateEnds && dc.reliesOnState())
 		return dc.Release() && !dc.invalid
 	}
 	dc.taken = nil

@@ -139,9 +139,7 @@ func (dc *Conn) hold(r *run) {
 		dc.held, dc.heldNode, dc.heldFor, dc.busy = r.conn, r.place.node, r.place.cause, true
 		dc.ownBlock = dc.tx == nil && r.conn.Result().Begin != ""
 	}
-	if forSequences {
-		dc.pinned, dc.hasState = true, true
-	}
+	dc.pinned = dc.pinned || forSequences
 	dc.pin(r.q.stmt, r.q.args)
 }
 
@@ -154,8 +152,10 @@ func (dc *Conn) pin(stmt *router.Statement, args []any) {
 		return
 	}
 	dc.pinned = true
+	dc.initialized = dc.initialized || (!dc.reused && calledBy(dbConnect, dbOpener))
 	dc.noteState(stmt, args)
 	switch {
+	case stmt.Is(router.OnlyLastValue): // see needsSequences
 	case stmt.Is(router.OnlyLocks):
 		dc.hasLocks = true
 	case stmt.UsesState || stmt.SetsLocal:
@@ -178,7 +178,7 @@ func (dc *Conn) unpin(call *pool.Call) {
 
 // letGo gives the kept connection back if no state is left on it.
 func (dc *Conn) letGo() {
-	if !dc.pinned || dc.hasState || dc.hasLocks {
+	if hasState := dc.hasState || dc.hasLocks || dc.needsSequences(); hasState || !dc.pinned {
 		return
 	}
 	if dc.tx == nil && dc.held.TxStatus() != 'I' {

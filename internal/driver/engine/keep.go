@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -19,6 +20,7 @@ import (
 type keeping struct {
 	active    bool // whether the held connection was kept
 	onlyLocks bool // whether reads may use other connections, because none of the state affects them
+	hasLocks  bool // whether the server has reported advisory locks when it was last asked
 	changed   bool // whether a statement may have left or removed state since the server was last asked
 	unlisted  bool // whether there may be state that the server does not list, such as a setting with a dot in its name
 	ranCode   bool // whether a block, a procedure or a function has run since the server was last asked
@@ -88,8 +90,15 @@ const (
 	stateEnds      // there may be state, and it cannot stay
 )
 
-// keep is called when database/sql takes the Conn back. Without a dialect, only advisory locks are a reason to keep the
-// held connection, and only those that a call of the *sql.DB has taken.
+// reliesOnState reports whether later callers may expect the state of the Conn. Without a dialect, they cannot rely on
+// what a function may have set in an earlier call.
+func (dc *Conn) reliesOnState() bool {
+	wasSet := dc.initialized || dc.sessionStatement != "" || dc.keeping.withSettings
+	return wasSet || dc.cluster.config.Dialect != nil
+}
+
+// keep is called when database/sql takes the Conn back. Without a dialect, only advisory locks and the values of sequences are a
+// reason to keep the held connection, and only those of a call of the *sql.DB.
 func (dc *Conn) keep() fate {
 	k, conn := &dc.keeping, dc.held
 	all := dc.cluster.config.Dialect != nil
@@ -97,7 +106,7 @@ func (dc *Conn) keep() fate {
 	if dc.hasState && !all {
 		withoutLocks = stateEnds
 	}
-	forSequences := all && dc.needsSequences()
+	forSequences := dc.needsSequences() && (all || (!dc.initialized && dc.sessionStatement == ""))
 	if !k.active && !k.changed && !dc.hasLocks && !forSequences {
 		return withoutLocks
 	}
@@ -150,6 +159,7 @@ func (dc *Conn) askState(ctx context.Context, all bool) bool {
 		k.ranCode, k.unlisted = false, dc.held.MayHaveSettingOfCode(ctx)
 	}
 	other = other || k.unlisted || len(k.unknown) > 0
+	k.hasLocks = locks
 	k.changed, k.onlyLocks, dc.ownPath = false, !other, dc.ownPath && (other || !all)
 	return locks || other
 }
@@ -168,7 +178,7 @@ func (dc *Conn) endOtherState(ctx context.Context) bool {
 	if dc.sessionStatement != "" {
 		dc.warnOfLostState()
 	}
-	dc.hasState, dc.hasLocks, dc.ownPath = false, true, false
+	dc.hasState, dc.hasLocks, dc.ownPath = false, dc.hasLocks || k.hasLocks, false
 	return dc.held.ResetExceptLocks(ctx, dc.cluster.config.AfterConnect) == nil
 }
 
@@ -194,6 +204,11 @@ func (dc *Conn) endKeeping() (closed bool) {
 func (dc *Conn) resumeKept(ctx context.Context) bool {
 	config, primary := dc.cluster.config, dc.cluster.nodes.Routes().Primary
 	usable := dc.held.Absorb() && (primary == nil || primary == dc.heldNode)
+	if onlySequences := dc.keeping.onlyLocks && !dc.keeping.hasLocks && !dc.hasLocks; onlySequences && (!usable || primary == nil) {
+		dc.releaseAll() // the next write can then wait for a primary
+		dc.taken = ctx
+		return true
+	}
 	var err error
 	ctx = context.WithoutCancel(ctx) // the locks must not end with the context of a caller
 	if usable && config.Dialect == nil && calledBy(dbConn) {
@@ -232,19 +247,21 @@ func (dc *Conn) warnOfLostState() {
 // Functions for calledBy.
 const (
 	dbConn    = "database/sql.(*DB).Conn"
+	dbConnect = "database/sql.(*DB).conn"
+	dbOpener  = "database/sql.(*DB).openNewConnection"
 	dbClose   = "database/sql.(*DB).Close"
 	connClose = "database/sql.(*Conn).Close"
 )
 
-// calledBy reports whether a function is among the callers. For a *sql.Conn and for a statement on the
+// calledBy reports whether one of the functions is among the callers. For a *sql.Conn and for a statement on the
 // *sql.DB, database/sql calls the same methods of the driver in the same order. Only the call
 // stack shows the difference.
-func calledBy(function string) bool {
+func calledBy(functions ...string) bool {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
 	for {
 		frame, more := frames.Next()
-		if frame.Function == function {
+		if slices.Contains(functions, frame.Function) {
 			return true
 		}
 		if !more {

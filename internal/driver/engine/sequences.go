@@ -69,5 +69,8 @@ func (r *run) keepsForSequences() bool {
 
 // needsSequences reports whether the held connection has values that the next caller may read with lastval or currval.
 func (dc *Conn) needsSequences() bool {
-	return dc.cluster.readsSequences.Load() && dc.held != nil && dc.writes.areOn(dc.held, dc.number)
+	if !dc.cluster.readsSequences.Load() || dc.held == nil {
+		return false
+	}
+	return !dc.held.Pooled() && dc.writes.areOn(dc.held, dc.number)
 }
