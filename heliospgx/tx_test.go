@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -85,3 +86,34 @@ func TestInTxRunsATransactionAgainOnlyIfItHadNoEffect(t *testing.T) {
 }
 
 var errOfF = errors.New("error of f")
+
+func TestATransactionWaitsWhileItsOnlyAddressLeadsToAStandby(t *testing.T) {
+	for name, tt := range map[string]struct {
+		wasPrimary bool
+		texts      []string
+	}{
+		"a write":                  {true, []string{insert}},
+		"a read first":             {true, []string{where, insert}},
+		"a write of a new program": {false, []string{insert}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			play(t, 2, func(s *stage) {
+				pool := s.configured(s.parse("postgres://app@n1/shop?sslmode=disable"))
+				defer pool.Close()
+				if tt.wasPrimary {
+					s.ok(pool.Ping(s.Context()))
+				}
+				s.Promote(s.Node(2))
+				s.Node(1).Follow(s.Node(2))
+				s.pass(2 * time.Second)
+				defer time.AfterFunc(time.Second, func() { s.Promote(s.Node(1)) }).Stop()
+				s.ok(pgx.BeginFunc(s.Context(), pool, func(tx pgx.Tx) (err error) {
+					for _, text := range tt.texts {
+						_, err = tx.Exec(s.Context(), text)
+					}
+					return err
+				}))
+			})
+		})
+	}
+}

@@ -110,9 +110,7 @@ func (dc *Conn) Begin(ctx context.Context, o pgx.TxOptions) (Tx, error) {
 	}
 	switch o.AccessMode {
 	case "":
-		if r := dc.cluster.nodes.KnownRoutes(ctx); r.TakesNoWrites && r.ReadablePrimary == nil { // a standby makes each transaction read-only
-			t.declareReadOnly(o.IsoLevel == pgx.Serializable)
-		}
+		t.anyMode = o.IsoLevel != pgx.Serializable
 	case pgx.ReadWrite:
 		t.begin += " READ WRITE"
 	case pgx.ReadOnly:

@@ -35,6 +35,7 @@ type tx struct {
 	failed    bool            // whether the transaction has failed, so that only ROLLBACK is possible
 
 	// Where it runs.
+	anyMode          bool      // whether it leaves its access mode to the server, and has executed nothing
 	declaredReadOnly bool      // whether the application has begun it as read-only
 	mayUseReplica    bool      // whether it is read-only and not serializable
 	namesLevel       bool      // whether mayUseReplica is true and its BEGIN has an isolation level
@@ -112,9 +113,9 @@ func (dc *Conn) newTx() *tx {
 }
 
 // declareReadOnly makes t a read-only transaction. It can run on a replica unless it is serializable,
-// because standbys refuse that level. t.begin must have no other option than the isolation level.
+// because standbys refuse that level.
 func (t *tx) declareReadOnly(serializable bool) {
-	t.namesLevel = !serializable && t.begin != "BEGIN"
+	t.namesLevel = !serializable && strings.Contains(t.begin, "ISOLATION")
 	t.repeatableRead = strings.Contains(strings.ToUpper(t.begin), "REPEATABLE READ")
 	t.begin += " READ ONLY"
 	t.declaredReadOnly = true
@@ -186,6 +187,9 @@ func isolationClause(level sql.IsolationLevel) (string, error) {
 // an error. If the transaction runs on a replica, add returns an error for such a statement.
 func (t *tx) add(ctx context.Context, q *query) error {
 	dc := t.dc
+	if t.anyMode {
+		t.chooseMode(ctx, q)
+	}
 	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
 	if t.mayUseReplica {
 		if t.reads == 0 && q.stmt.Verb == "SET" && setsIsolation.MatchString(q.stmt.SQL) {
@@ -209,6 +213,16 @@ func (t *tx) add(ctx context.Context, q *query) error {
 		t.record(q)
 	}
 	return nil
+}
+
+// chooseMode is called for the first statement. A program that has named only standbys may begin with a read, because a standby
+// makes each transaction read-only. A write, or a standby that has been the primary, means that a failover may be in progress.
+func (t *tx) chooseMode(ctx context.Context, first *query) {
+	t.anyMode = false
+	reads := first.stmt.Class == router.Read || first.stmt.EndsWithTx || first.hint() == router.HintReplica
+	if reads && t.dc.cluster.nodes.KnownRoutes(ctx).OnlyStandbys {
+		t.declareReadOnly(false)
+	}
 }
 
 // runsOnReplica reports whether n, the node of the transaction, is a replica.

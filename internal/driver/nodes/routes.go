@@ -18,7 +18,8 @@ type Routes struct {
 	Replaced        chan struct{} // closed when there are newer routes
 	Guess           bool          // true if Primary is only the last known primary: it is queued, or no node answers probes
 	ReadablePrimary *Node         // set instead of Primary while the primary may answer only reads, for example during a hold
-	TakesNoWrites   bool          // true if there is no Primary although no failover is in progress, see takesNoWritesLocked
+	TakesNoWrites   bool          // true if there is no Primary although no failover is in progress, see takesNoWrites
+	OnlyStandbys    bool          // like TakesNoWrites, if no node has ever been the primary
 	Replicas        []*Node       // replicas for reads
 	Current         []*Node       // replicas that are known to be on the cluster's timeline
 
@@ -76,21 +77,22 @@ func (s *Set) rebuildLocked(view *topology.View) {
 	if view.Settled && r.Primary == nil && !view.Split && !view.Told.Hold && allDown(view) {
 		s.guessLocked(r)
 	}
-	r.TakesNoWrites = s.takesNoWritesLocked(r)
+	neverPrimary := s.lastPrimary == nil && view.LastPrimary < 0 && view.Told.Epoch == 0
+	r.TakesNoWrites = r.takesNoWrites(neverPrimary)
+	r.OnlyStandbys = r.TakesNoWrites && neverPrimary
 	r.heaviest = router.MaxWeight(r.loads)
 	if before := s.routes.Swap(r); before != nil {
 		close(before.Replaced)
 	}
 }
 
-// takesNoWritesLocked reports whether no node can have become a primary of which r knows nothing. That is so for a lone
+// takesNoWrites reports whether no node can have become a primary of which r knows nothing. That is so for a lone
 // node, for standbys of which none was ever the primary, and beside a primary that its operator has made read-only.
-func (s *Set) takesNoWritesLocked(r *Routes) bool {
+func (r *Routes) takesNoWrites(neverPrimary bool) bool {
 	view := r.View
 	if r.Primary != nil || view.Told.Hold || view.Split {
 		return false
 	}
-	neverPrimary := s.lastPrimary == nil && view.LastPrimary < 0 && view.Told.Epoch == 0
 	for i := range view.Nodes {
 		v := &view.Nodes[i]
 		readOnly := r.ReadablePrimary != nil && i == view.LastPrimary
