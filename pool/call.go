@@ -21,6 +21,7 @@ type Call struct {
 	OnPrimary   bool      // send helperPrimary; only behind a pooler
 	Check       bool      // send HelperPosition
 	CheckApart  bool      // with Check or OnPrimary: the helper has its own transaction, so that the statement's snapshot is newer than the answer
+	CheckAtOnce bool      // with Check: the server sends the answer before it executes the statement
 	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, in its own transaction
 	Begin       string    // the BEGIN of a transaction; "" for none
 	LimitLocks  bool      // with Batch: the server ends the transaction if it waits 20 ms for a lock

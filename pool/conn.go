@@ -89,15 +89,16 @@ type Conn struct {
 	in         inbox       // received messages
 	out        outbox      // messages for the next flush
 
-	call     Call
-	snapshot []byte      // buffer of call.Snapshot
-	tag      []byte      // buffer of call.Tag
-	batch    []*Prepared // of call.Batch, whose memory the caller may reuse after Send
-	watch    watch
-	limit    limit
-	writing  bool           // whether a goroutine was started to send a large batch
-	writer   sync.WaitGroup // waits for this goroutine
-	writeErr error          // the error of this goroutine; nil if it has sent the batch
+	call        Call
+	snapshot    []byte      // buffer of call.Snapshot
+	tag         []byte      // buffer of call.Tag
+	batch       []*Prepared // of call.Batch, whose memory the caller may reuse after Send
+	watch       watch
+	limit       limit
+	lockTimeout bool           // see SetLockTimeout
+	writing     bool           // whether a goroutine was started to send a large batch
+	writer      sync.WaitGroup // waits for this goroutine
+	writeErr    error          // the error of this goroutine; nil if it has sent the batch
 }
 
 // allocateBuffers makes the buffers that every statement writes. They are whole cache lines. If they

@@ -81,10 +81,10 @@ func (c *Conn) ended(ctx context.Context, err error) error {
 	return nil
 }
 
-// AwaitPosition reads the answer to a HelperPosition that has a Sync of its own. Next reads the
-// messages after it. AwaitPosition returns the same errors as Next. It must not be used behind a pooler.
+// AwaitPosition reads the answer to HelperPosition. Without CheckApart or CheckAtOnce, that arrives only with the first
+// results. Next reads the messages after it. AwaitPosition returns the same errors as Next.
 func (c *Conn) AwaitPosition(ctx context.Context) error {
-	for owed := c.owed; c.owed == owed; {
+	for r, owed := &c.call, c.owed; c.owed == owed && !r.HasPosition && r.Err == nil; {
 		kind, body, err := c.in.next()
 		if err != nil {
 			return c.failure(ctx, err)
@@ -232,7 +232,31 @@ func (c *Conn) recall() (event Event, found bool, err error) {
 // Limit sets a time limit for all following calls together. After the time d, they return an
 // *[InterruptedError] with the given cause. A context with a timeout would do the same, but
 // allocates nine objects. Unlimit removes the limit.
-func (c *Conn) Limit(d time.Duration, cause error) { c.limit.set(c.socket, c.born, d, cause) }
+func (c *Conn) Limit(d time.Duration, cause error) { c.limit.set(c.socket, c.born, d, cause, nil, 0) }
 
-// Unlimit removes the limit that Limit has set.
-func (c *Conn) Unlimit() { c.limit.remove() }
+// A Judge decides about a call that takes long.
+type Judge interface {
+	// MustStop is called in a goroutine of its own, with the process ID of the connection's backend.
+	MustStop(pid uint32) bool
+}
+
+// LimitIf is like Limit, but the limit passes only when judge says so. It asks after the time d, and then at growing intervals.
+func (c *Conn) LimitIf(d time.Duration, cause error, judge Judge) {
+	c.limit.set(c.socket, c.born, d, cause, judge, c.pg.PID())
+}
+
+// LockPatience is the lock_timeout of SetLockTimeout.
+const LockPatience = 50 * time.Millisecond
+
+// SetLockTimeout makes the server end the following statements if they wait for a lock for longer than LockPatience. It sets
+// that for the transaction of each call, so the calls must not begin a transaction that goes on.
+func (c *Conn) SetLockTimeout() { c.lockTimeout = true }
+
+// HasLockTimeout reports whether SetLockTimeout is in force.
+func (c *Conn) HasLockTimeout() bool { return c.lockTimeout }
+
+// Unlimit undoes Limit, LimitIf and SetLockTimeout.
+func (c *Conn) Unlimit() {
+	c.lockTimeout = false
+	c.limit.remove()
+}

@@ -66,18 +66,23 @@ type limit struct {
 	closed bool          // guarded by mu; whether stopTimer was called
 	end    time.Duration // guarded by mu; when the limit passes; 0 without a limit
 	passed bool          // guarded by mu; whether the limit has set the socket's deadline
+	pid    uint32        // guarded by mu; for judge
+	judge  Judge         // guarded by mu; nil unless it must agree before the limit passes
+	pause  time.Duration // guarded by mu; the time until judge is asked again
+	number uint64        // guarded by mu; changes with each limit
 	timer  *time.Timer   // guarded by mu; nil before the first limit
 	due    time.Duration // guarded by mu; when the timer fires; 0 if it does not run
 }
 
-// set lets the limit pass after the time d.
-func (l *limit) set(socket net.Conn, born time.Time, d time.Duration, cause error) {
+// set lets the limit pass after the time d. judge may be nil.
+func (l *limit) set(socket net.Conn, born time.Time, d time.Duration, cause error, judge Judge, pid uint32) {
 	l.cause = cause
 	now := max(time.Since(born), 1) // the time 0 would mean no limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.removeLocked()
 	l.socket, l.born, l.end = socket, born, now+max(d, 0)
+	l.judge, l.pid, l.pause = judge, pid, d
 	if firesInTime := now < l.due && l.due <= l.end; !firesInTime {
 		l.checkLocked(now)
 	}
@@ -96,7 +101,8 @@ func (l *limit) removeLocked() {
 	if l.passed {
 		l.socket.SetDeadline(time.Time{}) //nolint:errcheck // a closed socket fails at its next use
 	}
-	l.end, l.passed = 0, false
+	l.end, l.passed, l.judge = 0, false, nil
+	l.number++
 }
 
 // check is called by the timer.
@@ -104,7 +110,28 @@ func (l *limit) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.due = 0
+	if l.judge != nil && !l.closed && time.Since(l.born) >= l.end {
+		l.askJudgeLocked()
+	}
 	l.checkLocked(time.Since(l.born))
+}
+
+// longestJudgePause is the longest time between two questions to a Judge.
+const longestJudgePause = time.Second
+
+// askJudgeLocked postpones the limit unless its judge agrees. It releases the lock meanwhile.
+func (l *limit) askJudgeLocked() {
+	judge, pid, number := l.judge, l.pid, l.number
+	l.mu.Unlock()
+	stops := judge.MustStop(pid)
+	l.mu.Lock()
+	switch {
+	case l.number != number:
+	case stops:
+		l.judge = nil
+	default:
+		l.end, l.pause = time.Since(l.born)+l.pause, min(2*l.pause, longestJudgePause)
+	}
 }
 
 // checkLocked interrupts reads and writes if the limit has passed. Otherwise it sets the timer to
@@ -112,7 +139,7 @@ func (l *limit) check() {
 func (l *limit) checkLocked(now time.Duration) {
 	switch {
 	case l.end == 0 || l.closed:
-	case now >= l.end:
+	case now >= l.end && l.judge == nil:
 		l.passed = true
 		l.socket.SetDeadline(longAgo) //nolint:errcheck // a closed socket has no reader or writer
 	case l.timer == nil:

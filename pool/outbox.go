@@ -36,6 +36,7 @@ func (o *outbox) send() error {
 // Messages that always have the same content.
 const (
 	syncMessage      = "S\x00\x00\x00\x04"
+	flushMessage     = "H\x00\x00\x00\x04"
 	terminateMessage = "X\x00\x00\x00\x04"
 	executeMessage   = "E\x00\x00\x00\x09\x00\x00\x00\x00\x00" // the unnamed portal, without a limit of rows
 	describePortal   = "D\x00\x00\x00\x06P\x00"                // the unnamed portal

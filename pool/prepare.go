@@ -121,6 +121,9 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	if limitLocks && len(all) > 1 {
 		c.sendStep(r, helperLockTimeout)
 	}
+	if c.lockTimeout {
+		c.sendStep(r, helperLockPatience)
+	}
 	for _, p := range all {
 		name := p.desc.Name
 		if p.unparsed {

@@ -258,9 +258,8 @@ func (c *Conn) runText(ctx context.Context, text string) error {
 	return c.run(ctx)
 }
 
-// ask executes text by the simple protocol and returns the last row of its last result. NULL
-// becomes an empty string.
-func (c *Conn) ask(ctx context.Context, text string) (row []string, err error) {
+// AskRows executes text by the simple protocol and returns the rows of all its results. NULL becomes an empty string.
+func (c *Conn) AskRows(ctx context.Context, text string) (rows [][]string, err error) {
 	c.NewCall().Text = text
 	if err := c.Send(ctx); err != nil {
 		return nil, err
@@ -270,16 +269,26 @@ func (c *Conn) ask(ctx context.Context, text string) (row []string, err error) {
 		case err != nil:
 			return nil, err
 		case event == EventRow:
-			row = row[:0]
-			for _, column := range c.row {
-				row = append(row, string(column))
+			row := make([]string, len(c.row))
+			for i, column := range c.row {
+				row[i] = string(column)
 			}
+			rows = append(rows, row)
 		case event == EventEnd && c.call.Err != nil:
 			return nil, c.call.Err
 		case event == EventEnd:
-			return row, nil
+			return rows, nil
 		}
 	}
+}
+
+// ask is like AskRows, but returns only the last row.
+func (c *Conn) ask(ctx context.Context, text string) (row []string, err error) {
+	rows, err := c.AskRows(ctx, text)
+	if len(rows) == 0 {
+		return nil, err
+	}
+	return rows[len(rows)-1], nil
 }
 
 // mayBeTrue executes a query for one boolean. Without an answer, the result is true.

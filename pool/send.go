@@ -68,6 +68,9 @@ func (c *Conn) sendBefore(r *Call) {
 	default:
 		c.sendStep(r, question)
 	}
+	if r.CheckAtOnce && (c.pooled || !r.CheckApart) { // otherwise a Sync has done it
+		c.out.add(flushMessage)
+	}
 	if r.ReadLSN {
 		c.sendApart(r, func() { c.sendCommitted(r) })
 	}
@@ -89,6 +92,9 @@ func (c *Conn) sendMain(r *Call) {
 			c.sendSync(r) // otherwise the server would skip Text after an error in a helper
 		}
 		text := r.Text
+		if c.lockTimeout {
+			text = lockPatienceText + text
+		}
 		if r.Begin != "" { // in one text, so that Text is not executed if BEGIN fails
 			text = r.Begin + "; " + text
 		}
@@ -98,6 +104,9 @@ func (c *Conn) sendMain(r *Call) {
 		return
 	case r.Main == nil && r.Batch == nil:
 		return
+	}
+	if c.lockTimeout {
+		c.sendStep(r, helperLockPatience)
 	}
 	if r.Batch != nil {
 		if r.LimitLocks {

@@ -67,6 +67,7 @@ var values = map[string]column{
 	"c.checkpoint_lsn":            text(lsnOID, "0/28"),
 
 	"set_config('lock_timeout', '20', true)": text(pgtype.TextOID, "20ms"),
+	"set_config('lock_timeout', '50', true)": text(pgtype.TextOID, "50ms"),
 
 	"texteq(current_setting('client_min_messages'), 'error')":                                                                       {oid: pgtype.BoolOID, size: 1, value: no},
 	"CASE WHEN texteq(current_setting('client_min_messages'), 'error') THEN set_config('client_min_messages', 'warning', true) END": {oid: pgtype.TextOID, size: -1, value: null},

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
@@ -75,6 +76,11 @@ func (dc *Conn) causeOf(q *query, p *place, why offload.Reason) offload.Cause {
 		return offload.Cause{Text: cmp.Or(fixed.Text, p.reason), Remedy: fixed.Remedy}
 	case why == offload.Statement:
 		return offload.Cause{Text: p.reason, Remedy: cmp.Or(catalog.RemedyFor(q.stmt), "if the answer of any node will do, pass helios.OnReplica")}
+	case (why == offload.NoReplica || why == offload.Behind) && slices.ContainsFunc(c.nodes.Routes().Replicas, (*nodes.Node).ReplayWaits):
+		return offload.Cause{
+			Text:   "the replay of a replica waits for a lock, because a long query there has read a table that the primary has locked",
+			Remedy: "end that query, or lower max_standby_streaming_delay",
+		}
 	case why == offload.NoReplica:
 		return whyNoReplica(c.nodes.Routes(), c.config.MaxLag)
 	case why == offload.Behind, why == offload.UnknownLSN && p.reason == ledger.ErrUnknownPosition.Error():

@@ -13,12 +13,13 @@
 //	acquire.go the attempt takes a pool.Conn of the node
 //	frame.go   the driver's own queries around the statement are chosen
 //	send.go    all of them are sent through the connection; provedFresh judges a replica's proof
+//	locked.go  a read leaves a replica on which it waits for a lock
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows, which decode.go converts
 //	finish.go  the WAL position of the commit or the read is recorded in package ledger
 //
 // hold.go and tx.go take the place of the chooser and of retry.go while the Conn keeps a physical connection.
-// keep.go and sequences.go decide about state on the server that a later call needs.
+// access.go knows which calls cannot write. keep.go and sequences.go decide about state on the server that a later call needs.
 // lend.go lends that connection to pgx, and observer.go records in the ledger what pgx does with it.
 //
 // Cluster and Conn must export no field, because package helios declares its types with them.

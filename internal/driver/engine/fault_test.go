@@ -426,8 +426,8 @@ func TestCancelledStatementKeepsItsConnection(t *testing.T) {
 				s.Exec(s.Context(), s.DB, tt.text)
 				s.ReadNode(s.Context(), s.DB)
 				c := s.Node(tt.node).Counters()
-				if c.Cancels != 1 || c.Opened != 0 {
-					s.Errorf("%d cancel requests and %d new connections, want 1 and none", c.Cancels, c.Opened)
+				if replaced := s.Driver.Status().Nodes[tt.node-1].Conns.Dialed - 1; c.Cancels != 1 || replaced != 0 {
+					s.Errorf("%d cancel requests and %d new connections in the pool, want 1 and none", c.Cancels, replaced)
 				}
 				s.WantExecuted(stage.Insert, map[bool][]string{true: {"n1"}, false: nil}[tt.text == stage.Insert]...)
 				s.WantHealthy()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/strong"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
@@ -32,6 +33,9 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 		r.dropAnswer(ctx)
 		r.place.node.Doubt(err)
 		return r.tryAgain(ctx, t, fault.Unsent(r.place.node.Name(), fmt.Errorf("%w: %w", fault.ErrNoPrimary, err)))
+	case errors.Is(err, nodes.ErrLocked):
+		r.leaveLockedReplica(t)
+		return nil
 	case r.levelRefused(err), errors.Is(err, errOtherPath):
 		t.toPrimary = true
 		return nil
@@ -165,6 +169,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 	case r.roleEnded(ctx, refused, t):
 		t.repeated++
 	default:
+		r.conn.Deliver()
 		if tx := r.dc.tx; tx != nil {
 			tx.failed = tx.failed || r.conn.TxStatus() == 'I'
 			r.dc.hold(r) // the transaction has failed, but stays open until ROLLBACK

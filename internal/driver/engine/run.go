@@ -128,6 +128,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			if r.shared != nil {
 				r.shared.read.Alone.Answered()
 			}
+			r.conn.Deliver()
 			dc.hold(r)
 			return event, nil
 		}
@@ -171,7 +172,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if err != nil {
 		return pool.EventEnd, err
 	}
-	if err := r.choiceOutdated(); err != nil {
+	if err := r.choiceOutdated(t); err != nil {
 		n.End(0)
 		n.GiveBack(conn, &r.dc.hints)
 		r.conn = nil
@@ -213,6 +214,12 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if r.q.level.Kind == LevelGlobal && r.q.repeatable() {
 		r.q.global.startClock(&r.dc.cluster.chooser)
 	}
+	if !r.q.repeatable() {
+		conn.Deliver() // the notices of a long write must not wait for its end
+	}
+	if r.mayLeaveReplica(t) {
+		return r.sendUnlessLocked(ctx, &f)
+	}
 	return r.send(ctx, &f)
 }
 
@@ -245,7 +252,7 @@ var (
 
 // choiceOutdated returns an error if the statement must not run on the node any more, because the cluster has changed
 // while it waited for a connection. A former primary refuses writes itself, but would answer reads with old rows.
-func (r *run) choiceOutdated() error {
+func (r *run) choiceOutdated(t *tries) error {
 	routes, n := r.dc.cluster.nodes.Routes(), r.place.node
 	switch {
 	case r.q.options.Node != "":
@@ -254,6 +261,8 @@ func (r *run) choiceOutdated() error {
 		return errHeldWrite
 	case r.place.replica && !r.q.ownPath && r.dc.cluster.nodes.PathsDiffer():
 		return errOtherPath
+	case n.ReplayWaits() && r.mayLeaveReplica(t) && r.dc.cluster.config.fallsBack():
+		return nodes.ErrLocked
 	case r.place.replica, n == routes.Primary:
 		return nil
 	case n == routes.ReadablePrimary && r.q.needsNoWritableNode(routes.View.Told.Hold):

@@ -86,7 +86,8 @@ func (r *run) fitsBlock() bool {
 // is not recorded for later reads, and a replica may still refuse a later statement or a function.
 func (r *run) keepsResults() bool {
 	if r.place.replica {
-		return r.dc.tx == nil && (r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write)
+		mayBeRefused := r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write
+		return r.dc.tx == nil && (mayBeRefused || r.conn.HasLockTimeout())
 	}
 	return r.q.guarded || (r.q.writes() && !r.inOpenTx())
 }
@@ -144,6 +145,7 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	r.generation = r.place.node.Generation()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
+	call.CheckAtOnce = f.Check // a slow statement would otherwise run to its end before a failed proof is known
 	call.Whole = r.keepsResults()
 	call.CommitsNothing = r.commitsNothing()
 	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the query for the durability switches warnings on
@@ -246,6 +248,7 @@ func (r *run) encode(f func() error) error {
 	done := false
 	defer func() {
 		if !done {
+			r.conn.Unlimit()
 			r.release()
 		}
 	}()
@@ -269,15 +272,12 @@ func (e *argumentError) Unwrap() error { return e.err }
 // node has not proved that the result is new enough for the session.
 func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	call := r.conn.Result()
-	provesEarly := call.Check && call.CheckApart && !r.conn.Pooled()
-	if provesEarly {
+	if call.Check {
 		if err := r.conn.AwaitPosition(ctx); err != nil {
 			return pool.EventEnd, err
 		}
-		if call.HasPosition {
-			if fresh := r.provedFresh(ctx, call); !fresh {
-				return pool.EventEnd, errBehind // at once, because the statement may need a lock that replay holds
-			}
+		if call.HasPosition && !r.provedFresh(ctx, call) {
+			return pool.EventEnd, errBehind
 		}
 	}
 	event, err := r.conn.Next(ctx)
@@ -290,13 +290,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	if err != nil {
 		return event, err
 	}
-	switch {
-	case call.HasPosition && provesEarly: // checked above
-	case call.HasPosition && r.place.minLSN != 0:
-		if fresh := r.provedFresh(ctx, call); !fresh {
-			return event, errBehind
-		}
-	case r.place.mustProve && (call.Err == nil || event != pool.EventEnd):
+	if unproved := r.place.mustProve && !call.HasPosition; unproved && (call.Err == nil || event != pool.EventEnd) {
 		return event, errBehind
 	}
 	if outcome.Failed(call) && (event == pool.EventEnd || (r.conn.Idle() && r.resultsAreVoid(call.Err))) {
@@ -310,7 +304,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 func (r *run) resultsAreVoid(refused *pgconn.PgError) bool {
 	switch {
 	case r.place.replica:
-		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused)
+		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused) || refused.Code == fault.CodeLockTimeout
 	case r.q.guarded:
 		return refused.Code == fault.CodeReadOnly
 	case r.q.batch != nil:
@@ -357,25 +351,13 @@ func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
 	return known
 }
 
-// checkApart reports whether the query for the replica's position needs its own Sync. There are
-// two reasons:
+// checkApart reports whether the query for the replica's position needs its own transaction.
 //
-// At isolation level repeatable read, a transaction takes one snapshot, with its first query. Without
-// its own Sync, the query for the position would be that first query, and the statement would read
-// older data than the answer promises. The driver assumes the isolation level that the prober has
-// seen. The answer contains the actual level, so that provedFresh notices a wrong assumption.
-//
-// If the replica may be behind, the answer must come at once: the statement itself may wait for a
-// lock that replay holds. Behind a pooler, there is no early answer.
+// At isolation level repeatable read, a transaction takes one snapshot, with its first query. If that were the query for the
+// position, the statement would read older data than the answer promises. The driver assumes the isolation level that the prober
+// has seen. The answer contains the actual level, so that provedFresh notices a wrong assumption.
 func (r *run) checkApart() bool {
-	if r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt {
-		return true
-	}
-	if r.conn.Pooled() {
-		return false
-	}
-	parsedNow := r.q.stmt.Count != 1 || r.q.oneShot()
-	return parsedNow || !r.place.node.KeepsUp()
+	return r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt
 }
 
 // commitsNothing reports whether the statement certainly commits no write, so that it can be cancelled

@@ -48,6 +48,10 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 				continue
 			}
 		}
+		if t.locked > 0 && len(t.tried) > 0 { // no other node can answer after all
+			t.tried = t.tried[:0]
+			continue
+		}
 		if !c.worthWaiting(r, q, err) {
 			return withNodes(err, r)
 		}

@@ -26,6 +26,7 @@ const (
 	CodeAdminShutdown   = "57P01" // admin_shutdown
 	CodeProtocol        = "08P01" // protocol_violation
 	CodeDenied          = "42501" // insufficient_privilege
+	CodeLockTimeout     = "55P03" // lock_not_available
 	CodeNoDatabase      = "3D000" // invalid_catalog_name
 )
 

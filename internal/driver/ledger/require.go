@@ -42,7 +42,7 @@ func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
 			return 0, err
 		}
 	}
-	hasPrimary := r.Primary != nil || r.ReadablePrimary != nil
+	hasPrimary := r.HasPrimary()
 	if !l.followsCluster(r.View) || (hasPrimary && s.HasOpenRead()) {
 		return 0, errNoPosition
 	}

@@ -215,16 +215,28 @@ func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
 // Borrow is like Acquire, for work that the balancer does not count.
 func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.acquire(ctx, n.pool, nil) }
 
-// acquire takes a connection that has the node's present path.
+// acquire takes a connection that may still be used.
 func (n *Node) acquire(ctx context.Context, from *pool.Pool, hint *pool.Hint) (*pool.Conn, error) {
 	for {
 		conn, err := from.Acquire(ctx, hint)
-		if err != nil || conn.Path() == n.path.Load() {
+		if err != nil || n.accept(from, conn) {
 			return conn, err
 		}
-		from.Discard(conn)
 	}
 }
+
+// accept reports whether conn may still be used, and otherwise closes it. Its notices are held back, see pool.Conn.Deliver.
+func (n *Node) accept(from *pool.Pool, conn *pool.Conn) bool {
+	if !n.IsCurrent(conn) {
+		from.Discard(conn)
+		return false
+	}
+	conn.HoldBack()
+	return true
+}
+
+// IsCurrent reports whether conn has the node's present path.
+func (n *Node) IsCurrent(conn *pool.Conn) bool { return conn.Path() == n.path.Load() }
 
 // GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection
 // has executed no statement of the application.

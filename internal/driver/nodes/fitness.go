@@ -26,6 +26,8 @@ import (
 //	It accepts no further connection (*)     all                             250 ms later              full
 //	It refuses a connection of the pool      those that may use the primary  100 ms later, after more  refuses
 //	                                                                         refusals up to 10 s
+//	Its replay waits for a lock              those that another node can     replay goes on            askLocks
+//	                                         answer
 //	It was down or refused, and is up again  nine of ten, then fewer         30 s later                viewed
 //	It has not proven a WAL position         those that need the position,   it proves the position    connected,
 //	since the last connection was made       unless they ask for a proof                               probed, told,
@@ -61,7 +63,6 @@ type fitness struct {
 	missedAt   atomic.Int64  // Unix time in ns of the first failed proof since the last successful one; 0 if there is none
 	restUntil  atomic.Int64  // Unix time in ns until which reads do not ask this replica to prove restFrom or more
 	restFrom   atomic.Uint64 // wal.LSN
-	provedAt   atomic.Int64  // Unix time in ns of the last successful proof
 }
 
 // generations is the source of generations. It is shared, because a session may be used with several clusters.
@@ -85,11 +86,6 @@ const (
 	shortestRest = time.Millisecond
 	longestRest  = 50 * time.Millisecond
 	restShare    = 8
-
-	// A replica keeps up if it has proved a position within the last provenFor, and lagged
-	// by no more than smallLag when it was last measured.
-	provenFor = 100 * time.Millisecond
-	smallLag  = 20 * time.Millisecond
 )
 
 // newFitness returns the fitness of a node of which nothing is known. It puts the results
@@ -256,7 +252,6 @@ func (f *fitness) showed(generation uint64, replayed wal.LSN) {
 // needed one or more.
 func (f *fitness) proved(replayLSN, needed wal.LSN, now time.Time) bool {
 	if replayLSN >= needed {
-		f.provedAt.Store(now.UnixNano())
 		if f.missedAt.Load() != 0 {
 			f.missedAt.Store(0)
 			f.restUntil.Store(0)
@@ -289,12 +284,6 @@ func (f *fitness) rests(lsn wal.LSN, now *int64) bool {
 		*now = time.Now().UnixNano()
 	}
 	return until > *now
-}
-
-// keepsUp reports whether the replica is likely to prove the position that a read needs.
-func (f *fitness) keepsUp(now time.Time) bool {
-	lag, known := f.load.Lag()
-	return f.missedAt.Load() == 0 && (!known || lag <= smallLag) && now.UnixNano()-f.provedAt.Load() < int64(provenFor)
 }
 
 // A ruleClock gives the balancer the time while a rule that ends by itself is in force. At

@@ -30,7 +30,8 @@ type Node struct {
 // A server is what the driver knows about the PostgreSQL server of a node.
 type server struct {
 	load    *router.Backend
-	fitness *fitness    // decides which reads avoid the node
+	fitness *fitness // decides which reads avoid the node
+	locks   replayLocks
 	down    atomic.Bool // true while the node does not answer probes
 	queued  atomic.Bool // see queue.go; if the server has failed instead, waiting statements end when another node takes over
 	blamed  atomic.Bool // whether a connection has failed since the last answer to a probe
@@ -42,6 +43,7 @@ func newNode(s *Set, a Address, ordinal int) *Node {
 	n.entrance = &entrance{set: s, address: a, wake: make(chan struct{}, 1)}
 	n.load = &router.Backend{Name: a.Name, Zone: a.Zone, Weight: a.Weight}
 	n.fitness = newFitness(n.load, &s.clock)
+	n.locks.query.Ask = n.askLocks
 	n.openAddress(a, ordinal)
 	return n
 }
@@ -101,9 +103,6 @@ func (n *Node) Showed(generation uint64, replayed wal.LSN) {
 func (n *Node) Proved(replayLSN, needed wal.LSN) bool {
 	return n.fitness.proved(replayLSN, needed, time.Now())
 }
-
-// KeepsUp reports whether the replica is likely to prove the position that a read needs.
-func (n *Node) KeepsUp() bool { return n.fitness.keepsUp(time.Now()) }
 
 // Probe starts a probe of the node.
 func (n *Node) Probe() { n.set.prober.Kick(n.name) }
@@ -177,6 +176,6 @@ func (n *Node) Lag(v *topology.Node) time.Duration {
 func (n *Node) mayAnswer() bool {
 	lag, known := n.load.Lag()
 	lagsTooMuch := known && n.set.cfg.MaxLag != 0 && lag > n.set.cfg.MaxLag
-	avoided := n.load.Blocked() || n.fitness.refusing(n.set.clock.now())
+	avoided := n.load.Blocked() || n.ReplayWaits() || n.fitness.refusing(n.set.clock.now())
 	return !lagsTooMuch && !avoided
 }

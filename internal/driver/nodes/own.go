@@ -26,10 +26,8 @@ const (
 // queue. The caller must call [Node.GiveBackOwn].
 func (n *Node) Own(ctx context.Context) (*pool.Conn, error) {
 	for _, from := range [...]*pool.Pool{n.pool, n.spare} {
-		if conn := from.TryAcquire(); conn != nil && conn.Path() == n.path.Load() {
+		if conn := from.TryAcquire(); conn != nil && n.accept(from, conn) {
 			return conn, nil
-		} else if conn != nil {
-			from.Discard(conn)
 		}
 	}
 	timeout := waitWithRoom

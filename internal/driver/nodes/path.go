@@ -205,7 +205,7 @@ func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timel
 // Vouches is called with the answer of a replica to the query for its position. It reports whether the position is
 // on the cluster's timeline, and records it. Behind a pooler, a probe must have reached the same server.
 func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
-	if conn.Path() != n.path.Load() {
+	if !n.IsCurrent(conn) {
 		return false
 	}
 	if !conn.Pooled() {

@@ -24,6 +24,18 @@ type Need struct {
 
 // Pick lets the balancer choose a replica. It returns nil if none is suitable.
 func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
+	if s.lockedReplicas.Load() == 0 {
+		return s.pick(r, want, seed)
+	}
+	unlocked := *want
+	unlocked.Tried = slices.Concat(want.Tried, slices.DeleteFunc(slices.Clone(r.Replicas), func(n *Node) bool { return !n.ReplayWaits() }))
+	if n := s.pick(r, &unlocked, seed); n != nil || (want.FallsBack && r.HasPrimary()) {
+		return n
+	}
+	return s.pick(r, want, seed) // the read may need none of the locked tables
+}
+
+func (s *Set) pick(r *Routes, want *Need, seed *uint64) *Node {
 	nodes, loads := r.Replicas, r.loads
 	if want.OnTimeline {
 		nodes, loads = r.Current, r.currents

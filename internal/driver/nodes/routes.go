@@ -32,6 +32,9 @@ type Routes struct {
 // Node returns the node with a name, which may lack the port; nil if there is none.
 func (r *Routes) Node(name string) *Node { return r.byName[name] }
 
+// HasPrimary reports whether a primary answers reads.
+func (r *Routes) HasPrimary() bool { return r.Primary != nil || r.ReadablePrimary != nil }
+
 // HasOnlyReplicas reports whether all nodes are replicas for reads, and none was ever known as the primary.
 func (r *Routes) HasOnlyReplicas() bool {
 	return r.View.LastPrimary < 0 && !r.Guess && len(r.Replicas) == len(r.View.Nodes)

@@ -32,6 +32,8 @@ type Set struct {
 
 	waits, primaryChanges atomic.Uint64
 
+	lockedReplicas atomic.Int32 // number of nodes for which ReplayWaits returns true
+
 	unseen atomic.Bool   // see Unseen
 	proof  atomic.Uint32 // see Proof
 

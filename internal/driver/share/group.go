@@ -74,6 +74,9 @@ func (g *group) lead(ctx context.Context) {
 	if err = g.prepare(ctx); err == nil {
 		err = g.exchange(ctx)
 	}
+	if err == nil && g.conn.HoldsBack() { // a notice does not say to which read it belongs, so each must run alone
+		err = errNotice
+	}
 	if err == nil {
 		g.outcome = Answered
 	} else {
@@ -99,6 +102,7 @@ var (
 	errLarge    = errors.New("a read in a group has a large answer")
 	errUnproved = errors.New("the node has not proved its position")
 	errColumns  = errors.New("a read in a group has other columns than when it was prepared")
+	errNotice   = errors.New("a read in a group has caused a notice")
 	errEmpty    = errors.New("no read of the group can be sent")
 )
 
@@ -280,7 +284,7 @@ func (g *group) failed(err error) {
 	switch {
 	case lost:
 		g.line.node.Blame(err)
-	case errors.Is(err, errSlow), refused != nil && len(g.sent) == 0:
+	case errors.Is(err, errSlow), errors.Is(err, errNotice), refused != nil && len(g.sent) == 0:
 		// It is not known which read is the cause: the server sends its answers together. The other texts
 		// are trusted again as soon as their reads have run alone.
 		incident := len(g.sent) > 0 && g.line.late(g.begun) // new connections are often slow to prepare

@@ -12,9 +12,12 @@ func IsProbe(sql string) bool {
 	return strings.HasPrefix(sql, "SELECT pg_catalog.pg_is_in_recovery(), CASE WHEN NOT")
 }
 
-// AnswerProbes makes the nodes answer the driver's probes with their state.
+// AnswerProbes makes the nodes answer the driver's probes with their state. No session waits for a lock.
 func (c *Cluster) AnswerProbes() {
 	c.HandleFunc(func(n *Node, sql string) (Reply, bool) {
+		if strings.Contains(sql, "pg_locks WHERE NOT granted") {
+			return Reply{Columns: Row(false, 0).Columns}, true
+		}
 		if !IsProbe(sql) {
 			return Reply{}, false
 		}
