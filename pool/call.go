@@ -66,6 +66,7 @@ type Call struct {
 	HasPosition    bool                      // HelperPosition was answered
 	Recovering     bool                      // answer to HelperPosition: the node is in recovery
 	Position       wal.LSN                   // answer to HelperPosition: queries on the node see all commits up to this position
+	Database       []byte                    // answer to HelperPosition: the present name of the session's database; valid until the next Call
 	Started        int64                     // answer to HelperPosition and HelperCommitted behind a pooler: start time of the server in Unix microseconds
 	CommitLSN      wal.LSN                   // a position at or after the end of the commit record; 0 if it is not known
 	InsertLSN      wal.LSN                   // likewise, and after all commits of others that have not waited for their flush

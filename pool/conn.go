@@ -26,14 +26,15 @@ import (
 // the protocol for statements without pgx. This way the application's statement and the driver's
 // own statements around it share one flush.
 type Conn struct {
-	pgx    *pgx.Conn
-	pg     *pgconn.PgConn
-	side   pgxSide
-	wire   *wire
-	socket net.Conn    // the socket below TLS; Abort closes it
-	status func(*Conn) // called when the server reports another role
-	hooks  *pgconn.Config
-	user   string
+	pgx      *pgx.Conn
+	pg       *pgconn.PgConn
+	side     pgxSide
+	wire     *wire
+	socket   net.Conn    // the socket below TLS; Abort closes it
+	status   func(*Conn) // called when the server reports another role
+	hooks    *pgconn.Config
+	user     string
+	database uint32 // see DatabaseOID
 
 	path            *front.Path // see Path
 	fronted         bool        // whether there is a pooler, in any mode
@@ -92,6 +93,7 @@ type Conn struct {
 	call        Call
 	snapshot    []byte      // buffer of call.Snapshot
 	tag         []byte      // buffer of call.Tag
+	name        []byte      // buffer of call.Database
 	batch       []*Prepared // of call.Batch, whose memory the caller may reuse after Send
 	watch       watch
 	limit       limit
@@ -258,12 +260,28 @@ func (c *Conn) SearchPath(ctx context.Context) (string, error) {
 	if path := c.pg.ParameterStatus("search_path"); path != "" {
 		return path, nil
 	}
-	row, err := c.ask(ctx, "SELECT pg_catalog.current_setting('search_path')")
+	row, err := c.ask(ctx, front.ReadCommitted+"SELECT pg_catalog.current_setting('search_path')")
 	if err != nil || len(row) != 1 {
 		return "", err
 	}
 	return row[0], nil
 }
+
+// AskLogin is like SearchPath. If withDatabase is set, it also finds out the result of DatabaseOID, which costs a round trip in any case.
+func (c *Conn) AskLogin(ctx context.Context, withDatabase bool) (searchPath string, err error) {
+	if !withDatabase {
+		return c.SearchPath(ctx)
+	}
+	row, err := c.ask(ctx, front.ReadCommitted+"SELECT pg_catalog.current_setting('search_path'), "+front.DatabaseSQL)
+	if err != nil || len(row) != 2 {
+		return "", err
+	}
+	c.database = front.DatabaseOID(row[1])
+	return row[0], nil
+}
+
+// DatabaseOID returns the OID of the session's database; 0 unless AskLogin has found it out.
+func (c *Conn) DatabaseOID() uint32 { return c.database }
 
 // OneSnapshot reports whether all statements of a transaction use one snapshot, as in repeatable
 // read. It uses the isolation level in the last answer to HelperPosition. With one snapshot,

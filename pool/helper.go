@@ -93,7 +93,7 @@ const (
 var helperSQL = [helperCount]string{
 	HelperPosition: `SELECT pg_catalog.pg_is_in_recovery(), CASE WHEN pg_catalog.pg_is_in_recovery()` +
 		` THEN pg_catalog.pg_last_wal_replay_lsn() ELSE pg_catalog.pg_current_wal_insert_lsn() END,` +
-		` pg_catalog.pg_last_xact_replay_timestamp(), pg_catalog.current_setting('transaction_isolation')`,
+		` pg_catalog.pg_last_xact_replay_timestamp(), pg_catalog.current_setting('transaction_isolation'), pg_catalog.current_database()`,
 	HelperCommitted: committedSQL,
 	HelperShown:     committedSQL + `, pg_catalog.pg_current_snapshot()::pg_catalog.text`,
 	helperOfOthers: committedSQL + `, EXISTS (SELECT FROM pg_catalog.pg_db_role_setting` +

@@ -355,10 +355,12 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 	}
 	switch h {
 	case HelperPosition:
-		if len(row) == 5 {
-			c.call.Started = int64(binaryUint64(row[4])) + postgresEpoch
+		if len(row) == 6 {
+			c.call.Started = int64(binaryUint64(row[5])) + postgresEpoch
 		}
-		if len(row) >= 4 && len(row[0]) == 1 {
+		if len(row) >= 5 && len(row[0]) == 1 {
+			c.name = append(c.name[:0], row[4]...)
+			c.call.Database = c.name
 			c.call.Recovering = row[0][0] != 0
 			c.oneSnapshot = !bytes.HasPrefix(row[3], []byte("read ")) // read committed, read uncommitted
 			c.call.HasPosition = true

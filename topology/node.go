@@ -155,6 +155,7 @@ type Observation struct {
 	PID         uint32      // of the session that has answered; 0 if not known
 	ServerAddr  string      // IP address and port at which the server has accepted that session; "" for a Unix socket
 	Database    string      // of that session; a pooler may offer it under another name
+	DatabaseOID uint32      // of that database; 0 if not known
 	Synchronous bool        // synchronous_standby_names is set, so that commits may wait for standbys
 
 	// Replayed is set if a replica has replayed the end of a transaction since the start of its

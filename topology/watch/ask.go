@@ -64,7 +64,7 @@ const probeSQL = `SELECT pg_catalog.pg_is_in_recovery(),` +
 	` pg_catalog.pg_last_xact_replay_timestamp(),` +
 	` pg_catalog.pg_current_snapshot()::pg_catalog.text, pg_catalog.current_setting('synchronous_standby_names'),` +
 	` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_current_wal_insert_lsn() END,` +
-	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port(), pg_catalog.current_database()`
+	` pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port(), pg_catalog.current_database(), ` + front.DatabaseSQL
 
 // controlSQL is the part of the probe that some administrators forbid.
 const controlSQL = `,` +
@@ -93,6 +93,7 @@ const (
 	colServerIP
 	colServerPort
 	colDatabase
+	colDatabaseFile
 	columns // number of columns without those of the control file
 
 	colSystem = iota - 1
@@ -237,6 +238,7 @@ func (a *asker) read(row [][]byte) (topology.Observation, error) {
 		},
 	}
 	o.Synchronous, o.Database = r.text(colStandbyNames) != "", r.text(colDatabase)
+	o.DatabaseOID = front.DatabaseOID(r.text(colDatabaseFile))
 	if started := r.number(colStarted); started != 0 {
 		o.StartedAt = time.UnixMicro(started)
 	}

@@ -43,6 +43,7 @@ var values = map[string]column{
 	"pg_last_wal_receive_lsn()":   {oid: lsnOID, size: 8, value: onReplica(visible)},
 	"pg_backend_pid()":            {oid: pgtype.Int4OID, size: 4, value: null},
 	"host(inet_server_addr())":    {oid: pgtype.TextOID, size: -1, value: null},
+	"pg_relation_filepath(1259)":  {oid: pgtype.TextOID, size: -1, value: null},
 	"inet_server_port()":          {oid: pgtype.Int4OID, size: 4, value: null},
 	"pg_advisory_unlock_all()":    text(voidOID, ""),
 

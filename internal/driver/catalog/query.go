@@ -61,7 +61,12 @@ func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error
 }
 
 // isOpen reports whether there is a usable connection to n.
-func (l *link) isOpen(n *nodes.Node) bool { return l.conn != nil && l.node == n && l.conn.Usable() }
+func (l *link) isOpen(n *nodes.Node) bool {
+	if l.conn == nil || l.node != n {
+		return false
+	}
+	return l.conn.Usable() && n.IsCurrent(l.conn)
+}
 
 // nodeName returns the name of the node of the last round; "" if there was none.
 func (l *link) nodeName() string {

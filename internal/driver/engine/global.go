@@ -36,6 +36,7 @@ type globalRead struct {
 	// These are from before the position query. Times are values of nodes.Set.Elapsed.
 	begunAt       int64
 	timeline      wal.Timeline
+	databaseOID   uint32
 	tracker       *tracker.Positions // nil if the read needs all commits
 	decodedBefore wal.LSN
 
@@ -71,6 +72,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 		g.state = unasked
 		g.begunAt = c.nodes.Elapsed()
 		g.timeline = r.View.Timeline
+		g.databaseOID = c.nodes.DatabaseOID()
 		g.tracker = nil
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
 			g.tracker = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
@@ -132,7 +134,7 @@ func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, replayLS
 	switch {
 	case callers == 0:
 		g.state = unanswered
-	case primary.Timeline != g.timeline: // the replica and the tracker were chosen on another one
+	case primary.Timeline != g.timeline, c.nodes.DatabaseOID() != g.databaseOID: // the replica and the tracker were chosen on another one
 		g.state = unasked
 	default:
 		g.state = confirmed

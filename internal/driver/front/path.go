@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -112,6 +113,16 @@ const ReadCommitted = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; `
 
 // StartedSQL is the start time of the server in Unix microseconds. Probes and other connections compare their results.
 const StartedSQL = `pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint`
+
+// DatabaseSQL is the file of pg_class, whose directory has the OID of the session's database as its name
+// (https://www.postgresql.org/docs/current/storage-file-layout.html). Some administrators forbid reading pg_database.
+const DatabaseSQL = `pg_catalog.pg_relation_filepath(1259)`
+
+// DatabaseOID returns the OID in a result of DatabaseSQL; 0 if there is none.
+func DatabaseOID(file string) uint32 {
+	oid, _ := strconv.ParseUint(path.Base(path.Dir(file)), 10, 32)
+	return uint32(oid)
+}
 
 const askSQL = ReadCommitted + `SELECT pg_catalog.pg_backend_pid(), pg_catalog.host(pg_catalog.inet_server_addr()), pg_catalog.inet_server_port(),` +
 	` ` + StartedSQL

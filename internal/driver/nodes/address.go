@@ -98,7 +98,7 @@ func (n *Node) dial(ctx context.Context) (*pool.Conn, error) {
 		StatementCapacity: n.source.Config.StatementCacheCapacity,
 	})
 	if err == nil {
-		err = n.comparePath(ctx, conn)
+		err = n.checkLogin(ctx, conn)
 	}
 	if err != nil {
 		if pool.NoRoom(err) {
@@ -235,8 +235,10 @@ func (n *Node) accept(from *pool.Pool, conn *pool.Conn) bool {
 	return true
 }
 
-// IsCurrent reports whether conn has the node's present path.
-func (n *Node) IsCurrent(conn *pool.Conn) bool { return conn.Path() == n.path.Load() }
+// IsCurrent reports whether conn has the node's present path, and is in the primary's database.
+func (n *Node) IsCurrent(conn *pool.Conn) bool {
+	return conn.Path() == n.path.Load() && n.set.database.has(conn.DatabaseOID())
+}
 
 // GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection
 // has executed no statement of the application.

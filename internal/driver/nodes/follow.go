@@ -21,6 +21,7 @@ func (s *Set) heard(o *topology.Observation) {
 	n.fitness.probed(o, v, r)
 	if o.Err == nil {
 		n.blamed.Store(false)
+		s.database.probed(o, v.Role == topology.RolePrimary && v.State == topology.StateUp)
 		n.locks.trip.Store(int64(o.RTT))
 		n.cancels.Needed.Store(o.Synchronous)
 	}

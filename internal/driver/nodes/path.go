@@ -139,6 +139,9 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	if n == nil || link == nil {
 		return nil
 	}
+	if err := s.checkProbe(o, link.backend == front.Answer{}); err != nil {
+		return err
+	}
 	a := front.Answer{PID: o.PID, Addr: o.ServerAddr}
 	if !o.StartedAt.IsZero() {
 		a.Started = o.StartedAt.UnixMicro()
@@ -150,7 +153,6 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	p.Proof = n.proofOf(o)
 	n.started.Store(a.Started)
 	n.reached.Store(&a.Addr)
-	s.database.Store(new(o.Database))
 	if old := n.path.Load(); old == nil || *old != p {
 		n.take(&p)
 	}
@@ -203,9 +205,9 @@ func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timel
 }
 
 // Vouches is called with the answer of a replica to the query for its position. It reports whether the position is
-// on the cluster's timeline, and records it. Behind a pooler, a probe must have reached the same server.
+// on the cluster's timeline and for the primary's database, and records it. Behind a pooler, a probe must have reached the same server.
 func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
-	if !n.IsCurrent(conn) {
+	if !n.IsCurrent(conn) || !n.set.database.hasName(call.Database) {
 		return false
 	}
 	if !conn.Pooled() {
@@ -229,14 +231,6 @@ func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
 
 // Unseen reports whether reads may reach a server that was not behind its address when the first view was made.
 func (s *Set) Unseen() bool { return s.unseen.Load() }
-
-// Database returns the name that the servers have for the database of the connections; "" if it is not known.
-func (s *Set) Database() string {
-	if name := s.database.Load(); name != nil {
-		return *name
-	}
-	return ""
-}
 
 // Proof returns the proof of freshness that the servers permit.
 func (s *Set) Proof() front.Proof { return front.Proof(s.proof.Load()) }

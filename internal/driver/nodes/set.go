@@ -39,8 +39,8 @@ type Set struct {
 
 	searchPaths searchPaths
 
-	database atomic.Pointer[string] // see Database
-	floor    atomic.Uint64          // see Floor; written under mu
+	database database
+	floor    atomic.Uint64 // see Floor; written under mu
 
 	mu          sync.Mutex
 	nodes       map[string]*Node // guarded by mu; by name

@@ -59,7 +59,7 @@ func (n *Node) DialExtra(ctx context.Context, applicationName string) (*pool.Con
 	keepStateless(config, path)
 	conn, err := pool.Dial(ctx, pool.DialOptions{Config: config, Path: path, Traffic: new(pool.Traffic), AfterConnect: n.set.cfg.AfterConnect, StatementCapacity: 8})
 	if err == nil {
-		err = n.comparePath(ctx, conn)
+		err = n.checkLogin(ctx, conn)
 	}
 	if err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func (c *Cluster) AnswerProbes() {
 			readOnly = "on"
 		}
 		return Row(!n.IsPrimary(), timeline, flush, receive, replay, received,
-			wal.DefaultSegmentSize, "read committed", readOnly, "150018", n.StartedAt().UnixMicro(), false, "2000-01-01 00:00:00+00", nil, c.SyncStandbys, flush, nil, nil, nil, nil,
+			wal.DefaultSegmentSize, "read committed", readOnly, "150018", n.StartedAt().UnixMicro(), false, "2000-01-01 00:00:00+00", nil, c.SyncStandbys, flush, nil, nil, nil, nil, nil,
 			int(c.SystemID), 0, "0/0", 1, "0/28"), true
 	})
 }
