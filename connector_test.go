@@ -53,10 +53,24 @@ func TestAHandleKeepsItsWritesWhenAnotherOneClosesTheirConnector(t *testing.T) {
 		defer db.Close()
 		s.Node(2).StopReplay()
 		s.Exec(s.Context(), db, stage.Insert)
+		db.SetMaxIdleConns(0)
 		sql.OpenDB(c).Close()
 		stage.TakeOver(s)
 		s.WantError("the first read", db.QueryRow(stage.Where).Scan(new(string)), helios.ErrWriteLost)
 		s.Exec(s.Context(), db, stage.Insert)
+	})
+}
+
+func TestAHandleKeepsItsConnectionsWhenAnotherOneClosesTheirConnector(t *testing.T) {
+	playConnector(t, "", func(s *stage.Stage, c *helios.Connector) {
+		db := sql.OpenDB(c)
+		defer db.Close()
+		s.Exec(s.Context(), db, stage.Insert)
+		sql.OpenDB(c).Close()
+		s.Exec(s.Context(), db, stage.Insert)
+		if got := c.Cluster().Status().Nodes[0].Writes; got != 2 {
+			s.Errorf("the cluster has %d writes, want both", got)
+		}
 	})
 }
 

@@ -60,16 +60,21 @@ func (o *Opener) Connect(ctx context.Context) (*Conn, error) {
 func (o *Opener) reopenLocked(old *Cluster) *Cluster {
 	c := o.open()
 	c.ledger.Shared().Inherit(old.ledger.Shared())
+	c.readsSequences.Store(old.readsSequences.Load())
 	o.cluster.Store(c)
 	return c
 }
 
-// Close calls [Cluster.CloseWhenUnused].
+// Close calls [Cluster.CloseWhenUnused]. A *sql.DB has closed its idle Conns before it calls Close, so any others belong to a
+// second *sql.DB. They keep their state, and the cluster ends with the last of them.
 func (o *Opener) Close() {
 	o.mu.Lock()
 	o.closedAt = time.Now()
 	c := o.Cluster()
 	o.mu.Unlock()
+	if calledBy(dbClose) && c.openConns.endWithLast(true) > c.usage.taken() {
+		return
+	}
 	c.CloseWhenUnused()
 }
 

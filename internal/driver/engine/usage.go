@@ -28,10 +28,15 @@ func (c *Cluster) Closing() bool { return c.usage.closing.Load() }
 func (c *Cluster) Closed() <-chan struct{} { return c.usage.closed }
 
 func (c *Cluster) closeIfUnused() {
-	for i := range c.usage.shards {
-		if c.usage.shards[i].count.Load() > 0 {
-			return
-		}
+	if c.usage.taken() == 0 {
+		c.Close()
 	}
-	c.Close()
+}
+
+// taken returns the number of Conns that the application has.
+func (u *usage) taken() (n int) {
+	for i := range u.shards {
+		n += int(u.shards[i].count.Load())
+	}
+	return n
 }
