@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/heliosdb/helios/heliospgx"
 	"github.com/heliosdb/helios/heliospq"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
@@ -107,6 +108,20 @@ func TestARenewedPasswordFileIsReadUnderEveryDriverName(t *testing.T) {
 			return db.QueryRowContext(ctx, "SELECT pg_backend_pid()").Scan(&now) == nil && now != pid
 		})
 	}
+
+	pool, err := heliospgx.Open(u.String())
+	pgtest.OK(t, err)
+	defer pool.Close()
+	direct, err := pool.PrimaryPool(ctx, nil)
+	pgtest.OK(t, err)
+	defer direct.Close()
+	pgtest.OK(t, direct.Ping(ctx))
+	renew("third")
+	direct.Reset()
+	harness.Await(t, "a new connection of PrimaryPool", func() bool { return direct.Ping(ctx) == nil })
+	conn, err := pgx.ConnectConfig(ctx, pool.Config().ConnConfig)
+	pgtest.OK(t, err)
+	pgtest.OK(t, conn.Close(ctx))
 }
 
 func TestPQReadsWhereNoNodeTakesWrites(t *testing.T) {

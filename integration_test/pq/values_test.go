@@ -34,8 +34,10 @@ type chooser struct{ *rand.Rand }
 func newChooser(t *testing.T) chooser {
 	t.Helper()
 	t.Logf("-pq-seed %d", *seed)
-	return chooser{rand.New(rand.NewPCG(*seed, 0))}
+	return chooserOf(*seed)
 }
+
+func chooserOf(seed uint64) chooser { return chooser{rand.New(rand.NewPCG(seed, 0))} }
 
 func pick[T any](r chooser, from ...T) T { return from[r.IntN(len(from))] }
 
