@@ -60,10 +60,13 @@ func (l *Ledger) allOtherHandles(n *nodes.Node, f func(o *Ledger)) {
 	defer started.mu.Unlock()
 	view := l.nodes.View()
 	for _, o := range started.clusters {
+		if o == l {
+			continue
+		}
 		r := o.nodes.Routes()
 		known := r.View.Settled || r.View.SystemID != 0 // before its first view, a cluster has no system identifier
 		sameServers := known && r.View.SystemID == view.SystemID && hasServerOf(r, view, n)
-		if o != l && sameServers && l.mayShareDatabase(o) {
+		if sameServers && l.mayShareDatabase(o) {
 			f(o)
 		}
 	}
