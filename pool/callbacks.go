@@ -2,12 +2,12 @@ package pool
 
 import "github.com/jackc/pgx/v5/pgconn"
 
-// This file passes notices and errors to OnNotice and OnPgError of the configuration.
-
-// heldBack has the notices and errors of an attempt that may still be discarded.
-type heldBack struct {
-	active   bool
-	messages []message
+// Callbacks passes the notices and errors of a connection to OnNotice and OnPgError of its configuration. It can hold back
+// those of an attempt that may still be discarded. It belongs to the holder of the connection.
+type Callbacks struct {
+	conn    *Conn
+	holding bool
+	kept    []message
 }
 
 // A message is a notice or an error of the server.
@@ -19,36 +19,29 @@ type message struct {
 // mostHeldBack limits the memory for a statement that sends notices without end.
 const mostHeldBack = 10_000
 
-// HoldBack keeps notices and errors from the application's callbacks until Deliver is called. It drops those that
-// an earlier call has kept.
-func (c *Conn) HoldBack() { c.heldBack = heldBack{active: true} }
+// HoldBack keeps notices and errors from the application until Deliver is called. It drops those that an earlier call has kept.
+func (b *Callbacks) HoldBack() { b.holding, b.kept = true, nil }
 
 // Deliver ends the effect of HoldBack, and passes on what it has kept.
-func (c *Conn) Deliver() {
-	c.heldBack.active = false
-	if c.heldBack.messages != nil {
-		c.deliverKept()
+func (b *Callbacks) Deliver() {
+	kept := b.kept
+	b.holding, b.kept = false, nil
+	for _, m := range kept {
+		b.tell(m)
 	}
 }
 
 // HoldsBack reports whether Deliver would pass something on.
-func (c *Conn) HoldsBack() bool { return len(c.heldBack.messages) > 0 }
-
-func (c *Conn) deliverKept() {
-	kept := c.heldBack.messages
-	c.heldBack.messages = nil
-	for _, m := range kept {
-		c.tell(m)
-	}
-}
+func (b *Callbacks) HoldsBack() bool { return len(b.kept) > 0 }
 
 // tell calls the application's function for m, unless it is held back.
-func (c *Conn) tell(m message) {
-	switch h := &c.heldBack; {
+func (b *Callbacks) tell(m message) {
+	switch c := b.conn; {
 	case m.isError && c.hooks.OnPgError == nil, !m.isError && c.hooks.OnNotice == nil:
-	case h.active:
-		if h.messages = append(h.messages, m); len(h.messages) > mostHeldBack {
-			c.Deliver()
+	case b.holding:
+		b.kept = append(b.kept, m)
+		if len(b.kept) > mostHeldBack {
+			b.Deliver()
 		}
 	case !m.isError:
 		c.hooks.OnNotice(c.pg, (*pgconn.Notice)(m.fields))

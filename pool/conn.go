@@ -26,15 +26,14 @@ import (
 // the protocol for statements without pgx. This way the application's statement and the driver's
 // own statements around it share one flush.
 type Conn struct {
-	pgx      *pgx.Conn
-	pg       *pgconn.PgConn
-	side     pgxSide
-	wire     *wire
-	socket   net.Conn    // the socket below TLS; Abort closes it
-	status   func(*Conn) // called when the server reports another role
-	hooks    *pgconn.Config
-	user     string
-	database uint32 // see DatabaseOID
+	pgx    *pgx.Conn
+	pg     *pgconn.PgConn
+	side   pgxSide
+	wire   *wire
+	socket net.Conn    // the socket below TLS; Abort closes it
+	status func(*Conn) // called when the server reports another role
+	hooks  *pgconn.Config
+	user   string
 
 	path            *front.Path // see Path
 	fronted         bool        // whether there is a pooler, in any mode
@@ -43,7 +42,6 @@ type Conn struct {
 	namedProof      namedProof // used only if unnamed is set
 
 	afterReset  pgconn.AfterConnectFunc
-	heldBack    heldBack
 	beforeClose func(*pgx.Conn) // nil if there is none, or if it was called
 
 	slot  int32  // index in the pool's slots; written by the pool only
@@ -68,6 +66,12 @@ type Conn struct {
 
 	// Writer identifies the holder that has last executed a write on the connection. Only holders use this field.
 	Writer uint64
+
+	// DatabaseOID is the OID of the session's database; 0 unless AskLogin has found it out.
+	DatabaseOID uint32
+
+	// Callbacks has the notices and errors for the application.
+	Callbacks Callbacks
 
 	// AvoidSerializable makes the connection use read committed for Parse, for a check with its own Sync
 	// and for Restore, outside a transaction. A standby refuses them if sessions are serializable by default.
@@ -107,6 +111,7 @@ type Conn struct {
 // grew from nothing, they would share cache lines with those of other connections, and processors
 // would slow each other down.
 func (c *Conn) allocateBuffers() {
+	c.Callbacks.conn = c
 	c.out.buf, c.bound, c.tag = make([]byte, 0, 512), make([]byte, 0, 256), make([]byte, 0, 64)
 	c.row = make([][]byte, 0, 8)
 }
@@ -267,7 +272,7 @@ func (c *Conn) SearchPath(ctx context.Context) (string, error) {
 	return row[0], nil
 }
 
-// AskLogin is like SearchPath. If withDatabase is set, it also finds out the result of DatabaseOID, which costs a round trip in any case.
+// AskLogin is like SearchPath. If withDatabase is set, it also finds out DatabaseOID, which costs a round trip in any case.
 func (c *Conn) AskLogin(ctx context.Context, withDatabase bool) (searchPath string, err error) {
 	if !withDatabase {
 		return c.SearchPath(ctx)
@@ -276,12 +281,9 @@ func (c *Conn) AskLogin(ctx context.Context, withDatabase bool) (searchPath stri
 	if err != nil || len(row) != 2 {
 		return "", err
 	}
-	c.database = front.DatabaseOID(row[1])
+	c.DatabaseOID = front.DatabaseOID(row[1])
 	return row[0], nil
 }
-
-// DatabaseOID returns the OID of the session's database; 0 unless AskLogin has found it out.
-func (c *Conn) DatabaseOID() uint32 { return c.database }
 
 // OneSnapshot reports whether all statements of a transaction use one snapshot, as in repeatable
 // read. It uses the isolation level in the last answer to HelperPosition. With one snapshot,

@@ -233,7 +233,7 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	}
 	if r.Err == nil {
 		r.Err, r.ErrAt, r.ErrAtBind = answer, at, atBind
-		c.tell(message{fields: answer, isError: true})
+		c.Callbacks.tell(message{fields: answer, isError: true})
 	}
 	for r.at < r.n && r.steps[r.at].kind < stepSync {
 		r.at++
@@ -311,7 +311,7 @@ func (c *Conn) takeNotice(m *pgproto3.NoticeResponse) {
 	if strings.HasPrefix(m.Code, "57P") { // a crash or an immediate shutdown ends sessions with a warning (quickdie in postgres.c)
 		c.call.endReason = pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))
 	}
-	c.tell(message{fields: pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))})
+	c.Callbacks.tell(message{fields: pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))})
 }
 
 // takeStatus keeps a changed parameter for pgx, and notes a changed role.

@@ -97,7 +97,8 @@ func (q *query) placed(onReplica, mayRepeat bool) {
 		return
 	}
 	plain := q.stmt.Class == router.Read && !q.stmt.Is(router.TouchesState) // others may ask for transaction_read_only
-	if q.guarded = plain && mayRepeat && !q.treatAsWrite; !q.guarded {
+	q.guarded = plain && mayRepeat && !q.treatAsWrite
+	if !q.guarded {
 		q.treatAsWrite, q.tracked = true, false
 	}
 }

@@ -169,7 +169,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 	case r.roleEnded(ctx, refused, t):
 		t.repeated++
 	default:
-		r.conn.Deliver()
+		r.conn.Callbacks.Deliver()
 		if tx := r.dc.tx; tx != nil {
 			tx.failed = tx.failed || r.conn.TxStatus() == 'I'
 			r.dc.hold(r) // the transaction has failed, but stays open until ROLLBACK

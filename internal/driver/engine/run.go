@@ -128,7 +128,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			if r.shared != nil {
 				r.shared.read.Alone.Answered()
 			}
-			r.conn.Deliver()
+			r.conn.Callbacks.Deliver()
 			dc.hold(r)
 			return event, nil
 		}
@@ -215,7 +215,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		r.q.global.startClock(&r.dc.cluster.chooser)
 	}
 	if !r.q.repeatable() {
-		conn.Deliver() // the notices of a long write must not wait for its end
+		conn.Callbacks.Deliver() // the notices of a long write must not wait for its end
 	}
 	if r.mayLeaveReplica(t) {
 		return r.sendUnlessLocked(ctx, &f)

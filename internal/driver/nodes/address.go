@@ -231,13 +231,13 @@ func (n *Node) accept(from *pool.Pool, conn *pool.Conn) bool {
 		from.Discard(conn)
 		return false
 	}
-	conn.HoldBack()
+	conn.Callbacks.HoldBack()
 	return true
 }
 
 // IsCurrent reports whether conn has the node's present path, and is in the primary's database.
 func (n *Node) IsCurrent(conn *pool.Conn) bool {
-	return conn.Path() == n.path.Load() && n.set.database.has(conn.DatabaseOID())
+	return conn.Path() == n.path.Load() && n.set.database.has(conn.DatabaseOID)
 }
 
 // GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection

@@ -77,9 +77,9 @@ func (n *Node) checkLogin(ctx context.Context, conn *pool.Conn) error {
 	r := s.Routes()
 	switch {
 	case err != nil:
-	case conn.DatabaseOID() != 0 && (n == r.Primary || n == r.ReadablePrimary):
-		s.database.oid.Store(conn.DatabaseOID())
-	case !s.database.has(conn.DatabaseOID()):
+	case conn.DatabaseOID != 0 && (n == r.Primary || n == r.ReadablePrimary):
+		s.database.oid.Store(conn.DatabaseOID)
+	case !s.database.has(conn.DatabaseOID):
 		err = fmt.Errorf("%w: the name of the database means another one than on the primary", errUnwanted)
 	}
 	if err != nil {

@@ -74,7 +74,7 @@ func (g *group) lead(ctx context.Context) {
 	if err = g.prepare(ctx); err == nil {
 		err = g.exchange(ctx)
 	}
-	if err == nil && g.conn.HoldsBack() { // a notice does not say to which read it belongs, so each must run alone
+	if err == nil && g.conn.Callbacks.HoldsBack() { // a notice does not say to which read it belongs, so each must run alone
 		err = errNotice
 	}
 	if err == nil {
