@@ -58,6 +58,7 @@ type reading struct {
 	provenLSN wal.LSN // records that begin before it do not count
 	nextLSN   wal.LSN // of the next byte
 	mayMisfit bool    // whether the decoder relies on bytes before provenLSN to find the next record
+	hasRecord bool    // whether a record has counted
 }
 
 const (
@@ -128,6 +129,23 @@ func (s *Service) take(data []byte) (err error) {
 // decode takes the next bytes of the WAL.
 func (r *reading) decode(data []byte) error {
 	r.nextLSN += wal.LSN(len(data))
+	for r.feed(data); r.decoder.Err() != nil; r.feed(data) {
+		_, empty := errors.AsType[*wal.EndError](r.decoder.Err())
+		switch {
+		case empty && !r.hasRecord: // the pages after a switch of the segment have only zeros
+		case r.mayMisfit: // the next reading would fail at the same place
+			r.mayMisfit = false
+		default:
+			return r.decoder.Err()
+		}
+		at := r.decoder.Position()
+		r.decoder, data = wal.NewDecoder(at), data[len(data)-int(r.nextLSN-at):]
+	}
+	return nil
+}
+
+// feed decodes data until its end or an error.
+func (r *reading) feed(data []byte) {
 	r.decoder.Feed(data)
 	for record := r.decoder.Next(); record != nil; record = r.decoder.Next() {
 		if record.LSN < r.provenLSN {
@@ -136,13 +154,9 @@ func (r *reading) decode(data []byte) error {
 		if !r.tables.ready() {
 			r.tables.floor = record.End // it also covers the records that were skipped, which may be commits
 		}
-		r.mayMisfit = false
+		r.hasRecord, r.mayMisfit = true, false
 		r.tables.add(record)
 	}
-	if r.decoder.Err() != nil && r.mayMisfit { // the next reading would fail at the same place
-		r.decoder, r.mayMisfit = wal.NewDecoder(r.nextLSN), false
-	}
-	return r.decoder.Err()
 }
 
 // ErrUnavailable is the error of Stream if the service cannot tell the tables of commits yet, or has too many listeners.

@@ -1,6 +1,7 @@
 package tracker
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/heliosdb/helios/internal/testkit/must"
@@ -44,5 +45,24 @@ func TestRecordsOfAnEarlierConnectionDoNotCount(t *testing.T) {
 				t.Errorf("ready %v with the floor %s, want true and at least %s", got.ready(), got.floor, listedAt)
 			}
 		})
+	}
+}
+
+func TestAReadingBeginsInTheZerosAfterASwitchOfTheSegment(t *testing.T) {
+	log := walfake.New(17, started)
+	log.Append(insert(99, orders))
+	log.Switch()
+	log.Append(running(100, 100))
+	for _, chunkSize := range []int{wal.PageSize, 1000, 1 << 30} {
+		const skipped = 16<<20 - 5*wal.PageSize
+		s := NewService(nil, nil)
+		s.listeners = 1
+		s.begin(1, wal.Position{Timeline: 1, LSN: started + skipped}, started+skipped)
+		for chunk := range slices.Chunk(log.Bytes()[skipped:], chunkSize) {
+			must.OK(t, s.take(chunk))
+		}
+		if got := s.reading.tables; !got.ready() || got.floor != log.At().Aligned() {
+			t.Errorf("chunks of %d: ready %v with the floor %s, want true and %s", chunkSize, got.ready(), got.floor, log.At().Aligned())
+		}
 	}
 }
