@@ -67,6 +67,9 @@ type Conn struct {
 	// Writer identifies the holder that has last executed a write on the connection. Only holders use this field.
 	Writer uint64
 
+	// KeepsSequences makes Restore leave the values of lastval and currval, for Writer. Only holders set it.
+	KeepsSequences bool
+
 	// DatabaseOID is the OID of the session's database; 0 unless AskLogin has found it out.
 	DatabaseOID uint32
 

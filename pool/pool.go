@@ -119,6 +119,23 @@ func (p *Pool) TryAcquire() *Conn {
 	}
 }
 
+// TryReacquire lends c if it is idle, and reports whether it has done so. c must have been a connection of this pool.
+func (p *Pool) TryReacquire(c *Conn) bool {
+	s := p.slots()[c.slot]
+	if !s.take() {
+		return false
+	}
+	switch found := s.conn.Load(); {
+	case !found.Usable():
+		p.Discard(found)
+	case found != c:
+		p.Release(found, nil)
+	default:
+		return true
+	}
+	return false
+}
+
 // Has reports whether c is a connection of this pool.
 func (p *Pool) Has(c *Conn) bool {
 	all := p.slots()

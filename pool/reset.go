@@ -98,6 +98,8 @@ func (c *Conn) Restore(ctx context.Context, afterConnect func(context.Context, *
 	case c.pooled: // a reset may reach any session of the server
 		c.dirty, c.opaque, c.unknown = false, false, false
 		return nil
+	case c.KeepsSequences:
+		return c.reset(ctx, strings.TrimSuffix(resetSession, discardSequences), afterConnect)
 	}
 	return c.reset(ctx, resetSession, afterConnect)
 }

@@ -6,7 +6,11 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
@@ -150,6 +154,30 @@ func TestLastvalFollowsACallOfTheDB(t *testing.T) {
 	}
 }
 
+func TestLastvalLeavesThePoolItsRules(t *testing.T) {
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Shared: true}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE orders (id serial)"))
+	var releases atomic.Int32
+	db, err := helios.Open(c.DSN(), helios.WithAfterRelease(func(*pgx.Conn) bool { return releases.Add(1) > 0 }))
+	pgtest.OK(t, err)
+	defer db.Close()
+	db.ExecContext(ctx, "SELECT lastval()")
+	for want := 1; want <= 5; want++ {
+		harness.Exec(t, ctx, db, "INSERT INTO orders DEFAULT VALUES")
+		if got := harness.Value[int](t, ctx, db, "SELECT lastval()"); got != want {
+			t.Fatalf("lastval = %d, want %d", got, want)
+		}
+	}
+	harness.Await(t, "AfterRelease after each statement", func() bool { return releases.Load() == 11 })
+	harness.Await(t, "a read-only transaction on the replica", func() bool {
+		tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+		pgtest.OK(t, err)
+		defer tx.Rollback()
+		return harness.Value[bool](t, ctx, tx, "SELECT pg_is_in_recovery()")
+	})
+}
+
 // A settingUp is a connector of the application, which executes a text on each connection unless that is empty.
 type settingUp struct {
 	driver.Connector
@@ -161,7 +189,12 @@ func (c *settingUp) Connect(ctx context.Context) (driver.Conn, error) {
 	c.calls++
 	conn, err := c.Connector.Connect(ctx)
 	if err == nil && c.text != "" {
-		_, err = conn.(driver.ExecerContext).ExecContext(ctx, c.text, nil)
+		var limited errgroup.Group // as in a connector that limits its time
+		limited.Go(func() error {
+			_, err := conn.(driver.ExecerContext).ExecContext(ctx, c.text, nil)
+			return err
+		})
+		err = limited.Wait()
 	}
 	return conn, err
 }

@@ -152,7 +152,7 @@ func (dc *Conn) pin(stmt *router.Statement, args []any) {
 		return
 	}
 	dc.pinned = true
-	dc.initialized = dc.initialized || (!dc.reused && calledBy(dbConnect, dbOpener))
+	dc.initialized = dc.initialized || (!dc.reused && calledByConnector())
 	dc.noteState(stmt, args)
 	switch {
 	case stmt.Is(router.OnlyLastValue): // see needsSequences
@@ -165,6 +165,9 @@ func (dc *Conn) pin(stmt *router.Statement, args []any) {
 		dc.sessionStatement = stmt.Reason
 	}
 }
+
+// calledByConnector reports whether a connector of the application executes the statement. It may do that in a goroutine of its own.
+func calledByConnector() bool { return calledBy(dbConnect, dbOpener) || !calledBy(anyCall) }
 
 // unpin gives the kept connection back after a call if no state is left on it. That is the case
 // when a transaction that the application began with BEGIN has ended, or when all advisory locks
@@ -197,6 +200,7 @@ func (dc *Conn) giveBackHeld() {
 		dc.endLoan()
 	}
 	conn, n := dc.held, dc.heldNode
+	conn.KeepsSequences = dc.needsSequences()
 	closed, denied := dc.endKeeping(), dc.denied
 	dc.held, dc.heldNode, dc.denied = nil, nil, false
 	switch {

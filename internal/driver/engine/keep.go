@@ -97,8 +97,8 @@ func (dc *Conn) reliesOnState() bool {
 	return wasSet || dc.cluster.config.Dialect != nil
 }
 
-// keep is called when database/sql takes the Conn back. Without a dialect, only advisory locks and the values of sequences are a
-// reason to keep the held connection, and only those of a call of the *sql.DB.
+// keep is called when database/sql takes the Conn back. Without a dialect, only advisory locks are a reason to keep the
+// held connection, and only those that a call of the *sql.DB has taken.
 func (dc *Conn) keep() fate {
 	k, conn := &dc.keeping, dc.held
 	all := dc.cluster.config.Dialect != nil
@@ -106,7 +106,7 @@ func (dc *Conn) keep() fate {
 	if dc.hasState && !all {
 		withoutLocks = stateEnds
 	}
-	forSequences := dc.needsSequences() && (all || (!dc.initialized && dc.sessionStatement == ""))
+	forSequences := all && dc.needsSequences()
 	if !k.active && !k.changed && !dc.hasLocks && !forSequences {
 		return withoutLocks
 	}
@@ -249,6 +249,7 @@ const (
 	dbConn    = "database/sql.(*DB).Conn"
 	dbConnect = "database/sql.(*DB).conn"
 	dbOpener  = "database/sql.(*DB).openNewConnection"
+	anyCall   = "database/sql.withLock" // each call of a statement passes it
 	dbClose   = "database/sql.(*DB).Close"
 	connClose = "database/sql.(*Conn).Close"
 )

@@ -16,7 +16,7 @@ import (
 
 // lastWrites says where the writes of a Conn may have left values of sequences.
 type lastWrites struct {
-	conn   *pool.Conn // of the last write; only compared
+	conn   *pool.Conn // of the last write; another caller may have it now
 	recent bool       // whether there was a write since the application has taken the Conn
 	mixed  bool       // whether those writes used several connections, or another Conn wrote between them
 }

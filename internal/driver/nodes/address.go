@@ -212,6 +212,24 @@ func (n *Node) Acquire(ctx context.Context, hints *Hints) (*pool.Conn, error) {
 	return conn, err
 }
 
+// reacquireWithin is how long Reacquire waits.
+const reacquireWithin = 100 * time.Millisecond
+
+// Reacquire is like Acquire, but waits a moment for a connection that the caller has used before. A reset or a query of the
+// driver may have it.
+func (n *Node) Reacquire(ctx context.Context, last *pool.Conn, hints *Hints) (*pool.Conn, error) {
+	for begun := time.Now(); n.pool.Has(last) && time.Since(begun) < reacquireWithin; {
+		if n.pool.TryReacquire(last) && n.accept(n.pool, last) {
+			n.load.Begin()
+			return last, nil
+		}
+		if wait.For(ctx, time.Millisecond) != nil {
+			break
+		}
+	}
+	return n.Acquire(ctx, hints)
+}
+
 // Borrow is like Acquire, for work that the balancer does not count.
 func (n *Node) Borrow(ctx context.Context) (*pool.Conn, error) { return n.acquire(ctx, n.pool, nil) }
 
