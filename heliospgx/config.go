@@ -17,9 +17,12 @@ import (
 
 // Config returns the settings of the pool in the form of pgxpool. The numbers of connections apply to each node.
 // pgx.ConnectConfig with its ConnConfig, or pgx.Connect with its ConnString, finds the primary among the hosts of the
-// DSN. The result is a copy: changes have no effect on the pool.
+// DSN; after NewWithConfig, the host that pgxpool would find. The result is a copy: changes have no effect on the pool.
 func (p *Pool) Config() *pgxpool.Config {
 	config, own := p.config.Copy(), p.cluster.Config()
+	if p.given != nil { // its connection string has the keys of helios
+		config.ConnConfig = p.given.Copy()
+	}
 	useAddresses(config.ConnConfig, own.Addresses)
 	config.MaxConnLifetime, config.MaxConnIdleTime = own.Pool.MaxLifetime, own.Pool.MaxIdle
 	if config.MaxConnIdleTime == 0 { // for pgxpool, 0 would close every idle connection

@@ -20,6 +20,7 @@ type Pool struct {
 	status  func() helios.Status
 	cluster *engine.Cluster
 	config  *pgxpool.Config // see poolConfig
+	given   *pgx.ConnConfig // that of NewWithConfig, else nil
 	owned   bool            // whether Close closes db
 	idle    sync.Pool       // of *engine.Conn without state
 	places  *places         // nil if the pools of the nodes have a limit
@@ -48,7 +49,7 @@ func NewWithConfig(_ context.Context, config *pgxpool.Config, options ...helios.
 	}
 	p, err := owning(sql.OpenDB(connector))
 	if p != nil {
-		p.config.ShouldPing = config.ShouldPing
+		p.config.ShouldPing, p.given = config.ShouldPing, config.ConnConfig.Copy()
 	}
 	return p, err
 }
