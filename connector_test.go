@@ -61,6 +61,33 @@ func TestAHandleKeepsItsWritesWhenAnotherOneClosesTheirConnector(t *testing.T) {
 	})
 }
 
+func TestAReopenedClusterKeepsItsTimelineAndSessions(t *testing.T) {
+	playConnector(t, "failover_wait=1s", func(s *stage.Stage, c *helios.Connector) {
+		db, user := sql.OpenDB(c), helios.WithSessionID(s.Context(), "user")
+		s.Node(2).StopReplay()
+		s.Exec(user, db, stage.Insert)
+		s.Exec(s.Context(), db, stage.Insert)
+		s.Pass(time.Second)
+		stage.TakeOver(s)
+		s.Pass(2 * time.Second)
+		db.Close()
+		s.Pass(time.Second)
+
+		db = sql.OpenDB(c)
+		s.WantError("the session's first read", db.QueryRowContext(user, stage.Where).Scan(new(string)), helios.ErrWriteLost)
+		s.WantError("the handle's first read", db.QueryRow(stage.Where).Scan(new(string)), helios.ErrWriteLost)
+		db.Close()
+		s.Node(2).Kill()
+		s.Node(1).Start()
+		s.Pass(time.Second)
+
+		db = sql.OpenDB(c)
+		defer db.Close()
+		_, err := db.Exec(stage.Insert)
+		s.WantError("a write beside only the old primary", err, helios.ErrNoPrimary)
+	})
+}
+
 func TestAHandleKeepsItsConnectionsWhenAnotherOneClosesTheirConnector(t *testing.T) {
 	playConnector(t, "", func(s *stage.Stage, c *helios.Connector) {
 		db := sql.OpenDB(c)

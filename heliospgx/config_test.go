@@ -184,3 +184,32 @@ func TestConnectionsOfPgxGetNoKeysOfHeliosAndEachHookOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestAPoolFromTheConfigOfAnotherOneReadsOnReplicas(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		first := s.configured(s.parse(bothNodes + "&consistency=eventual"))
+		defer first.Close()
+		second := s.configured(first.Config())
+		defer second.Close()
+		s.nodeOf(second)
+		s.pass(time.Second)
+		if got := s.nodeOf(second); got != "n2" {
+			s.Errorf("%s has answered a read, want the replica", got)
+		}
+	})
+}
+
+func TestCloseDoesNotWaitForTheIdleConnectionsOfADB(t *testing.T) {
+	play(t, 2, func(s *stage) {
+		before := s.sockets()
+		pool := s.configured(s.parse(bothNodes))
+		db := heliospgx.OpenDBFromPool(pool)
+		defer db.Close()
+		s.ok(db.Ping())
+		pool.Close()
+		s.pass(time.Second)
+		if n := s.sockets(); n != before {
+			s.Errorf("%d sockets are open, want %d", n, before)
+		}
+	})
+}

@@ -101,6 +101,7 @@ type Cluster struct {
 	conns           atomic.Uint64 // source of Conn.number and of the seeds for the balancer
 	warnedLostState atomic.Bool   // whether warnOfLostState has logged its warning
 	readsSequences  atomic.Bool   // whether the application has used lastval or currval on a connection that was not held
+	ofConnector     atomic.Int32  // number of open Conns of the Opener
 	usage           usage
 	openConns       connCounter
 	counts          struct{ retries, behind, learned, conflicts atomic.Uint64 }

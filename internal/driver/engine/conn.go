@@ -22,6 +22,7 @@ type Conn struct {
 	execRun     run       // the run of ExecContext; each call reuses it
 	onClose     func()    // may be nil
 	opened      bool      // whether Cluster.openConns counts the Conn
+	ofConnector bool      // whether Cluster.ofConnector counts it
 	invalid     bool      // whether IsValid has reported the end of its state
 	reused      bool      // whether database/sql has taken it back before
 	initialized bool      // whether a connector of the application may have left state on it
@@ -164,6 +165,9 @@ func (dc *Conn) Close() error {
 	dc.leave()
 	if dc.opened {
 		dc.opened = false
+		if dc.ofConnector {
+			dc.cluster.ofConnector.Add(-1)
+		}
 		dc.cluster.openConns.closed()
 		if dc.onClose != nil {
 			dc.onClose()

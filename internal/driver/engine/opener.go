@@ -47,6 +47,10 @@ func (o *Opener) Connect(ctx context.Context) (*Conn, error) {
 	defer o.mu.Unlock()
 	for c := o.Cluster(); ; c = o.reopenLocked(c) {
 		dc, err := c.Connect(ctx)
+		if err == nil {
+			dc.ofConnector = true
+			c.ofConnector.Add(1)
+		}
 		if err == nil && !o.closedAt.IsZero() {
 			c.openConns.endWithLast(time.Since(o.closedAt) < lateConnect)
 		}
@@ -59,7 +63,7 @@ func (o *Opener) Connect(ctx context.Context) (*Conn, error) {
 // reopenLocked returns the successor of a cluster. Another *sql.DB of the connector may have written through the old one.
 func (o *Opener) reopenLocked(old *Cluster) *Cluster {
 	c := o.open()
-	c.ledger.Shared().Inherit(old.ledger.Shared())
+	c.ledger.Inherit(old.ledger)
 	c.readsSequences.Store(old.readsSequences.Load())
 	o.cluster.Store(c)
 	return c
@@ -72,7 +76,7 @@ func (o *Opener) Close() {
 	o.closedAt = time.Now()
 	c := o.Cluster()
 	o.mu.Unlock()
-	if calledBy(dbClose) && c.openConns.endWithLast(true) > c.usage.taken() {
+	if shared := calledBy(dbClose) && int(c.ofConnector.Load()) > c.usage.taken(); shared && c.openConns.endWithLast(true) > 0 {
 		return
 	}
 	c.CloseWhenUnused()

@@ -3,6 +3,7 @@ package engine
 import (
 	"database/sql/driver"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,20 +15,20 @@ import (
 type Registry[C io.Closer] struct {
 	mu    sync.Mutex
 	byKey map[string]*registered[C] // guarded by mu
+	idle  []string                  // guarded by mu; the keys of the connectors without users, the oldest first
 }
 
 type registered[C io.Closer] struct {
 	connector C
 	users     int
-	expiry    *time.Timer // nil unless it is kept without users
 }
 
 const (
 	// replacedWithin is the time for which a connector waits for the successor of an invalid connection.
 	replacedWithin = time.Second
-	// rememberedFor is the time for which a closed connector is kept, with the positions of its writes, unless its
-	// *sql.DB was closed too. That may only have let its idle connections expire.
-	rememberedFor = time.Hour
+	// mostRemembered is the number of closed connectors that are kept, with their timelines and the positions of their writes.
+	// Their *sql.DB may only have let its idle connections expire. A program may also have a new password for each connection.
+	mostRemembered = 32
 )
 
 // Open returns a connection for dsn. connect returns it together with its Conn.
@@ -39,17 +40,17 @@ func (r *Registry[C]) Open(dsn string, newConnector func() (C, error), connect f
 	}
 	conn, dc, err := connect(e.connector)
 	if err != nil {
-		r.leave(key, e, 0)
+		r.leave(key, e, false)
 		return nil, err
 	}
 	dc.onClose = func() {
 		switch {
 		case dc.invalid:
-			time.AfterFunc(replacedWithin, func() { r.leave(key, e, rememberedFor) })
+			time.AfterFunc(replacedWithin, func() { r.leave(key, e, true) })
 		case calledBy(dbClose):
-			r.leave(key, e, 0)
+			r.leave(key, e, false)
 		default:
-			r.leave(key, e, rememberedFor)
+			r.leave(key, e, true)
 		}
 	}
 	return conn, nil
@@ -70,34 +71,28 @@ func (r *Registry[C]) enter(key string, newConnector func() (C, error)) (*regist
 		e = &registered[C]{connector: connector}
 		r.byKey[key] = e
 	}
-	if e.expiry != nil {
-		e.expiry.Stop()
-	}
+	r.idle = slices.DeleteFunc(r.idle, func(idle string) bool { return idle == key })
 	e.users++
 	return e, nil
 }
 
-// leave closes the connector if it has no further user, and forgets it after the time keep.
-func (r *Registry[C]) leave(key string, e *registered[C], keep time.Duration) {
+// leave closes the connector if it has no further user.
+func (r *Registry[C]) leave(key string, e *registered[C], remember bool) {
 	r.mu.Lock()
 	e.users--
 	last := e.users == 0
 	switch {
-	case last && keep == 0:
+	case last && !remember:
 		delete(r.byKey, key)
 	case last:
-		e.expiry = time.AfterFunc(keep, func() { r.forget(key, e) })
+		r.idle = append(r.idle, key)
+	}
+	if len(r.idle) > mostRemembered {
+		delete(r.byKey, r.idle[0])
+		r.idle = slices.Delete(r.idle, 0, 1)
 	}
 	r.mu.Unlock()
 	if last {
 		e.connector.Close() //nolint:errcheck // it always returns nil
-	}
-}
-
-func (r *Registry[C]) forget(key string, e *registered[C]) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if e.users == 0 && r.byKey[key] == e {
-		delete(r.byKey, key)
 	}
 }

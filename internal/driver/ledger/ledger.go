@@ -94,5 +94,14 @@ func (l *Ledger) Token() session.Token {
 	return l.shared.Token()
 }
 
+// Inherit makes l go on where the ledger of a closed cluster has ended: with its sessions, and on its timeline.
+func (l *Ledger) Inherit(from *Ledger) {
+	l.shared.Inherit(&from.shared)
+	l.named.Inherit(from.named, time.Now())
+	if view := from.nodes.View(); view.Timeline > 1 {
+		l.shared.SawWrite(session.Token{SystemID: view.SystemID, Timeline: view.Timeline, LSN: 1}, router.Tables{})
+	}
+}
+
 // Counts returns the numbers of named sessions and of returned ErrWriteLost.
 func (l *Ledger) Counts() (sessions int, writesLost uint64) { return l.named.Len(), l.lost.Load() }

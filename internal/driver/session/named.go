@@ -2,6 +2,7 @@ package session
 
 import (
 	"hash/maphash"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,8 +38,7 @@ func NewTable(timeout time.Duration) *Table {
 
 // Get returns the session with this ID. It makes a new one if there is none.
 func (n *Table) Get(id string, now time.Time) *State {
-	s := &n.shards[maphash.String(n.seed, id)%uint64(len(n.shards))]
-	session := s.get(id, now, n.timeout)
+	session := n.shardOf(id).get(id, now, n.timeout)
 	if !n.armed.Load() {
 		n.arm()
 	}
@@ -57,6 +57,34 @@ func (s *shard) get(id string, now time.Time, timeout time.Duration) *State {
 		s.young[id] = session
 	}
 	return session
+}
+
+// Inherit gives a new table the sessions of another one.
+func (n *Table) Inherit(from *Table, now time.Time) {
+	for i := range from.shards {
+		for id, session := range from.shards[i].all(now, from.timeout) {
+			s := n.shardOf(id)
+			s.mu.Lock()
+			s.rotateLocked(now, n.timeout)
+			s.young[id] = session
+			s.mu.Unlock()
+			n.arm()
+		}
+	}
+}
+
+// all returns the sessions that have not expired.
+func (s *shard) all(now time.Time, timeout time.Duration) map[string]*State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rotateLocked(now, timeout)
+	all := maps.Clone(s.young)
+	maps.Copy(all, s.old)
+	return all
+}
+
+func (n *Table) shardOf(id string) *shard {
+	return &n.shards[maphash.String(n.seed, id)%uint64(len(n.shards))]
 }
 
 // rotateLocked drops the sessions that have not been used for a timeout.
