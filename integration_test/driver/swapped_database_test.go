@@ -25,6 +25,8 @@ func TestReadsFollowASwapOfTwoDatabases(t *testing.T) {
 				handles[level] = harness.OpenDSN(t, dsn+"&consistency="+level)
 				awaitOnReplica(t, ctx, handles[level], "t")
 			}
+			handles["standby"] = harness.OpenDSN(t, dsn+"&target_session_attrs=standby")
+			awaitOnReplica(t, ctx, handles["standby"], "t")
 
 			harness.Exec(t, ctx, operator, "ALTER DATABASE shop ALLOW_CONNECTIONS false")
 			harness.Exec(t, ctx, operator, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'shop'")
@@ -43,6 +45,10 @@ func TestReadsFollowASwapOfTwoDatabases(t *testing.T) {
 			if strings.HasPrefix(name, "behind") {
 				fronts.Command(t, harness.ClusterOf(t, handles["global"]).Status().Nodes[1].Name, "RECONNECT")
 			}
+			harness.Await(t, "reads of the new database by a handle for standbys", func() bool {
+				var got string
+				return handles["standby"].QueryRowContext(ctx, "TABLE t").Scan(&got) == nil && got == "new"
+			})
 			for level, db := range handles {
 				awaitOnReplica(t, ctx, db, "t")
 				if got := harness.Value[string](t, ctx, db, "TABLE t"); got != "new" {
@@ -51,4 +57,15 @@ func TestReadsFollowASwapOfTwoDatabases(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestARoleThatMayNotAskForTheOIDOfItsDatabaseUsesAllNodes(t *testing.T) {
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	pgtest.OK(t, c.CreateUser(ctx, "app", ""))
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t AS SELECT 1 AS v; GRANT ALL ON t TO app; REVOKE EXECUTE ON FUNCTION pg_relation_filepath FROM PUBLIC"))
+	pgtest.OK(t, c.WaitCaughtUp(ctx))
+	db := harness.OpenDSN(t, c.DSNAs("app"))
+	harness.Exec(t, ctx, db, "UPDATE t SET v = 2")
+	awaitOnReplica(t, ctx, db, "t")
 }

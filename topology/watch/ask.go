@@ -110,6 +110,7 @@ type asker struct {
 	conn *pgconn.PgConn
 
 	noControl  bool         // the user may not read the control file
+	noDatabase bool         // nor ask for the OID of the database
 	recovering *time.Time   // start time of the server when it was last in recovery during this connection; nil if it never was
 	mayRest    bool         // idle_session_timeout is off for this session
 	prefix     string       // precedes each query
@@ -164,10 +165,14 @@ func (a *asker) closeAfter(ctx context.Context) (stop func() bool) {
 
 // probe asks for the control file too, unless that has been refused.
 func (a *asker) probe() ([][]byte, error) {
+	text, n := probeSQL+controlSQL, allColumns
 	if a.noControl {
-		return a.query(a.proof.Rewrite(probeSQL, false), columns)
+		text, n = probeSQL, columns
 	}
-	return a.query(a.proof.Rewrite(probeSQL+controlSQL, false), allColumns)
+	if a.noDatabase {
+		text = strings.Replace(text, front.DatabaseSQL, "NULL", 1)
+	}
+	return a.query(a.proof.Rewrite(text, false), n)
 }
 
 // adapt makes the next probe ask for less, and reports whether that may help against err. Administrators revoke
@@ -178,6 +183,8 @@ func (a *asker) adapt(err error) bool {
 		a.prefix = front.ReadCommitted
 	case !slices.ContainsFunc([]string{insufficientPrivilege, featureNotSupported, "55000"}, func(code string) bool { return refusedWith(err, code) }):
 		return false
+	case !a.noDatabase && front.RefusesDatabaseSQL(err):
+		a.noDatabase = true
 	case !a.noControl:
 		a.noControl = true
 	case a.proof < front.NoProof:

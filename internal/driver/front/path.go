@@ -118,6 +118,9 @@ const StartedSQL = `pg_catalog.round(extract(epoch FROM pg_catalog.pg_postmaster
 // (https://www.postgresql.org/docs/current/storage-file-layout.html). Some administrators forbid reading pg_database.
 const DatabaseSQL = `pg_catalog.pg_relation_filepath(1259)`
 
+// RefusesDatabaseSQL reports whether an error of the server is about the function of DatabaseSQL. Each language has its name in the message.
+func RefusesDatabaseSQL(err error) bool { return strings.Contains(err.Error(), "pg_relation_filepath") }
+
 // DatabaseOID returns the OID in a result of DatabaseSQL; 0 if there is none.
 func DatabaseOID(file string) uint32 {
 	oid, _ := strconv.ParseUint(path.Base(path.Dir(file)), 10, 32)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/topology"
 )
@@ -70,10 +71,13 @@ func (s *Set) checkProbe(o *topology.Observation, first bool) error {
 // checkLogin finds out the database and the search_path of a new connection. It closes conn after an error.
 func (n *Node) checkLogin(ctx context.Context, conn *pool.Conn) error {
 	s := n.set
-	if conn.Pooled() || s.cfg.ReplicasOnly { // it has no session of its own, or there is no primary to compare with
+	if conn.Pooled() { // it has no session of its own
 		return nil
 	}
 	path, err := conn.AskLogin(ctx, s.database.told.Load())
+	if err != nil && front.RefusesDatabaseSQL(err) { // the next probe will notice that too
+		path, err = conn.AskLogin(ctx, false)
+	}
 	r := s.Routes()
 	switch {
 	case err != nil:

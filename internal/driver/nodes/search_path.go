@@ -18,7 +18,7 @@ func (s *Set) PathsDiffer() bool { return s.searchPaths.differ.Load() }
 // comparePath compares the search_path of a new connection with that of the first one.
 func (n *Node) comparePath(ctx context.Context, path string) {
 	s := n.set
-	if s.cfg.PrimaryOnly { // names do not matter
+	if s.cfg.PrimaryOnly || s.cfg.ReplicasOnly { // names do not matter
 		return
 	}
 	s.searchPaths.first.CompareAndSwap(nil, &path)
