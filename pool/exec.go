@@ -249,7 +249,7 @@ func (c *Conn) LimitIf(d time.Duration, cause error, judge Judge) {
 const LockPatience = 50 * time.Millisecond
 
 // SetLockTimeout makes the server end the following statements if they wait for a lock for longer than LockPatience. It sets
-// that for the transaction of each call, so the calls must not begin a transaction that goes on.
+// that for the transaction of each call, so the calls must not begin a transaction that goes on. It has no effect on Call.Text.
 func (c *Conn) SetLockTimeout() { c.lockTimeout = true }
 
 // HasLockTimeout reports whether SetLockTimeout is in force.

@@ -124,7 +124,7 @@ var helperSQL = [helperCount]string{
 	helperEnd:           `END`,
 	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT ` + front.NotPrimarySQL + `)::pg_catalog.int4`,
 	helperLockTimeout:   `SELECT pg_catalog.set_config('lock_timeout', '20', true)`,
-	helperLockPatience:  lockPatienceSQL,
+	helperLockPatience:  `SELECT pg_catalog.set_config('lock_timeout', '50', true)`,
 	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
 	helperStandbys:      standbysSQL,
 	helperSilentCode: standbysSQL + ` AND EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ILIKE '%client_min_messages%'` +
@@ -134,12 +134,6 @@ var helperSQL = [helperCount]string{
 	HelperLocks: `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_locks` +
 		` WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`,
 }
-
-// lockPatienceSQL sets lock_timeout to LockPatience. lockPatienceText does that without a result, at the beginning of a text with several statements.
-const (
-	lockPatienceSQL  = `SELECT pg_catalog.set_config('lock_timeout', '50', true)`
-	lockPatienceText = `SET LOCAL lock_timeout = 50; `
-)
 
 // committedSQL is the query of HelperCommitted.
 const committedSQL = `SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_wal_insert_lsn(),` +

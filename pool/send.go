@@ -92,9 +92,6 @@ func (c *Conn) sendMain(r *Call) {
 			c.sendSync(r) // otherwise the server would skip Text after an error in a helper
 		}
 		text := r.Text
-		if c.lockTimeout {
-			text = lockPatienceText + text
-		}
 		if r.Begin != "" { // in one text, so that Text is not executed if BEGIN fails
 			text = r.Begin + "; " + text
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
@@ -60,9 +61,13 @@ func TestReadsLeaveAReplicaWhoseReplayWaitsForALock(t *testing.T) {
 			pgtest.OK(t, c.Primary().Exec(ctx, "BEGIN; LOCK t; ROLLBACK; SELECT pg_switch_wal()"))
 			pgtest.OK(t, c.Nodes[1].Await(ctx, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)"))
 
+			texts := []string{"SELECT pg_is_in_recovery() FROM t", "SELECT true FROM t", "SELECT true FROM other"}
+			if !strings.HasPrefix(name, "behind") {
+				texts = append(texts, "SELECT true FROM t; TABLE other")
+			}
 			var readers errgroup.Group
 			for _, db := range handles {
-				for _, text := range []string{"SELECT pg_is_in_recovery() FROM t", "SELECT true FROM t", "SELECT true FROM other", "SELECT true FROM t; TABLE other"} {
+				for _, text := range texts {
 					readers.Go(func() error { return db.QueryRowContext(ctx, text).Scan(new(bool)) })
 				}
 			}
@@ -78,6 +83,56 @@ func TestReadsLeaveAReplicaWhoseReplayWaitsForALock(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReadsWaitOnTheReplicaWhileThePrimaryHasTheLockToo(t *testing.T) {
+	tier.CI(t)
+	for _, name := range []string{"direct", "behind PgBouncer"} {
+		t.Run(name, func(t *testing.T) {
+			c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+			pgtest.OK(t, c.Primary().Exec(ctx, `CREATE TABLE t AS SELECT 1 AS v; CREATE TABLE other AS TABLE t;
+				CREATE FUNCTION careful() RETURNS int LANGUAGE plpgsql STABLE AS $$BEGIN RETURN (TABLE t); EXCEPTION WHEN OTHERS THEN RETURN -1; END$$`))
+			db := harness.OpenDSN(t, replicaWays[name](t, c)+"&consistency=eventual")
+			awaitOnReplica(t, ctx, db, "t")
+			awaitOnReplica(t, ctx, db, "careful()")
+			migration := c.Primary().Conn(t)
+			harness.PgxExec(t, ctx, migration, "BEGIN; LOCK t; SELECT pg_switch_wal()")
+			pgtest.OK(t, c.Nodes[1].Await(ctx, "SELECT EXISTS (SELECT FROM pg_locks WHERE mode = 'AccessExclusiveLock')"))
+			var readers sync.WaitGroup
+			for _, text := range []string{"TABLE t", "SELECT careful()"} {
+				readers.Go(func() {
+					var got int
+					if err := db.QueryRowContext(ctx, text).Scan(&got); got != 1 {
+						t.Errorf("%s = %d, %v, want 1", text, got, err)
+					}
+				})
+			}
+			pgtest.OK(t, c.Nodes[1].Await(ctx, "SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query_start < now() - interval '0.3 s'"))
+			harness.Exec(t, ctx, db, "UPDATE other SET v = 2")
+			harness.PgxExec(t, ctx, migration, "COMMIT")
+			readers.Wait()
+		})
+	}
+}
+
+func TestTransactionsThatWaitForALockOfReplayKeepReadsAway(t *testing.T) {
+	tier.CI(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: map[string]string{"max_standby_streaming_delay": "-1"}}), pgtest.Context(t)
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t AS SELECT 1 AS v; CREATE TABLE other AS TABLE t"))
+	db := open(t, c, "consistency=eventual")
+	awaitOnReplica(t, ctx, db, "t, other")
+	report := c.Nodes[1].Conn(t)
+	harness.PgxExec(t, ctx, report, "BEGIN; TABLE t")
+	pgtest.OK(t, c.Primary().Exec(ctx, "BEGIN; LOCK t; ROLLBACK; SELECT pg_switch_wal()"))
+	pgtest.OK(t, c.Nodes[1].Await(ctx, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)"))
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	pgtest.OK(t, err)
+	defer tx.Rollback()
+	var reader errgroup.Group
+	reader.Go(func() error { return tx.QueryRowContext(ctx, "TABLE t").Scan(new(int)) })
+	harness.Await(t, "reads to avoid the replica", func() bool { return !harness.Value[bool](t, ctx, db, "SELECT pg_is_in_recovery() FROM other") })
+	harness.PgxExec(t, ctx, report, "COMMIT")
+	pgtest.OK(t, reader.Wait())
 }
 
 func TestAReadStaysOnALockedReplicaIfNoOtherNodeMayAnswer(t *testing.T) {

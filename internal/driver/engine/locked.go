@@ -20,20 +20,40 @@ func (r *run) mayLeaveReplica(t *tries) bool {
 	return (c.config.fallsBack() && routes.HasPrimary()) || t.locked+1 < len(routes.Replicas)
 }
 
-// sendUnlessLocked is like send, but returns nodes.ErrLocked if the read waits for a lock before its first row.
-func (r *run) sendUnlessLocked(ctx context.Context, f *frame) (pool.Event, error) {
+// sendToReplica is like send, but returns an error of nodes.LockError if the read may leave, and waits for a lock before its first row.
+func (r *run) sendToReplica(ctx context.Context, t *tries, f *frame) (pool.Event, error) {
 	n, conn := r.place.node, r.conn
-	n.LimitLockWaits(conn)
+	if r.mayLeaveReplica(t) {
+		n.LimitLockWaits(conn, r.q.isPlain() && !t.waitsForLocks)
+	} else {
+		n.WatchLocks(conn)
+	}
 	event, err := r.send(ctx, f)
-	switch {
-	case err == nil:
-	case n.GaveUpLock(conn, err):
-		err = nodes.ErrLocked
-	case errors.Is(ctx.Err(), context.DeadlineExceeded): // reads with less time than the limit would never find out
+	if err != nil {
+		err = nodes.LockError(conn, err)
+	}
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) { // reads with less time than the limit would never find out
 		n.CheckLocks()
 	}
 	conn.Unlimit()
 	return event, err
+}
+
+// isPlain reports whether q is a single statement that reaches no code of the application.
+func (q *query) isPlain() bool {
+	s := q.stmt
+	reachesCode := s.ByCatalog || s.Footprint.Derived || s.HasUnknown()
+	return s.Count == 1 && q.batch == nil && !reachesCode
+}
+
+// afterLockTimeout makes the next attempt leave the replica if that helps, and otherwise wait for the lock.
+func (r *run) afterLockTimeout(ctx context.Context, t *tries) {
+	r.release()
+	if r.place.node.HasOutdatedLock(ctx) {
+		r.leaveLockedReplica(t)
+		return
+	}
+	t.waitsForLocks = true
 }
 
 // leaveLockedReplica makes the next attempt use another node. The pool cancels the read.

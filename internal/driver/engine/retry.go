@@ -36,6 +36,9 @@ func (r *run) retry(ctx context.Context, t *tries, err error) error {
 	case errors.Is(err, nodes.ErrLocked):
 		r.leaveLockedReplica(t)
 		return nil
+	case errors.Is(err, nodes.ErrLockTimeout):
+		r.afterLockTimeout(ctx, t)
+		return nil
 	case r.levelRefused(err), errors.Is(err, errOtherPath):
 		t.toPrimary = true
 		return nil
@@ -64,6 +67,9 @@ func (r *run) afterError(ctx context.Context, t *tries, err error) error {
 	if wrong, ok := err.(*argumentError); ok { //nolint:errorlint // likewise
 		r.release()
 		return wrong
+	}
+	if ctx.Err() != nil { // no other attempt follows
+		r.conn.Callbacks.Deliver()
 	}
 	result := r.broke(ctx, err)
 	switch {

@@ -217,8 +217,8 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	if !r.q.repeatable() {
 		conn.Callbacks.Deliver() // the notices of a long write must not wait for its end
 	}
-	if r.mayLeaveReplica(t) {
-		return r.sendUnlessLocked(ctx, &f)
+	if r.place.replica {
+		return r.sendToReplica(ctx, t, &f)
 	}
 	return r.send(ctx, &f)
 }

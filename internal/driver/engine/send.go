@@ -86,8 +86,7 @@ func (r *run) fitsBlock() bool {
 // is not recorded for later reads, and a replica may still refuse a later statement or a function.
 func (r *run) keepsResults() bool {
 	if r.place.replica {
-		mayBeRefused := r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write
-		return r.dc.tx == nil && (mayBeRefused || r.conn.HasLockTimeout())
+		return r.dc.tx == nil && (r.q.stmt.Count > 1 || r.q.stmt.ByCatalog || r.q.stmt.Class == router.Write)
 	}
 	return r.q.guarded || (r.q.writes() && !r.inOpenTx())
 }
@@ -304,7 +303,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 func (r *run) resultsAreVoid(refused *pgconn.PgError) bool {
 	switch {
 	case r.place.replica:
-		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused) || refused.Code == fault.CodeLockTimeout
+		return fault.PerhapsByStandby(refused) || fault.ConflictsWithRecovery(refused)
 	case r.q.guarded:
 		return refused.Code == fault.CodeReadOnly
 	case r.q.batch != nil:

@@ -15,8 +15,8 @@ func IsProbe(sql string) bool {
 // AnswerProbes makes the nodes answer the driver's probes with their state. No session waits for a lock.
 func (c *Cluster) AnswerProbes() {
 	c.HandleFunc(func(n *Node, sql string) (Reply, bool) {
-		if strings.Contains(sql, "pg_locks WHERE NOT granted") {
-			return Reply{Columns: Row(false, 0).Columns}, true
+		if strings.Contains(sql, "pg_locks WHERE (NOT granted") {
+			return Reply{Columns: Row(false, false, 0, 0, 0).Columns}, true
 		}
 		if !IsProbe(sql) {
 			return Reply{}, false
