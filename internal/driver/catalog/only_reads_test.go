@@ -29,9 +29,9 @@ var readOnlyPrograms = map[string]readOnlyProgram{
 	"a cursor":              {withOptions(&sql.TxOptions{ReadOnly: true}), []string{"DECLARE c CURSOR FOR SELECT 1", "FETCH 1 FROM c", "CLOSE c"}},
 	"savepoints":            {withOptions(&sql.TxOptions{ReadOnly: true}), []string{stage.Where, "SAVEPOINT a", "ROLLBACK TO a", "RELEASE a"}},
 	"a level of its own":    {withOptions(&sql.TxOptions{ReadOnly: true}), []string{"SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", stage.Where}},
-	"a volatile function":   {withOptions(&sql.TxOptions{ReadOnly: true, Isolation: sql.LevelSerializable}), []string{"SELECT report()"}},
-	"read-only by SET":      {withOptions(nil), []string{"SET TRANSACTION READ ONLY", "SELECT report()"}},
-	"read-only by BEGIN":    {onConn, []string{"BEGIN READ ONLY", "SELECT report()", "COMMIT"}},
+	"a serializable one":    {withOptions(&sql.TxOptions{ReadOnly: true, Isolation: sql.LevelSerializable}), []string{"SELECT price()"}},
+	"read-only by SET":      {withOptions(nil), []string{"SET TRANSACTION READ ONLY", "SELECT price()"}},
+	"read-only by BEGIN":    {onConn, []string{"BEGIN READ ONLY", "SELECT price()", "COMMIT"}},
 	"a block of only reads": {onConn, []string{"BEGIN", stage.Where, "COMMIT"}},
 }
 
@@ -79,7 +79,6 @@ func inBatch(ctx context.Context, s *stage.Stage, texts []string) error {
 func playPrograms(t *testing.T, f func(s *stage.Stage)) {
 	t.Helper()
 	stage.Play(t, 2, "", func(s *stage.Stage) {
-		s.Handle("SELECT report()", pgfake.Row(1))
 		s.Handle("FETCH *", pgfake.Row(1))
 		learnPrice(s)
 		f(s)

@@ -17,6 +17,7 @@ type access struct {
 
 var (
 	setsReadOnly = regexp.MustCompile(`(?i)^\s*(begin|start|set\s+transaction)\b[\w\s,]*\bread\s+only\b[\w\s,;]*$`)
+	chains       = regexp.MustCompile(`(?i)\bchain\b`) // the next transaction does not get the mode of one that has failed
 	// mayWriteAnyway finds what may end that mode, and what it permits. A function cannot end it, because its
 	// transaction has a snapshot (check_transaction_read_only in variable.c).
 	mayWriteAnyway = regexp.MustCompile(`(?i)\bwrite\b|transaction_read_only|\breset\b|notify\b|\blo_?(creat|from|import|put|trunc|unlink|write)`)
@@ -30,15 +31,28 @@ func (a *access) note(q *query) (writes bool) {
 	stmt := q.stmt
 	switch {
 	case !a.readOnly && !stmt.TxControl:
-	case stmt.TxControl && !q.onlyControls(), mayWriteAnyway.MatchString(stmt.SQL):
+	case stmt.TxControl && !q.onlyControls(), mayWriteAnyway.MatchString(stmt.SQL), stmt.TxControl && chains.MatchString(stmt.SQL):
 		a.readOnly = false
 	case !a.savepoint && stmt.TxControl && setsReadOnly.MatchString(stmt.SQL):
 		a.readOnly = true
 	}
 	a.savepoint = a.savepoint || stmt.Is(router.Savepoint)
-	writes = !a.readOnly && !q.onlyControls()
+	reads := a.readOnly && q.looksReadOnly()
+	writes = !reads && !q.onlyControls()
 	a.wrote = a.wrote || writes
 	return writes
+}
+
+// looksReadOnly reports whether the statement is a read by the catalog, or uses a cursor without code of the application. The mode of
+// the transaction is no proof alone: the statement that has set it may have failed, and a volatile function may still notify.
+func (q *query) looksReadOnly() bool {
+	s := q.stmt
+	switch s.Verb {
+	case "DECLARE", "FETCH", "MOVE", "CLOSE", "LOCK":
+		return s.Count == 1 && !s.Is(router.Opaque) && !s.MayOnlyRead
+	default:
+		return s.Class < router.Write
+	}
 }
 
 var endsPrepared = regexp.MustCompile(`(?i)\bprepared\b`)
@@ -101,4 +115,9 @@ func (q *query) placed(onReplica, mayRepeat bool) {
 	if !q.guarded {
 		q.treatAsWrite, q.tracked = true, false
 	}
+}
+
+// distrustsCatalog reports whether a hint for the primary must also cover a function in read_functions that writes after all.
+func (r *run) distrustsCatalog() bool {
+	return len(r.dc.cluster.config.ReadFunctions) > 0 && r.q.hint() == router.HintPrimary
 }

@@ -107,7 +107,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			t.tried = append(t.tried, r.place.node) // such a text cannot be in one transaction with its proof
 			continue
 		}
-		r.q.placed(r.place.replica, dc.tx == nil)
+		r.q.placed(r.place.replica, dc.tx == nil && !r.distrustsCatalog())
 		mayJoinGroup := t.attempts == 0 && !t.alone && t.strong == nil
 		if s := &dc.cluster.sharing; mayJoinGroup && s.worthTrying(r) {
 			result := s.try(ctx, r, t)
