@@ -16,6 +16,9 @@ func TestReadsFollowASwapOfTwoDatabases(t *testing.T) {
 	tier.CI(t)
 	for name, way := range replicaWays {
 		t.Run(name, func(t *testing.T) {
+			if strings.HasSuffix(name, "1.18") {
+				tier.Nightly(t)
+			}
 			c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Database: "shop"}), pgtest.Context(t)
 			pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE t AS SELECT 'old' AS v"))
 			operator := harness.OpenDSN(t, strings.Replace(c.DSNOf(c.Nodes[:1]), "/shop", "/postgres", 1))
