@@ -24,11 +24,11 @@ var toolText = regexp.MustCompile(`^(?:SET (?:TRANSACTION ISOLATION LEVEL READ C
 // for each, which does not tell which client has sent it.
 var toolParts = []string{
 	"RESET SESSION AUTHORIZATION", "RESET ROLE", "RESET ALL", "CLOSE ALL", "UNLISTEN *", "DISCARD TEMP", "SET ROLE NONE",
-	"SET LOCAL lock_timeout = 50", "SET LOCAL synchronous_commit = local", "SET LOCAL synchronous_commit = $1",
+	"SET LOCAL synchronous_commit = local", "SET LOCAL synchronous_commit = $1",
 }
 
-// primaryCheck matches the statements that the driver puts before a text: one that must run on the primary, or must not wait for a lock.
-var primaryCheck = regexp.MustCompile(`^DO \$\$BEGIN IF \(?pg_catalog\.pg_is_in_recovery\(\)[^;]*; END IF; END\$\$;? ?|^SET LOCAL lock_timeout = 50; `)
+// primaryCheck matches the statement that the driver puts before a text that must run on the primary.
+var primaryCheck = regexp.MustCompile(`^DO \$\$BEGIN IF \(?pg_catalog\.pg_is_in_recovery\(\)[^;]*; END IF; END\$\$;? ?`)
 
 // ofApplication returns the part of a text that the application has sent; "" if all of it comes from
 // the driver, psql or pg_dump. summed tells whether it is a row of pg_stat_statements.
