@@ -24,7 +24,7 @@ import (
 )
 
 // Connector opens connections on one cluster. All *sql.DB made from it share the cluster. Closing one of them closes the
-// cluster, and the next connection of another one opens it again. If the program drops a connector without Close, and has
+// cluster, see [Connector.Close], and the next connection of another one opens it again. If the program drops a connector without Close, and has
 // not asked for its cluster, the cluster is closed with its last connection.
 type Connector struct {
 	opener  *engine.Opener

@@ -92,7 +92,7 @@ func (r *run) noteAccess() {
 	r.unwritten = !dc.access.note(q) && (!commits || !dc.access.wrote)
 }
 
-// recordUnwritten is called after a statement with r.unwritten that is no plain read, such as a FETCH or the call of a volatile function.
+// recordUnwritten is called after a statement with r.unwritten that is no plain read, such as a FETCH.
 func (r *run) recordUnwritten() {
 	q := &r.q
 	showsRows := q.hasSession() && !q.onlyControls()

@@ -181,8 +181,11 @@ func (dc *Conn) unpin(call *pool.Call) {
 
 // letGo gives the kept connection back if no state is left on it.
 func (dc *Conn) letGo() {
-	if hasState := dc.hasState || dc.hasLocks || dc.needsSequences(); hasState || !dc.pinned {
+	if !dc.pinned || dc.hasState || dc.hasLocks {
 		return
+	}
+	if dc.needsSequences() {
+		return // until the Conn is released
 	}
 	if dc.tx == nil && dc.held.TxStatus() != 'I' {
 		return // the application has executed BEGIN

@@ -204,7 +204,8 @@ func (dc *Conn) endKeeping() (closed bool) {
 func (dc *Conn) resumeKept(ctx context.Context) bool {
 	config, primary := dc.cluster.config, dc.cluster.nodes.Routes().Primary
 	usable := dc.held.Absorb() && (primary == nil || primary == dc.heldNode)
-	if onlySequences := dc.keeping.onlyLocks && !dc.keeping.hasLocks && !dc.hasLocks; onlySequences && (!usable || primary == nil) {
+	onlySequences := dc.keeping.onlyLocks && !dc.keeping.hasLocks && !dc.hasLocks
+	if onlySequences && (!usable || primary == nil) {
 		dc.releaseAll() // the next write can then wait for a primary
 		dc.taken = ctx
 		return true

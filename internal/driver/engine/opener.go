@@ -45,19 +45,21 @@ const lateConnect = 100 * time.Millisecond
 func (o *Opener) Connect(ctx context.Context) (*Conn, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for c := o.Cluster(); ; c = o.reopenLocked(c) {
-		dc, err := c.Connect(ctx)
-		if err == nil {
-			dc.ofConnector = true
-			c.ofConnector.Add(1)
-		}
-		if err == nil && !o.closedAt.IsZero() {
-			c.openConns.endWithLast(time.Since(o.closedAt) < lateConnect)
-		}
-		if err == nil || !c.Closing() {
-			return dc, err
-		}
+	c := o.Cluster()
+	dc, err := c.Connect(ctx)
+	for err != nil && c.Closing() {
+		c = o.reopenLocked(c)
+		dc, err = c.Connect(ctx)
 	}
+	if err != nil {
+		return nil, err
+	}
+	dc.ofConnector = true
+	c.ofConnector.Add(1)
+	if !o.closedAt.IsZero() {
+		c.openConns.endWithLast(time.Since(o.closedAt) < lateConnect)
+	}
+	return dc, nil
 }
 
 // reopenLocked returns the successor of a cluster. Another *sql.DB of the connector may have written through the old one.
@@ -76,7 +78,8 @@ func (o *Opener) Close() {
 	o.closedAt = time.Now()
 	c := o.Cluster()
 	o.mu.Unlock()
-	if shared := calledBy(dbClose) && int(c.ofConnector.Load()) > c.usage.taken(); shared && c.openConns.endWithLast(true) > 0 {
+	shared := calledBy(dbClose) && int(c.ofConnector.Load()) > c.usage.taken()
+	if shared && c.openConns.endWithLast(true) > 0 {
 		return
 	}
 	c.CloseWhenUnused()

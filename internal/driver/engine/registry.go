@@ -44,13 +44,10 @@ func (r *Registry[C]) Open(dsn string, newConnector func() (C, error), connect f
 		return nil, err
 	}
 	dc.onClose = func() {
-		switch {
-		case dc.invalid:
+		if dc.invalid {
 			time.AfterFunc(replacedWithin, func() { r.leave(key, e, true) })
-		case calledBy(dbClose):
-			r.leave(key, e, false)
-		default:
-			r.leave(key, e, true)
+		} else {
+			r.leave(key, e, !calledBy(dbClose))
 		}
 	}
 	return conn, nil

@@ -289,7 +289,8 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 	if err != nil {
 		return event, err
 	}
-	if unproved := r.place.mustProve && !call.HasPosition; unproved && (call.Err == nil || event != pool.EventEnd) {
+	onlyFailed := call.Err != nil && event == pool.EventEnd
+	if r.place.mustProve && !call.HasPosition && !onlyFailed {
 		return event, errBehind
 	}
 	if outcome.Failed(call) && (event == pool.EventEnd || (r.conn.Idle() && r.resultsAreVoid(call.Err))) {

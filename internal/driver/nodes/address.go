@@ -243,7 +243,7 @@ func (n *Node) acquire(ctx context.Context, from *pool.Pool, hint *pool.Hint) (*
 	}
 }
 
-// accept reports whether conn may still be used, and otherwise closes it. Its notices are held back, see pool.Conn.Deliver.
+// accept reports whether conn may still be used, and otherwise closes it. Its notices are held back, see pool.Callbacks.
 func (n *Node) accept(from *pool.Pool, conn *pool.Conn) bool {
 	if !n.IsCurrent(conn) {
 		from.Discard(conn)

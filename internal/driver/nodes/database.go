@@ -35,8 +35,10 @@ func (d *database) probed(o *topology.Observation, isPrimary bool) {
 	d.told.Store(o.DatabaseOID != 0)
 	if isPrimary {
 		d.oid.Store(o.DatabaseOID)
+	} else if d.oid.Load() != 0 {
+		return // the name is that of the primary
 	}
-	if old := d.name.Load(); (isPrimary || d.oid.Load() == 0) && (old == nil || *old != o.Database) {
+	if old := d.name.Load(); old == nil || *old != o.Database {
 		d.name.Store(new(o.Database))
 	}
 }

@@ -84,7 +84,9 @@ func (r *Routes) AwaitsQueue(why error) bool {
 // limitDial returns the context for one connection of the pool. Behind a pooler a login may wait in the queue too, so only
 // the pool's own limit applies there, unless the probes get no answer at all.
 func (n *Node) limitDial(ctx context.Context) (context.Context, context.CancelFunc) {
-	if p := n.path.Load(); n.source.Config.ConnectTimeout > 0 || (p != nil && p.Pooler.Found && !n.isSilent()) {
+	p := n.path.Load()
+	mayQueue := p != nil && p.Pooler.Found && !n.isSilent()
+	if mayQueue || n.source.Config.ConnectTimeout > 0 {
 		return ctx, func() {}
 	}
 	return context.WithTimeoutCause(ctx, dialTimeout, dialTimeoutError{})
