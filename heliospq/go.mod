@@ -3,7 +3,7 @@ module github.com/heliosdb/helios/heliospq
 go 1.26.0
 
 require (
-	github.com/heliosdb/helios v0.0.0-20261229181254-f09ce7a4d820
+	github.com/heliosdb/helios v0.0.0-20261229184008-b4379aee525c
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/jmoiron/sqlx v1.4.0
 	github.com/lib/pq v1.12.3
