@@ -3,6 +3,7 @@ package wal
 import (
 	"encoding/binary"
 	"iter"
+	"slices"
 	"time"
 )
 
@@ -17,7 +18,40 @@ type TransactionEnd struct {
 	// Invalidates is set for a commit that makes other sessions read catalogs again, as that of DDL does.
 	Invalidates bool
 
-	subtransactions []byte
+	subtransactions, invalidations []byte
+}
+
+// An Invalidation is a message that makes sessions read a catalog again (SharedInvalidationMessage in storage/sinval.h).
+type Invalidation struct {
+	Database uint32 // OID; 0 if it is for the sessions of all databases
+
+	// SnapshotOf is the OID of a catalog without a cache if the message only says that this has changed, and otherwise 0.
+	SnapshotOf uint32
+}
+
+const (
+	invalidationSize = 16
+	snapshotMessage  = -5 // SHAREDINVALSNAPSHOT_ID
+	fileMessage      = -3 // SHAREDINVALSMGR_ID, the only kind that does not begin with a database
+)
+
+// Invalidations returns the messages of a commit with Invalidates.
+func (t *TransactionEnd) Invalidations() iter.Seq[Invalidation] {
+	return func(yield func(Invalidation) bool) {
+		for message := range slices.Chunk(t.invalidations, invalidationSize) {
+			var m Invalidation
+			kind := int8(message[0])
+			if kind != fileMessage {
+				m.Database = binary.LittleEndian.Uint32(message[4:])
+			}
+			if kind == snapshotMessage {
+				m.SnapshotOf = binary.LittleEndian.Uint32(message[8:])
+			}
+			if !yield(m) {
+				return
+			}
+		}
+	}
 }
 
 // Subtransactions returns the IDs of the subtransactions that end with the transaction.
@@ -82,7 +116,7 @@ func (t *TransactionEnd) parse(f *fields, version int) {
 	}
 	if has&endHasInvalidations != 0 && t.Committed {
 		t.Invalidates = true
-		f.list(16)
+		t.invalidations = f.list(invalidationSize)
 	}
 	if has&endHasPrepared != 0 {
 		t.XID = f.u32()
