@@ -2,7 +2,9 @@
 // replica may answer a global read although it lacks commits to other tables. See "Tracker of tables" in docs/internals/design.md.
 //
 //	tables.go     the pure core: records in, positions out
-//	service.go    decodes a source of WAL, and streams the positions over HTTP
+//	floors.go     the commits that count for all tables of a database
+//	service.go    decodes a source of WAL
+//	stream.go     passes the positions to one driver, over HTTP
 //	follower.go   the driver's end of that stream
 //	positions.go  what the driver knows from it
 //
@@ -14,4 +16,6 @@
 // Take any commit that ends at or before the decoded position, and has changed rows of a file. The floor, or the position of
 // the file's bucket, is at or after the end of that commit. A commit that has changed anything else that a query can see, such as
 // a definition, ends at or before the floor. Time plays no part in this.
+//
+// The floor for one database leaves out other databases, and what only a query of unknown tables can see (see sideCatalogs).
 package tracker

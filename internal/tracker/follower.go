@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,7 @@ type Follower struct {
 	Trackers []string // host:port
 	Connect  func(ctx context.Context, tracker string) (net.Conn, error)
 	Token    func() (string, error)      // the bearer token; "" for none
+	Database func() uint32               // the OID of the database of the reads; 0 if it is not known
 	Go       func(func(context.Context)) // starts a goroutine, whose context ends with the owner
 	Log      *slog.Logger
 
@@ -39,6 +41,8 @@ type Follower struct {
 const (
 	// silence is the longest time without a line. It is also how long a tracker is kept that helps no read.
 	silence = 4 * heartbeat
+	// mostTimeouts is how often a tracker may be late in that time, if there is another one. That is about a third of the time.
+	mostTimeouts = int32(silence / restAfterLate / 3)
 	// idleFor is the time without a read after which the stream ends.
 	idleFor = 30 * time.Second
 	// maxLine has room for all buckets.
@@ -62,7 +66,14 @@ func (f *Follower) Positions(system uint64, timeline wal.Timeline) *Positions {
 		f.Go(f.run)
 	}
 	c := f.current.Load()
-	if c == nil || c.SystemID != system || c.Timeline != timeline || c.isLate() {
+	if c == nil || c.SystemID != system || c.Timeline != timeline {
+		return nil
+	}
+	if c.database != 0 && c.database != f.Database() {
+		return nil
+	}
+	if c.isLate() {
+		c.Ask()
 		return nil
 	}
 	if !f.useful.Load() {
@@ -127,7 +138,8 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // this ends a read
 	defer f.current.Store(nil)
 	conn.SetDeadline(time.Now().Add(silence)) //nolint:errcheck // the read fails instead
-	lines, err := f.request(ctx, conn, tracker)
+	database := f.Database()
+	lines, asks, err := f.request(ctx, conn, tracker, database)
 	if err != nil {
 		return false, err
 	}
@@ -138,7 +150,7 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 			return helped, err
 		}
 		if c == nil {
-			c = &Positions{SystemID: u.SystemID, Timeline: u.Timeline}
+			c = &Positions{SystemID: u.SystemID, Timeline: u.Timeline, database: database, asks: asks}
 			f.Log.DebugContext(ctx, "listening to a tracker of tables", "tracker", tracker, "timeline", u.Timeline)
 		}
 		c.apply(u)
@@ -149,6 +161,8 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 			continue
 		}
 		switch asked, useful := f.asked.Swap(false), f.useful.Swap(false); {
+		case c.timeouts.Swap(0) > mostTimeouts && len(f.Trackers) > 1:
+			return false, errUseless
 		case useful:
 			helped = true
 			askedAt = now
@@ -171,32 +185,39 @@ func parseUpdate(line []byte) (*Update, error) {
 	return u, nil
 }
 
-// request asks for the stream, and returns its lines. http.Transport would leave goroutines behind for a moment.
-func (f *Follower) request(ctx context.Context, conn net.Conn, tracker string) (*bufio.Scanner, error) {
+// request asks for the stream, and returns its lines. asks is nil if the tracker sends them by itself. http.Transport would leave
+// goroutines behind for a moment.
+func (f *Follower) request(ctx context.Context, conn net.Conn, tracker string, database uint32) (lines *bufio.Scanner, asks io.Writer, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+tracker+Path, http.NoBody)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	token, err := f.Token()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
+	request.Header.Set("Connection", "Upgrade")
+	request.Header.Set("Upgrade", askingProtocol)
+	request.Header.Set(databaseHeader, strconv.FormatUint(uint64(database), 10))
 	if err := request.Write(conn); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	head := &io.LimitedReader{R: conn, N: maxHead}
-	answer, err := http.ReadResponse(bufio.NewReader(head), request) //nolint:bodyclose // closing it would read the whole stream
-	switch {
+	received := bufio.NewReader(head)
+	switch answer, err := http.ReadResponse(received, request); { //nolint:bodyclose // closing it would read the whole stream
 	case err != nil:
-		return nil, errors.New("no answer in HTTP")
-	case answer.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("answered %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+		return nil, nil, errors.New("no answer in HTTP")
+	case answer.StatusCode == http.StatusOK:
+		lines = bufio.NewScanner(answer.Body)
+	case answer.StatusCode == http.StatusSwitchingProtocols:
+		lines, asks = bufio.NewScanner(received), conn
+	default:
+		return nil, nil, fmt.Errorf("answered %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
 	}
 	head.N = 1<<63 - 1
-	lines := bufio.NewScanner(answer.Body)
 	lines.Buffer(nil, maxLine)
-	return lines, nil
+	return lines, asks, nil
 }

@@ -2,6 +2,7 @@ package tracker
 
 import (
 	"context"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,11 +15,16 @@ type Positions struct {
 	SystemID uint64
 	Timeline wal.Timeline
 
+	database uint32      // for which the floor holds; 0 for all
+	asks     io.Writer   // nil if the tracker sends each change by itself
+	asked    atomic.Bool // whether an ask was sent after the last line
+
 	decoded, floor atomic.Uint64
 	last           [Buckets]atomic.Uint64
 
 	timedOutAt atomic.Uint64 // a position for which Await has waited in vain
 	retryAfter atomic.Int64  // Unix time in ns until which no read waits after that
+	timeouts   atomic.Int32  // how often that has happened since the follower has looked
 
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; nil unless Await waits
@@ -40,11 +46,22 @@ func (c *Positions) apply(u *Update) {
 	}
 	c.floor.Store(uint64(u.Floor))
 	c.decoded.Store(uint64(u.Decoded)) // last, see Decoded
+	c.asked.Store(false)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.changed != nil {
 		close(c.changed)
 		c.changed = nil
+	}
+}
+
+var ask = []byte{'\n'}
+
+// Ask makes the tracker send its news, now or as soon as it has some. It does not wait for them. At most one byte is sent
+// for each line, so the write never blocks.
+func (c *Positions) Ask() {
+	if c.asks != nil && !c.asked.Load() && !c.asked.Swap(true) {
+		c.asks.Write(ask) //nolint:errcheck // the follower notices the end of the stream
 	}
 }
 
@@ -59,6 +76,22 @@ func (c *Positions) isLate() bool {
 
 // Await waits until the tracker has decoded up to lsn, at most for limit. If that fails, the tracker counts as late.
 func (c *Positions) Await(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
+	reached := c.wait(ctx, lsn, limit)
+	if !reached && ctx.Err() == nil {
+		if now := time.Now(); c.retryAfter.Swap(now.Add(restAfterLate).UnixNano()) < now.UnixNano() {
+			c.timeouts.Add(1)
+		}
+		c.timedOutAt.Store(uint64(lsn))
+	}
+	return reached
+}
+
+// Reaches is like Await, for a position that the primary may not have flushed. It does not wait for a tracker that counts as late.
+func (c *Positions) Reaches(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
+	return !c.isLate() && c.wait(ctx, lsn, limit)
+}
+
+func (c *Positions) wait(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
 	if c.Decoded() >= lsn {
 		return true
 	}
@@ -74,17 +107,13 @@ func (c *Positions) Await(ctx context.Context, lsn wal.LSN, limit time.Duration)
 		if c.Decoded() >= lsn {
 			return true
 		}
+		c.Ask()
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return false
 		case <-timer.C:
-			if c.Decoded() >= lsn {
-				return true
-			}
-			c.retryAfter.Store(time.Now().Add(restAfterLate).UnixNano())
-			c.timedOutAt.Store(uint64(lsn))
-			return false
+			return c.Decoded() >= lsn
 		}
 	}
 }

@@ -2,34 +2,15 @@ package tracker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
-	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
-
-// Path is the route of the stream.
-const Path = "/v1/tables"
-
-// An Update is one line of the stream. The first one has all positions, and later ones those that have changed.
-type Update struct {
-	SystemID uint64       `json:"system_id,string,omitempty"` // only in the first line
-	Timeline wal.Timeline `json:"timeline,omitempty"`         // likewise
-	Decoded  wal.LSN      `json:"decoded"`
-	Floor    wal.LSN      `json:"floor"`
-	Commits  []Commit     `json:"commits,omitempty"`
-}
-
-// A Commit is the end of the last commit that has changed a file of a bucket.
-type Commit struct {
-	Bucket Bucket  `json:"slot"`
-	LSN    wal.LSN `json:"lsn"`
-}
 
 // A Source passes WAL of one timeline to take, without a gap, until an error. It calls begin first. The bytes before
 // provenLSN may be of another history. It is the method FollowWAL of a relay.
@@ -40,6 +21,7 @@ type Service struct {
 	source Source
 	log    *slog.Logger
 	wanted chan struct{} // capacity 1; has an element if a driver has asked
+	pushed atomic.Int32  // listeners that do not ask for their lines
 
 	mu        sync.Mutex
 	reading   *reading      // guarded by mu, with its fields; nil while nothing is decoded
@@ -62,11 +44,7 @@ type reading struct {
 }
 
 const (
-	heartbeat    = 500 * time.Millisecond // the longest time between two lines
-	writeTimeout = 10 * time.Second
 	maxListeners = 4096
-	// pausePerListener limits the lines of all streams together to 20,000 in a second.
-	pausePerListener = 50 * time.Microsecond
 	// unusedFor is the time without a listener after which the decoding ends.
 	unusedFor = time.Minute
 	// restartPause is the time between two readings.
@@ -152,47 +130,10 @@ func (r *reading) feed(data []byte) {
 			continue
 		}
 		if !r.tables.ready() {
-			r.tables.floor = record.End // it also covers the records that were skipped, which may be commits
+			r.tables.floors.raise(allDatabases, record.End) // it also covers the records that were skipped, which may be commits
 		}
 		r.hasRecord, r.mayMisfit = true, false
 		r.tables.add(record)
-	}
-}
-
-// ErrUnavailable is the error of Stream if the service cannot tell the tables of commits yet, or has too many listeners.
-var ErrUnavailable = errors.New("the tracker of tables is not ready: it needs WAL with a list of the running transactions, which the primary writes every 15 s")
-
-// Stream answers a request for [Path]. It has no queue: a slow driver gets several changes in one line. It ends with the
-// reading, or when ctx ends. If it returns an error, it has written nothing.
-func (s *Service) Stream(ctx context.Context, w http.ResponseWriter) error {
-	if !s.enter() {
-		return ErrUnavailable
-	}
-	defer s.leave()
-	r := s.awaitReading(ctx)
-	if r == nil {
-		return ErrUnavailable
-	}
-	w.Header().Set("Content-Type", "application/x-ndjson")
-	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no")
-	control, lines, beat := http.NewResponseController(w), json.NewEncoder(w), time.NewTicker(heartbeat)
-	defer beat.Stop()
-	for u := (Update{SystemID: r.system, Timeline: r.timeline}); ; u.SystemID, u.Timeline = 0, 0 {
-		changed, listeners := s.update(r, &u)
-		control.SetWriteDeadline(time.Now().Add(writeTimeout)) //nolint:errcheck // the writers of net/http support it
-		if changed == nil || lines.Encode(&u) != nil || control.Flush() != nil {
-			return nil // the driver has gone
-		}
-		if listeners > 4 {
-			wait.For(ctx, time.Duration(listeners)*pausePerListener)
-		}
-		select {
-		case <-changed:
-		case <-beat.C:
-		case <-ctx.Done():
-			return nil
-		}
 	}
 }
 
@@ -236,21 +177,21 @@ func (s *Service) awaitReading(ctx context.Context) *reading {
 	}
 }
 
-// update turns the line u into the next one. changed is nil if r has ended.
-func (s *Service) update(r *reading, u *Update) (changed <-chan struct{}, listeners int) {
+// update turns the line u for a database into the next one. changed is nil if r has ended.
+func (s *Service) update(r *reading, database uint32, u *Update) (changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.reading != r {
-		return nil, 0
+		return nil
 	}
-	known := max(u.Decoded, r.tables.floor)
+	u.Floor = r.tables.floors.of(database)
+	known := max(u.Decoded, u.Floor)
 	u.Decoded = r.decoder.Position()
-	u.Floor = r.tables.floor
 	u.Commits = u.Commits[:0]
 	for bucket, lsn := range &r.tables.last {
 		if lsn > known {
 			u.Commits = append(u.Commits, Commit{Bucket(bucket), lsn})
 		}
 	}
-	return s.changed, s.listeners
+	return s.changed
 }

@@ -41,8 +41,8 @@ func TestRecordsOfAnEarlierConnectionDoNotCount(t *testing.T) {
 			}
 			listedAt := present.At()
 			stream(running(101, 100))
-			if got := s.reading.tables; !got.ready() || got.floor < listedAt {
-				t.Errorf("ready %v with the floor %s, want true and at least %s", got.ready(), got.floor, listedAt)
+			if got := s.reading.tables; !got.ready() || got.floors.of(database) < listedAt {
+				t.Errorf("ready %v with the floor %s, want true and at least %s", got.ready(), got.floors.of(database), listedAt)
 			}
 		})
 	}
@@ -61,8 +61,8 @@ func TestAReadingBeginsInTheZerosAfterASwitchOfTheSegment(t *testing.T) {
 		for chunk := range slices.Chunk(log.Bytes()[skipped:], chunkSize) {
 			must.OK(t, s.take(chunk))
 		}
-		if got := s.reading.tables; !got.ready() || got.floor != log.At().Aligned() {
-			t.Errorf("chunks of %d: ready %v with the floor %s, want true and %s", chunkSize, got.ready(), got.floor, log.At().Aligned())
+		if got := s.reading.tables; !got.ready() || got.floors.of(database) != log.At().Aligned() {
+			t.Errorf("chunks of %d: ready %v with the floor %s, want true and %s", chunkSize, got.ready(), got.floors.of(database), log.At().Aligned())
 		}
 	}
 }

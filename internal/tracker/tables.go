@@ -2,7 +2,6 @@ package tracker
 
 import (
 	"encoding/binary"
-	"maps"
 	"slices"
 	"strings"
 
@@ -22,30 +21,44 @@ func BucketOf(database, file uint32) Bucket {
 	return Bucket((uint64(database)<<32 | uint64(file)) * 0x9E3779B97F4A7C15 >> (64 - bucketBits))
 }
 
-// Limits of the memory for open transactions.
+// Limits of the memory for open transactions. Beyond them, all of these count for all tables.
 const (
-	maxOpen    = 1 << 16 // transactions and subtransactions; beyond that, all of them count for all tables
-	maxWritten = 64      // buckets of one of them; beyond that, it counts for all tables
+	maxOpen   = 1 << 16 // transactions and subtransactions
+	maxScopes = 1 << 20 // their scopes together
 )
 
-// allBuckets stands for all tables in the buckets of a transaction.
-const allBuckets Bucket = Buckets
+// A scope says for which reads a change counts: a Bucket, or one of the scopes of floors.
+type scope uint16
 
 // firstUserFile is the first relfilenode that initdb does not assign (FirstNormalObjectId in transam.h).
 const firstUserFile = 16384
 
+const sharedDependencies = 1214 // pg_shdepend
+
+// sideCatalogs define nothing that a query of tables depends on. Until a catalog is rewritten, the number of its file is its OID.
+var sideCatalogs = []uint32{
+	2613, 2995, // pg_largeobject and pg_largeobject_metadata
+	2619, 2840, 3429, 3430, // pg_statistic and pg_statistic_ext_data, each with its TOAST table
+	sharedDependencies, // it has a row for each new table or large object of any database
+}
+
 // tables follows the records of one history of the WAL, without a gap. It does no I/O.
 type tables struct {
-	floor wal.LSN
-	last  [Buckets]wal.LSN
+	floors floors
+	last   [Buckets]wal.LSN
 
-	open     map[uint32][]Bucket // by ID: what a transaction or subtransaction has written
-	horizon  uint32              // all records of the transactions from this ID on were seen; 0 if that is known of none
-	previous [2]uint32           // the ID and the bucket that were noted last
+	open     map[uint32][]scope // by ID: what a transaction or subtransaction has written, sorted
+	scopes   int                // the sum of their lengths
+	horizon  uint32             // all records of the transactions from this ID on were seen; 0 if that is known of none
+	previous [2]uint32          // the ID and the scope that were noted last
 }
 
 // newTables returns the tables for the WAL from start on.
-func newTables(start wal.LSN) *tables { return &tables{floor: start, open: map[uint32][]Bucket{}} }
+func newTables(start wal.LSN) *tables {
+	t := &tables{open: map[uint32][]scope{}}
+	t.floors.raise(allDatabases, start)
+	return t
+}
 
 // ready reports whether new commits can count for their own tables only.
 func (t *tables) ready() bool { return t.horizon != 0 }
@@ -67,9 +80,11 @@ const (
 func (t *tables) add(r *wal.Record) {
 	switch op := r.Info & operationBits; {
 	case changesRows(r.Manager, op):
-		t.wrote(r, bucketIn(r))
-	case r.Manager == wal.ManagerGeneric, strings.HasPrefix(r.Operation(), "UNKNOWN"): // an extension may keep tables in this way
-		t.wrote(r, allBuckets)
+		t.wrote(r, scopeOfRows(r))
+	case r.Manager == wal.ManagerGeneric: // as of a vector index; drivers track no table with another access method than heap
+		t.wrote(r, unknownTables)
+	case strings.HasPrefix(r.Operation(), "UNKNOWN"):
+		t.wrote(r, allDatabases)
 	case r.Manager == wal.ManagerTransaction:
 		t.ended(r)
 	case r.Manager == wal.ManagerStandby && op == standbyRunning:
@@ -84,35 +99,38 @@ func changesRows(m wal.Manager, op uint8) bool {
 	return m == wal.ManagerHeap2 && op == heapMultiInsert
 }
 
-// bucketIn returns the bucket of the table whose rows r changes. Built-in functions read catalogs without naming them.
-func bucketIn(r *wal.Record) Bucket {
+// scopeOfRows returns the scope of the table whose rows r changes. Built-in functions read catalogs without naming them.
+func scopeOfRows(r *wal.Record) scope {
 	blocks := r.Blocks()
-	if len(blocks) == 0 || blocks[0].File.Number < firstUserFile {
-		return allBuckets
+	if len(blocks) == 0 {
+		return allDatabases
 	}
-	return BucketOf(blocks[0].File.Database, blocks[0].File.Number)
+	switch file := blocks[0].File; {
+	case file.Number >= firstUserFile:
+		return scope(BucketOf(file.Database, file.Number))
+	case slices.Contains(sideCatalogs, file.Number):
+		return unknownTables
+	default:
+		return databaseScope(file.Database)
+	}
 }
 
 // wrote notes a change by the transaction of r.
-func (t *tables) wrote(r *wal.Record, bucket Bucket) {
+func (t *tables) wrote(r *wal.Record, s scope) {
 	if r.XID == 0 {
-		t.floor = r.End
+		t.floors.raise(max(s, allDatabases), r.End)
 		return
 	}
-	if t.previous == [2]uint32{r.XID, uint32(bucket)} {
+	if t.previous == [2]uint32{r.XID, uint32(s)} {
 		return
 	}
-	if len(t.open) == maxOpen {
-		t.open = map[uint32][]Bucket{}
-		t.horizon = 0
+	if len(t.open) == maxOpen || t.scopes == maxScopes {
+		t.open, t.scopes, t.horizon = map[uint32][]scope{}, 0, 0
 	}
-	t.previous = [2]uint32{r.XID, uint32(bucket)}
-	written := t.open[r.XID]
-	if len(written) >= maxWritten {
-		bucket = allBuckets
-	}
-	if !slices.Contains(written, bucket) {
-		t.open[r.XID] = append(written, bucket)
+	t.previous = [2]uint32{r.XID, uint32(s)}
+	if i, found := slices.BinarySearch(t.open[r.XID], s); !found {
+		t.open[r.XID] = slices.Insert(t.open[r.XID], i, s)
+		t.scopes++
 	}
 }
 
@@ -121,31 +139,49 @@ func (t *tables) ended(r *wal.Record) {
 	end, ok := r.TransactionEnd()
 	if !ok {
 		if r.IsCommit() {
-			t.floor = r.End
+			t.floors.raise(allDatabases, r.End)
 		}
 		return
 	}
-	if end.Committed && (end.Invalidates || !t.ready() || precedes(end.XID, t.horizon)) {
-		t.floor = r.End
+	if end.Committed && (!t.ready() || precedes(end.XID, t.horizon)) {
+		t.floors.raise(allDatabases, r.End)
 	}
-	t.close(end.XID, end.Committed, r.End)
+	changedRows := t.close(end.XID, end.Committed, r.End)
 	for xid := range end.Subtransactions() {
-		t.close(xid, end.Committed, r.End)
+		changedRows = t.close(xid, end.Committed, r.End) || changedRows
+	}
+	if end.Invalidates {
+		t.invalidated(&end, changedRows, r.End)
 	}
 }
 
-func (t *tables) close(xid uint32, committed bool, at wal.LSN) {
-	for _, bucket := range t.open[xid] {
-		switch {
-		case !committed:
-		case bucket == allBuckets:
-			t.floor = at
-		default:
-			t.last[bucket] = at
+// invalidated handles a commit with invalidation messages. They show DDL also if its catalogs were rewritten, and look like
+// tables. DDL changes rows. Without that, the commit is one of ANALYZE, or of a VACUUM that has shortened a table.
+func (t *tables) invalidated(end *wal.TransactionEnd, changedRows bool, at wal.LSN) {
+	t.floors.raise(unknownTables, at)
+	for m := range end.Invalidations() {
+		if changedRows && m.SnapshotOf != sharedDependencies {
+			t.floors.raise(databaseScope(m.Database), at)
 		}
 	}
+}
+
+// close ends a transaction or subtransaction. It reports whether that has changed rows outside of sideCatalogs.
+func (t *tables) close(xid uint32, committed bool, at wal.LSN) (changedRows bool) {
+	written := t.open[xid]
+	for _, s := range written {
+		switch {
+		case !committed:
+		case s < Buckets:
+			t.last[s] = at
+		default:
+			t.floors.raise(s, at)
+		}
+	}
+	t.scopes -= len(written)
 	delete(t.open, xid)
 	t.previous = [2]uint32{}
+	return len(written) > 0 && written[0] != unknownTables
 }
 
 // running reads an xl_running_xacts (standbydefs.h). The server writes one every 15 s and with each checkpoint, and assigns
@@ -166,7 +202,11 @@ func (t *tables) running(main []byte) {
 	case precedes(t.horizon, oldest): // so that it stays comparable when the IDs wrap around
 		t.horizon = oldest
 	}
-	maps.DeleteFunc(t.open, func(xid uint32, _ []Bucket) bool { return precedes(xid, t.horizon) })
+	for xid := range t.open {
+		if precedes(xid, t.horizon) {
+			t.close(xid, false, 0)
+		}
+	}
 }
 
 // precedes compares transaction IDs (TransactionIdPrecedes in transam.c).

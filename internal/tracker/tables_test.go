@@ -15,6 +15,8 @@ const (
 	pgClass       = 1259
 	heapLock      = 0x60
 	started       = 1 << 24
+
+	relcache, snapshot = 0xFE, 0xFB // kinds of invalidation messages
 )
 
 func words(values ...uint32) (data []byte) {
@@ -30,6 +32,15 @@ func onHeap(op uint8, xid, file uint32) walfake.Record {
 }
 
 func insert(xid, file uint32) walfake.Record { return onHeap(heapInsert, xid, file) }
+
+func insertIn(xid, database, file uint32) walfake.Record {
+	return walfake.Record{XID: xid, Manager: wal.ManagerHeap, Info: heapInsert, Body: words(0, 1663, database, file, 0)}
+}
+
+// invalidating returns a commit with one invalidation message.
+func invalidating(xid, kind, database, relation uint32) walfake.Record {
+	return ending(0x00, xid, 1<<3, 1, kind, database, relation, 0)
+}
 
 // ending returns a record whose optional parts begin with xl_xact_xinfo.
 func ending(info uint8, xid uint32, parts ...uint32) walfake.Record {
@@ -65,7 +76,7 @@ func TestTheLastRecordCountsForItsTables(t *testing.T) {
 	var wide, crowd records
 	for i := range uint32(maxOpen + 1) {
 		crowd = append(crowd, insert(100+i, orders))
-		if i < 2*maxWritten {
+		if i < 2000 && BucketOf(database, 30000+i) != BucketOf(database, users) {
 			wide = append(wide, insert(100, 30000+i))
 		}
 	}
@@ -79,12 +90,20 @@ func TestTheLastRecordCountsForItsTables(t *testing.T) {
 		"a lock of a row":              {records{onHeap(heapLock, 100, users), insert(100, orders), commit(100)}, "orders"},
 		"subtransactions":              {records{insert(101, orders), insert(102, users), commit(100, 101)}, "orders"},
 		"a prepared transaction":       {records{insert(100, orders), ending(0x30, 0, 1<<4, 100)}, "orders"},
-		"a commit with invalidations":  {records{ending(0x00, 100, 1<<3, 0)}, "all"},
+		"DDL in a rewritten catalog":   {records{insert(100, orders), invalidating(100, relcache, database, 0)}, "all"},
+		"DDL for all databases":        {records{insert(100, orders), invalidating(100, relcache, 0, 0)}, "all"},
+		"DDL in a subtransaction":      {records{insert(101, orders), ending(0x00, 100, 1<<1|1<<3, 1, 101, 1, relcache, database, 0, 0)}, "all"},
+		"a new default of a role":      {records{insert(100, orders), invalidating(100, snapshot, 0, 2964)}, "all"},
+		"a shared catalog":             {records{insertIn(100, 0, 1260), commit(100)}, "all"},
+		"DDL in another database":      {records{insertIn(100, database+1, pgClass), insertIn(100, 0, sharedDependencies), invalidating(100, relcache, database+1, 0)}, "others"},
+		"a large object and a row":     {records{insert(100, 2613), insert(100, orders), invalidating(100, snapshot, 0, sharedDependencies)}, "orders"},
+		"ANALYZE":                      {records{insert(100, 2619), invalidating(100, relcache, database, 0)}, "others"},
+		"a VACUUM that truncates":      {records{invalidating(100, relcache, database, 0)}, "others"},
 		"a change of a catalog":        {records{insert(100, pgClass), commit(100)}, "all"},
-		"a generic record":             {records{{XID: 100, Manager: wal.ManagerGeneric, Body: walfake.Main(words(0))}, commit(100)}, "all"},
+		"a generic record":             {records{{XID: 100, Manager: wal.ManagerGeneric, Body: walfake.Main(words(0))}, commit(100)}, "others"},
 		"a commit that is cut off":     {records{ending(0x00, 100, 1<<1, 9)}, "all"},
 		"older than the tracker":       {records{commit(99)}, "all"},
-		"too many tables":              {append(wide, commit(100)), "all"},
+		"many tables":                  {append(wide, insert(100, orders), commit(100)), "orders"},
 		"too many open transactions":   {append(crowd, commit(100)), "all"},
 		"a list of transactions again": {slices.Concat(crowd, records{running(1e6, 1e6), insert(1e6, orders), commit(1e6)}), "orders"},
 		"IDs that wrap around":         {records{running(2e9, 2e9), running(4e9, 4e9), insert(5, orders), commit(5)}, "orders"},
@@ -92,12 +111,14 @@ func TestTheLastRecordCountsForItsTables(t *testing.T) {
 		s, end := decode(t, append(records{running(100, 90)}, c.records...))
 		got, tables := "none", s.reading.tables
 		switch {
-		case tables.floor == end:
+		case tables.floors.of(database) == end:
 			got = "all"
 		case tables.last[BucketOf(database, users)] == end:
 			got = "users"
 		case tables.last[BucketOf(database, orders)] == end:
 			got = "orders"
+		case tables.floors.of(0) == end:
+			got = "others"
 		}
 		if got != c.want || len(tables.open) > maxOpen {
 			t.Errorf("%s: counts for %s, with %d open transactions; want %s", name, got, len(tables.open), c.want)
@@ -110,7 +131,7 @@ func TestALineHasOnlyWhatHasChanged(t *testing.T) {
 	_, known := decode(t, first)
 	s, end := decode(t, append(first, insert(101, orders), commit(101)))
 	u := Update{Decoded: known}
-	s.update(s.reading, &u)
+	s.update(s.reading, database, &u)
 	if want := []Commit{{BucketOf(database, orders), end}}; u.Decoded <= known || !slices.Equal(u.Commits, want) {
 		t.Errorf("the line is %+v, want %v and a later position", u, want)
 	}

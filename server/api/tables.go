@@ -11,6 +11,11 @@ type Streamer interface {
 	Stream(ctx context.Context, w http.ResponseWriter) error
 }
 
+// A headerStreamer is a Streamer whose answer depends on the headers of the request.
+type headerStreamer interface {
+	StreamFor(ctx context.Context, w http.ResponseWriter, header http.Header) error
+}
+
 // tables answers GET /v1/tables with the stream of the tracker, until the client disconnects.
 func (h *Handler) tables(w http.ResponseWriter, r *http.Request) error {
 	switch {
@@ -19,7 +24,13 @@ func (h *Handler) tables(w http.ResponseWriter, r *http.Request) error {
 	case r.Method == http.MethodHead:
 		return nil
 	}
-	if err := h.cfg.Tables.Stream(r.Context(), w); err != nil {
+	var err error
+	if s, ok := h.cfg.Tables.(headerStreamer); ok {
+		err = s.StreamFor(r.Context(), w, r.Header)
+	} else {
+		err = h.cfg.Tables.Stream(r.Context(), w)
+	}
+	if err != nil {
 		return &Error{Code: CodeBusy, Message: err.Error(), Hint: "try again, or use another companion"}
 	}
 	return nil

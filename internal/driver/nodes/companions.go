@@ -54,9 +54,10 @@ func (s *Set) NewTrackerFollower() *tracker.Follower {
 		Connect: func(ctx context.Context, addr string) (net.Conn, error) {
 			return c.connect(ctx, addr, c.Trackers[addr])
 		},
-		Token: c.token,
-		Go:    func(f func(context.Context)) { s.Go(func() { f(s.ended) }) },
-		Log:   s.cfg.Log,
+		Token:    c.token,
+		Database: s.DatabaseOID,
+		Go:       func(f func(context.Context)) { s.Go(func() { f(s.ended) }) },
+		Log:      s.cfg.Log,
 	}
 }
 

@@ -42,7 +42,7 @@ func Run(ctx context.Context, cfg Config, l net.Listener) error {
 	routes.HandleFunc("GET "+tracker.Path, func(w http.ResponseWriter, request *http.Request) {
 		if !cfg.permits(request) {
 			http.Error(w, "the tracker needs a token", http.StatusUnauthorized)
-		} else if err := service.Stream(request.Context(), w); err != nil {
+		} else if err := service.StreamFor(request.Context(), w, request.Header); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
