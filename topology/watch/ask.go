@@ -107,7 +107,8 @@ const (
 // An asker sends probes to one node over one connection. It uses pgconn only to connect and
 // authenticate, because a pgconn context may leave a goroutine behind for 15 s.
 type asker struct {
-	conn *pgconn.PgConn
+	conn     *pgconn.PgConn
+	prepared preparedProbe
 
 	noControl  bool         // the user may not read the control file
 	noDatabase bool         // nor ask for the OID of the database
@@ -172,7 +173,20 @@ func (a *asker) probe() ([][]byte, error) {
 	if a.noDatabase {
 		text = strings.Replace(text, front.DatabaseSQL, "NULL", 1)
 	}
-	return a.query(a.proof.Rewrite(text, false), n)
+	text = a.proof.Rewrite(text, false)
+	if !a.pooled && a.prefix == "" && a.prepared.send(a.conn.Frontend(), text) {
+		row, err := a.answer(n)
+		refused, _ := errors.AsType[*pgconn.PgError](err)
+		if refused == nil || refused.SeverityUnlocalized != "ERROR" {
+			return row, err
+		}
+		a.prepared.refused = true
+	}
+	row, err := a.query(text, n)
+	if err == nil {
+		a.prepared.answered = text
+	}
+	return row, err
 }
 
 // adapt makes the next probe ask for less, and reports whether that may help against err. Administrators revoke
@@ -204,8 +218,13 @@ func refusedWith(err error, code string) bool {
 // query sends sql by the simple protocol, which proxies support too. It returns the only row,
 // which must have n columns. If n is 0, there must be no row.
 func (a *asker) query(sql string, n int) ([][]byte, error) {
+	a.conn.Frontend().Send(&pgproto3.Query{String: a.prefix + sql})
+	return a.answer(n)
+}
+
+// answer sends the buffered messages, and returns the result for query.
+func (a *asker) answer(n int) ([][]byte, error) {
 	fe := a.conn.Frontend()
-	fe.Send(&pgproto3.Query{String: a.prefix + sql})
 	if err := fe.Flush(); err != nil {
 		return nil, err
 	}
