@@ -18,29 +18,31 @@ import (
 type Call struct {
 	// What to send. The helpers and Main are sent in this order.
 
-	OnPrimary   bool      // send helperPrimary; only behind a pooler
-	Check       bool      // send HelperPosition
-	CheckApart  bool      // with Check or OnPrimary: the helper has its own transaction, so that the statement's snapshot is newer than the answer
-	CheckAtOnce bool      // with Check: the server sends the answer before it executes the statement
-	ReadLSN     bool      // send HelperCommitted or HelperShown before Main, in its own transaction
-	Begin       string    // the BEGIN of a transaction; "" for none
-	LimitLocks  bool      // with Batch: the server ends the transaction if it waits 20 ms for a lock
-	NoLastValue bool      // with Main: send DISCARD SEQUENCES first, in its transaction
-	Main        *Prepared // the application's statement, for which Bind was called; nil if there is none
-	Batch       []*Bound  // instead of Main: several statements, executed in one transaction; not read after Send
-	Text        string    // instead of Main: a text with several statements, for the simple protocol
-	Look        bool      // send HelperSight
-	Identify    bool      // send HelperIdentity
-	Assign      bool      // with Identify: send HelperAssign instead
-	CommitApart bool      // send the following helpers in a second flush, when those before have succeeded
-	Durability  bool      // send HelperDurability
-	End         Helper    // HelperCommit or HelperRollback; HelperNone to send neither
-	Confirm     bool      // check that the commit has waited for its standbys; needed if the call commits a write and Conn.Warns reports false
-	Committed   bool      // send HelperCommitted or HelperShown after Main and End
-	Locks       bool      // send HelperLocks
+	OnPrimary     bool      // send helperPrimary; only behind a pooler
+	Check         bool      // send HelperPosition
+	CheckApart    bool      // with Check or OnPrimary: the helper has its own transaction, so that the statement's snapshot is newer than the answer
+	CheckAtOnce   bool      // with Check: the server sends the answer before it executes the statement
+	CheckDefaults bool      // with Check: then ask for OffByDefault, in the same transaction; HasPosition needs both answers
+	ReadLSN       bool      // send HelperCommitted or HelperShown before Main, in its own transaction
+	Begin         string    // the BEGIN of a transaction; "" for none
+	LimitLocks    bool      // with Batch: the server ends the transaction if it waits 20 ms for a lock
+	NoLastValue   bool      // with Main: send DISCARD SEQUENCES first, in its transaction
+	Main          *Prepared // the application's statement, for which Bind was called; nil if there is none
+	Batch         []*Bound  // instead of Main: several statements, executed in one transaction; not read after Send
+	Text          string    // instead of Main: a text with several statements, for the simple protocol
+	Look          bool      // send HelperSight
+	Identify      bool      // send HelperIdentity
+	Assign        bool      // with Identify: send HelperAssign instead
+	CommitApart   bool      // send the following helpers in a second flush, when those before have succeeded
+	Durability    bool      // send HelperDurability
+	End           Helper    // HelperCommit or HelperRollback; HelperNone to send neither
+	Confirm       bool      // check that the commit has waited for its standbys; needed if the call commits a write and Conn.Warns reports false
+	Committed     bool      // send HelperCommitted or HelperShown after Main and End
+	Locks         bool      // send HelperLocks
 
 	Shown        bool // for Committed and ReadLSN: true sends HelperShown, false sends HelperCommitted
 	OfOthers     bool // for Committed, instead of Shown: set Relaxed if other sessions may have synchronous_commit = off by default
+	FastPath     bool // for Committed alone: function calls may replace the query; InsertLSN is then 0, and CommitLSN too if the query is needed after all
 	ApartFromEnd bool // Main has its own Sync, which commits Main; the later helpers are executed even if Main fails
 	Whole        bool // Next returns the results only after the end of the call
 
@@ -67,6 +69,7 @@ type Call struct {
 	Recovering     bool                      // answer to HelperPosition: the node is in recovery
 	Position       wal.LSN                   // answer to HelperPosition: queries on the node see all commits up to this position
 	Database       []byte                    // answer to HelperPosition: the present name of the session's database; valid until the next Call
+	OffByDefault   bool                      // answer to CheckDefaults and OfOthers: other sessions may have synchronous_commit = off by default
 	Started        int64                     // answer to HelperPosition and HelperCommitted behind a pooler: start time of the server in Unix microseconds
 	CommitLSN      wal.LSN                   // a position at or after the end of the commit record; 0 if it is not known
 	InsertLSN      wal.LSN                   // likewise, and after all commits of others that have not waited for their flush
@@ -109,6 +112,7 @@ type progress struct {
 	copying    bool            // Main is a COPY FROM STDIN, which was refused
 	confirmed  bool            // helperConfirm was executed; the next Sync commits it
 	silenced   bool            // helperMessage is due, because the commit may not have been able to warn
+	flushLSN   wal.LSN         // the first answer of the fast path
 	sentBefore int64           // bytes sent on the connection before this call
 	endReason  *pgconn.PgError // the error or warning with which the server ended the session
 	lastWords  *pgconn.PgError // like endReason, but nil unless the server has certainly rolled back the open transaction
@@ -154,6 +158,9 @@ const (
 
 	stepSync   // a Sync
 	stepSimple // a text in the simple protocol: results and ReadyForQuery
+
+	stepFlushLSN // the function calls of a fastPath
+	stepCommitMode
 )
 
 // A LostError means that the connection broke or was closed during a call.

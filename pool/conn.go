@@ -80,6 +80,9 @@ type Conn struct {
 	// and for Restore, outside a transaction. A standby refuses them if sessions are serializable by default.
 	AvoidSerializable bool
 
+	// CheckDefaults is Call.CheckDefaults for the proof of PrepareIf, PrepareAll and PrepareGroup.
+	CheckDefaults bool
+
 	inRecovery, readOnly bool // as last reported by the server
 	readOnlyByRole       bool // see ReadOnlyByRole; set by AskRole
 	oneSnapshot          bool // see OneSnapshot; set by the answer to HelperPosition
@@ -88,6 +91,7 @@ type Conn struct {
 	named     int      // number of statement names used so far
 	discarded []string // names of statements to close with the next flush
 	helpers   helpers
+	fastPath  fastPath
 	builder   pgx.ExtendedQueryBuilder
 	bound     []byte // the messages of Bind
 

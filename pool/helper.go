@@ -85,6 +85,8 @@ const (
 
 	// helperLockPatience is like helperLockTimeout, see Conn.SetLockTimeout.
 	helperLockPatience
+	// helperDefaults asks only the further question of helperOfOthers. It follows HelperPosition, so its snapshot is newer.
+	helperDefaults
 	helperCount
 )
 
@@ -96,9 +98,8 @@ var helperSQL = [helperCount]string{
 		` pg_catalog.pg_last_xact_replay_timestamp(), pg_catalog.current_setting('transaction_isolation'), pg_catalog.current_database()`,
 	HelperCommitted: committedSQL,
 	HelperShown:     committedSQL + `, pg_catalog.pg_current_snapshot()::pg_catalog.text`,
-	helperOfOthers: committedSQL + `, EXISTS (SELECT FROM pg_catalog.pg_db_role_setting` +
-		` WHERE setconfig::pg_catalog.text ~* 'synchronous_commit=(off|false|no|0)' AND setdatabase IN (0, ` + databaseSQL + `))` +
-		` OR EXISTS (SELECT FROM pg_catalog.pg_subscription WHERE subenabled AND subdbid = ` + databaseSQL + `)`,
+	helperOfOthers:  committedSQL + `, ` + offByDefaultSQL,
+	helperDefaults:  `SELECT ` + offByDefaultSQL,
 	HelperDurability: `SELECT pg_catalog.current_setting('synchronous_commit'),` +
 		` CASE WHEN ` + warningsOff + ` THEN pg_catalog.set_config('client_min_messages', 'warning', true) END`,
 	helperWarns: `SELECT ` + warningsOff + `, pg_catalog.current_setting('synchronous_standby_names'), pg_catalog.current_setting('synchronous_commit')`,
@@ -138,6 +139,11 @@ var helperSQL = [helperCount]string{
 // committedSQL is the query of HelperCommitted.
 const committedSQL = `SELECT pg_catalog.pg_current_wal_flush_lsn(), pg_catalog.pg_current_wal_insert_lsn(),` +
 	` pg_catalog.current_setting('synchronous_commit'), pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn())`
+
+// offByDefaultSQL is true if other sessions may have synchronous_commit = off by default.
+const offByDefaultSQL = `EXISTS (SELECT FROM pg_catalog.pg_db_role_setting` +
+	` WHERE setconfig::pg_catalog.text ~* 'synchronous_commit=(off|false|no|0)' AND setdatabase IN (0, ` + databaseSQL + `))` +
+	` OR EXISTS (SELECT FROM pg_catalog.pg_subscription WHERE subenabled AND subdbid = ` + databaseSQL + `)`
 
 // databaseSQL is the OID of the current database.
 const databaseSQL = `(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())`

@@ -150,6 +150,7 @@ const (
 	kindCopyData        = 'd'
 	kindCopyDone        = 'c'
 	kindDataRow         = 'D'
+	kindFunctionResult  = 'V'
 	kindDescription     = 'T'
 	kindEmptyQuery      = 'I'
 	kindError           = 'E'

@@ -14,6 +14,9 @@ import (
 
 // Prepared is a prepared statement of one connection.
 type Prepared struct {
+	// Reused makes the connection keep a long statement of PrepareAll from its first use on. Set it before Send.
+	Reused bool
+
 	Fields []pgconn.FieldDescription // result columns, with the format in which they are sent
 	// Plan belongs to the holder of the connection, who stores here how to decode the columns. It is
 	// kept as long as the statement.
@@ -116,6 +119,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 	}
 	c.closeDiscarded()
 	r.Check, r.CheckApart = wanted != nil, wanted != nil
+	r.CheckDefaults = r.Check && c.CheckDefaults
 	c.sendBefore(r)
 	c.avoidSerializable(r)
 	if limitLocks && len(all) > 1 {
@@ -430,7 +434,7 @@ func (c *Conn) AllKnown(texts []string) bool {
 // keepFresh, because this call may still use the removed statements.
 func (c *Conn) keepFresh() {
 	for _, p := range c.fresh {
-		if c.Known(p.desc.SQL) || !c.prepared.admit(p.desc.SQL) {
+		if c.Known(p.desc.SQL) || !(p.Reused || c.prepared.admit(p.desc.SQL)) {
 			c.discarded = append(c.discarded, p.desc.Name)
 			continue
 		}

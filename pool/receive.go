@@ -30,6 +30,8 @@ func (c *Conn) receive(kind byte, body []byte) (event Event, found bool, err err
 	case kindDataRow:
 		found, err = c.takeRow(body)
 		return EventRow, found, err
+	case kindFunctionResult:
+		c.fastPath.take(c, body)
 	case kindCommandComplete:
 		found = c.current().kind == stepBatch
 		c.takeComplete(body[:max(len(body)-1, 0)]) // without the zero byte at its end
@@ -187,7 +189,7 @@ func (c *Conn) takeComplete(tag []byte) {
 		r.at++
 	case stepBegin:
 		r.at++
-	case stepSync:
+	case stepSync, stepFlushLSN, stepCommitMode:
 	}
 }
 
@@ -230,6 +232,9 @@ func (c *Conn) takeError(m *pgproto3.ErrorResponse) {
 	}
 	if c.current() == (step{kind: stepHelper, helper: helperPrimary}) && m.Code == "22012" { // division_by_zero
 		answer, c.inRecovery = errStandby(), true
+	}
+	if kind := c.current().kind; kind == stepFlushLSN || kind == stepCommitMode {
+		c.fastPath.refused = true
 	}
 	if r.Err == nil {
 		r.Err, r.ErrAt, r.ErrAtBind = answer, at, atBind
@@ -363,7 +368,7 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 			c.call.Database = c.name
 			c.call.Recovering = row[0][0] != 0
 			c.oneSnapshot = !bytes.HasPrefix(row[3], []byte("read ")) // read committed, read uncommitted
-			c.call.HasPosition = true
+			c.call.HasPosition = !c.call.CheckDefaults
 			if !c.call.Recovering || row[2] != nil {
 				c.call.Position = binaryLSN(row[1])
 			}
@@ -374,8 +379,13 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		}
 	case helperOfOthers:
 		if len(row) == 5 && len(row[4]) == 1 {
-			c.call.Relaxed = c.call.Relaxed || row[4][0] != 0
+			c.call.OffByDefault = row[4][0] != 0
+			c.call.Relaxed = c.call.Relaxed || c.call.OffByDefault
 			c.readCommitPosition(row)
+		}
+	case helperDefaults:
+		if len(row) == 1 && len(row[0]) == 1 {
+			c.call.OffByDefault, c.call.HasPosition = row[0][0] != 0, c.call.Database != nil
 		}
 	case HelperShown:
 		if len(row) == 5 {
@@ -446,4 +456,5 @@ func (c *Conn) readCommitPosition(row [][]byte) {
 		r.CommitLSN = r.InsertLSN
 	}
 	r.CommitTimeline = fileTimeline(row[3])
+	c.fastPath.timeline = r.CommitTimeline
 }

@@ -58,15 +58,21 @@ func (c *Conn) sendBefore(r *Call) {
 	if r.OnPrimary {
 		question = helperPrimary
 	}
+	ask := func() {
+		c.sendStep(r, question)
+		if r.CheckDefaults {
+			c.sendStep(r, helperDefaults)
+		}
+	}
 	switch {
 	case !r.Check && !r.OnPrimary:
 	case r.CheckApart:
 		c.sendApart(r, func() {
 			c.avoidSerializable(r)
-			c.sendStep(r, question)
+			ask()
 		})
 	default:
-		c.sendStep(r, question)
+		ask()
 	}
 	if r.CheckAtOnce && (c.pooled || !r.CheckApart) { // otherwise a Sync has done it
 		c.out.add(flushMessage)
@@ -196,6 +202,9 @@ func (c *Conn) sendStep(r *Call, h Helper) {
 func (c *Conn) sendCommitted(r *Call) {
 	helper := HelperCommitted
 	switch {
+	case r.FastPath && c.fastPath.suits(c, r):
+		c.fastPath.send(c, r)
+		return
 	case r.Shown:
 		helper = HelperShown
 	case r.OfOthers:

@@ -45,7 +45,7 @@ func (s *session) evaluate(q Query) (Reply, bool) {
 	if verb(q.SQL) != "SELECT" {
 		return Reply{}, false
 	}
-	text, _, asksDefaults := strings.Cut(q.SQL, "EXISTS (SELECT FROM pg_catalog.pg_db_role_setting")
+	text, _, asksDefaults := strings.Cut(strings.TrimSuffix(q.SQL, FastPath), "EXISTS (SELECT FROM pg_catalog.pg_db_role_setting")
 	if asksDefaults { // the driver's question whether a role or the database sets synchronous_commit
 		text += "1 = " + map[bool]string{true: "1", false: "0"}[s.node.cluster.RoleSetsSyncCommit]
 	}

@@ -37,6 +37,8 @@ func (s *session) handle(msg pgproto3.FrontendMessage) error {
 			return nil
 		}
 		return s.query(msg.String)
+	case *pgproto3.FunctionCall:
+		return s.functionCall(msg)
 	case *pgproto3.Sync:
 		return s.sync()
 	case *pgproto3.Terminate:
