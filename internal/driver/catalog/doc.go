@@ -8,6 +8,9 @@
 //	written.go  writes whose tables must be confirmed before a read relies on them
 //	follow.go   the goroutine that carries out the checks
 //	replica_reader.go  a replica that takes the checks of known names off the primary
+//	files.go    the files behind a name, for a tracker of tables
+//	file_search.go  their look-up on that replica
+//	by_tracker.go  a tracker that takes the checks off the replica
 //	query.go    its query, which locks no table of the application
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to

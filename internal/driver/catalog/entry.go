@@ -52,6 +52,7 @@ type entry struct {
 	// Only the follower uses these.
 	keys              []key  // the objects from which the fact follows
 	firstUse, lastUse moment // of a series of uses with pauses below longestHabit
+	replicaCheck      replicaCheck
 }
 
 // useStep is the precision of entry.used. A store for every use would move the cache line between cores.

@@ -1,19 +1,13 @@
 package catalog
 
 import (
-	"cmp"
-	"context"
-	"maps"
-	"slices"
-	"time"
-
 	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
-// This file finds the files that a read depends on, for a tracker of tables. Unlike facts, they are not trusted for a time,
-// but up to a position: they hold as long as the tracker has seen no DDL after it. They are looked up on a replica, because the
+// This file has the files that a read depends on, for a tracker of tables. Unlike facts, they are not trusted for a time,
+// but up to a position: they hold as long as the tracker has seen no DDL after it. file_search.go looks them up on a replica, because the
 // primary hides a commit while it waits for its standbys.
 
 // nameFiles are the files of all tables that a query reads through one name. It is immutable.
@@ -32,7 +26,7 @@ type nameFiles struct {
 // begun is the value of nodes.Set.Elapsed before the position query whose answer the tracker has reached. A later
 // look-up may have seen a new file that the tracker does not know yet.
 func (c *Catalog) LastCommit(stmt *router.Statement, of *tracker.Positions, begun int64) (last wal.LSN, known bool) {
-	if stmt.Footprint.Reads.Generation == 0 || stmt.HasUnknown() {
+	if stmt.Footprint.Reads.Generation == 0 || stmt.HasUnknown() || stmt.Verb == "EXPLAIN" { // the tracker leaves out ANALYZE
 		return 0, false
 	}
 	floor := of.Floor()
@@ -71,56 +65,4 @@ func (c *Catalog) wantFiles(e *entry, of *tracker.Positions) {
 	if len(c.wakeForFiles) == 0 && c.now() >= c.filesAgain.get() {
 		c.request(c.wakeForFiles)
 	}
-}
-
-const (
-	// filesLimit is the time limit of a look-up. Checks of facts wait for it.
-	filesLimit = 2 * replicaLimit
-	// Look-ups take at most a part of the time, also if DDL never pauses.
-	filesPause, filesPauseFactor = 10 * time.Millisecond, 10
-)
-
-// findFiles looks up the files of the names for which they are wanted.
-func (f *follower) findFiles() {
-	begun := f.now()
-	defer func() { f.filesAgain.set(f.now() + max(filesPause, filesPauseFactor*(f.now()-begun))) }()
-	if f.replica.ready() == nil {
-		return
-	}
-	f.mu.Lock()
-	wanted := slices.DeleteFunc(slices.Collect(maps.Values(f.names)), func(e *entry) bool { return !e.filesWanted.Swap(false) })
-	f.mu.Unlock()
-	ctx, cancel := context.WithTimeoutCause(f.nodes.Context(), filesLimit, errTimeout)
-	defer cancel()
-	stream := f.stream.Load()
-	for i, files := range f.walkOnReplica(ctx, wanted) {
-		files.stream, files.ended = stream, f.now()
-		wanted[i].files.Store(files)
-	}
-}
-
-// walkOnReplica returns the files for each entry, or nil. It relies on no object that was read before.
-func (f *follower) walkOnReplica(ctx context.Context, entries []*entry) []*nameFiles {
-	at := wal.Position{Timeline: f.nodes.View().Timeline, LSN: 1<<64 - 1}
-	g := graph{objects: map[key]*object{}, fetched: map[key]bool{}, functions: f.cfg.Functions, harmless: f.cfg.Harmless, needed: map[key]bool{}}
-	for g.missing = (&round{entries: entries}).keys(); len(g.missing) > 0; {
-		keys := slices.Collect(maps.Keys(g.missing))
-		objects, position, ok := f.replica.read(ctx, at.Timeline, keys, nil)
-		if !ok {
-			return nil
-		}
-		at.LSN, g.missing = min(at.LSN, position), map[key]bool{}
-		for i, k := range keys {
-			g.objects[k], g.fetched[k] = cmp.Or(objects[i], &object{}), true
-		}
-		for _, e := range entries {
-			g.walk(e.name, 0)
-		}
-	}
-	var found []*nameFiles
-	for _, e := range entries {
-		w := g.walk(e.name, 0)
-		found = append(found, &nameFiles{buckets: slices.Sorted(maps.Keys(w.buckets)), tables: w.buckets, all: w.readsAll || w.untracked || w.class != e.fact.Class, at: at})
-	}
-	return found
 }

@@ -37,8 +37,9 @@ type follower struct {
 	objects  map[key]*object
 	link     link
 	replica  replicaReader
-	failures int  // rounds in a row
-	unseen   bool // whether an object has changed since Catalog.seen was last advanced
+	searches [2]fileSearch // for names with few objects, and for the others
+	failures int           // rounds in a row
+	unseen   bool          // whether an object has changed since Catalog.seen was last advanced
 
 	changedAt  moment // the last round that has found a change
 	state      string // the last answer of link.askState
@@ -76,7 +77,7 @@ func primaryIn(r *nodes.Routes) *nodes.Node {
 // run returns when the nodes are closed.
 func (f *follower) run() {
 	f.objects = map[key]*object{}
-	f.replica.nodes = f.nodes
+	f.replica = replicaReader{nodes: f.nodes, troubles: map[*nodes.Node]trouble{}}
 	defer f.link.close()
 	defer f.replica.close()
 	tidy := time.NewTicker(keptFor)
@@ -241,7 +242,7 @@ func (f *follower) perform(n *nodes.Node, primary bool, due *round) error {
 }
 
 // confirm tries to end a round on the primary without the query for objects. That is possible if no transaction has ended
-// since the last checks, or if a replica finds no change.
+// since the last checks, or if a tracker or a replica finds no change.
 func (f *follower) confirm(ctx context.Context, due *round) (done bool, err error) {
 	earliest, needed := always, always
 	for _, e := range due.entries {
@@ -261,8 +262,11 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 		f.state, f.stateSince = state, due.begun
 	}
 	needed = min(needed, f.written.get())
-	canWait := needed > f.doubted.get() && f.now()-needed < trustedFor-2*replayPause
-	if earliest < f.stateSince && !f.askReplica(ctx, due, canWait) {
+	patience := 4 * (f.now() - due.begun) // a busy machine delays the others too
+	if needed > f.doubted.get() {
+		patience = max(patience, trustedFor-replayMargin-(f.now()-needed))
+	}
+	if earliest < f.stateSince && !f.askOthers(ctx, due, min(patience, replicaLimit)) {
 		return false, nil
 	}
 	f.mu.Lock()
@@ -278,21 +282,33 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	return true, nil
 }
 
-// replayPause is the time that a replica gets to replay the position of the primary, if no statement waits.
-const replayPause = 20 * time.Millisecond
+// replayMargin is the time before a statement would wait in which a round does not wait for a replica any more.
+const replayMargin = 50 * time.Millisecond
 
-// askReplica reports whether a replica confirms the entries of a round, for the position in f.link.
-func (f *follower) askReplica(ctx context.Context, due *round, canWait bool) bool {
+// askOthers reports whether a tracker or a replica confirms the entries of a round, for the position in f.link. They
+// get the time patience to reach it.
+func (f *follower) askOthers(ctx context.Context, due *round, patience time.Duration) bool {
 	// The replica compares the objects, which a round for other names may have replaced since an entry got its fact.
 	if f.link.at.LSN == 0 || slices.ContainsFunc(due.entries, func(e *entry) bool { return e.confirmed.get() < f.changedAt }) {
 		return false
 	}
-	n := f.replica.ready()
-	if n == nil || (canWait && n.Replayed() < f.link.at.LSN && f.nodes.Pause(ctx, replayPause, nil, errTimeout) != nil) {
+	until := time.Now().Add(patience)
+	return f.askTracker(ctx, due, patience) || f.askReplica(ctx, due, until)
+}
+
+func (f *follower) askReplica(ctx context.Context, due *round, until time.Time) bool {
+	check := replicaCheck{stream: f.stream.Load(), at: f.link.at, path: f.link.path, begun: due.begun}
+	if f.replica.ready() == nil || !f.replica.reaches(ctx, f.link.at.LSN, until) {
 		return false
 	}
 	keys := slices.DeleteFunc(slices.Collect(maps.Keys(due.keys())), key.isBuiltIn)
-	return f.replica.confirms(ctx, f.link.at, keys, f.objects)
+	if !f.replica.confirms(ctx, f.link.at, keys, f.objects) {
+		return false
+	}
+	for _, e := range due.entries {
+		e.replicaCheck = check
+	}
+	return true
 }
 
 // A result is what a round has found for an entry.

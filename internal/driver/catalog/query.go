@@ -40,7 +40,8 @@ type link struct {
 	conn     *pool.Conn // nil if there is none
 	borrowed bool       // whether conn is one of the pool after all
 
-	at wal.Position // at or after all changes in the last answer; on a replica before them, and without timeline
+	at   wal.Position // at or after all changes in the last answer; on a replica before them, and without timeline
+	path string       // the schemas in the last answer of askState
 }
 
 // open makes sure that there is a connection to n.
@@ -168,6 +169,7 @@ func (l *link) send(ctx context.Context, items string) error {
 	if err != nil {
 		return err
 	}
+	prepared[1].Reused = true // to plan it takes ten times as long as to execute it
 	settings, err := l.conn.Encode(prepared[0], nil, nil)
 	if err != nil {
 		return err
@@ -205,6 +207,7 @@ func (l *link) askState(ctx context.Context) (state string, err error) {
 		case err != nil:
 		case event == pool.EventRow:
 			state = string(bytes.Join(l.conn.Row(), []byte(" ")))
+			l.path = string(l.conn.Row()[0])
 		case event != pool.EventEnd:
 		case call.Err != nil:
 			return "", nil //nolint:nilerr // the query for objects does without the state

@@ -2,6 +2,8 @@ package catalog
 
 import (
 	"context"
+	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -11,18 +13,29 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// replicaLimit is the time limit for the answer of a replica. Statements may wait, and the primary can answer too.
-const replicaLimit = 100 * time.Millisecond
+const (
+	// replicaLimit is the time after which a replica gets no further query of a round. Statements may wait, and the primary can answer too.
+	replicaLimit = 100 * time.Millisecond
+	// queryLimit is the time limit for one query, which has at most keysPerQuery keys.
+	queryLimit   = optionalCheckTimeout
+	keysPerQuery = 100
+)
 
-// replicaPauses are the times without a replica after failures in a row.
+// replicaPauses are the times for which a replica is avoided after failures in a row.
 var replicaPauses = wait.Backoff{First: 5 * time.Second, Longest: 5 * time.Minute}
 
-// A replicaReader compares known objects with the catalog of a replica, so that the primary need not. Its answer counts only
-// if it has replayed a position of the primary, and finds no change. Only the follower uses it.
+// A replicaReader reads the catalog of a replica, so that the primary need not. Its answer counts only if it has replayed a
+// position of the primary. Only the follower uses it.
 type replicaReader struct {
-	nodes     *nodes.Set
-	link      link
-	dialed    chan link // gets the result of the running dial; nil if there is none
+	nodes    *nodes.Set
+	link     link
+	dialed   chan link // gets the result of the running dial; nil if there is none
+	lacked   wal.LSN   // the last position of readyWith that the replica was not known to have
+	troubles map[*nodes.Node]trouble
+}
+
+// A trouble is the reason to avoid a replica.
+type trouble struct {
 	failures  int       // in a row
 	notBefore time.Time // of the next dial
 }
@@ -33,13 +46,44 @@ func (d *replicaReader) ready() *nodes.Node {
 	if d.follow(r); d.link.conn != nil {
 		return d.link.node
 	}
-	if d.dialed == nil && len(r.Current) > 0 && !time.Now().Before(d.notBefore) {
-		n, dialed := r.Current[rand.N(len(r.Current))], make(chan link, 1) //nolint:gosec // it only spreads the processes
-		if d.nodes.Go(func() { dialed <- d.dial(n) }) {
-			d.dialed = dialed
-		}
+	if d.dialed != nil {
+		return nil
+	}
+	if n, dialed := d.choose(r), make(chan link, 1); n != nil && d.nodes.Go(func() { dialed <- d.dial(n) }) {
+		d.dialed = dialed
 	}
 	return nil
+}
+
+// readyWith reports whether there is a replica. It leaves one that seems to be stuck before lsn, if another one has replayed that.
+func (d *replicaReader) readyWith(lsn wal.LSN) bool {
+	n := d.ready()
+	if n == nil || n.Reached() >= lsn || d.link.at.LSN >= lsn {
+		return n != nil
+	}
+	if other := d.choose(d.nodes.Routes()); other != nil && other.Reached() >= lsn && d.lacked >= lsn {
+		d.fail()
+		return d.ready() != nil
+	}
+	d.lacked = lsn
+	return true
+}
+
+// choose returns a replica that is not avoided, or nil. It prefers those with the least lag.
+func (d *replicaReader) choose(r *nodes.Routes) (best *nodes.Node) {
+	maps.DeleteFunc(d.troubles, func(n *nodes.Node, _ trouble) bool { return r.Node(n.Name()) != n })
+	least := time.Duration(math.MaxInt64)
+	for _, i := range rand.Perm(len(r.Current)) { // so that the processes spread
+		n := r.Current[i]
+		lag := time.Hour
+		if v := nodes.In(r.View, n.Name()); v != nil && n.Lag(v) >= 0 {
+			lag = n.Lag(v).Truncate(replicaLimit)
+		}
+		if lag < least && !time.Now().Before(d.troubles[n].notBefore) {
+			best, least = n, lag
+		}
+	}
+	return best
 }
 
 // dial returns a link to n on which the query is planned. It has no connection after an error.
@@ -55,23 +99,59 @@ func (d *replicaReader) dial(n *nodes.Node) link {
 	return l
 }
 
+// replayPause is the time between two questions whether the replica has reached a position.
+const replayPause = 20 * time.Millisecond
+
+// reaches waits until the replica has replayed lsn. That question costs it a twentieth of a query that comes too early.
+func (d *replicaReader) reaches(ctx context.Context, lsn wal.LSN, until time.Time) bool {
+	ctx, cancel := context.WithTimeoutCause(ctx, time.Until(until)+queryLimit, errTimeout)
+	defer cancel()
+	for l := &d.link; l.node.Replayed() < lsn; {
+		if d.nodes.Pause(ctx, min(time.Until(until), replayPause), nil, errTimeout) != nil {
+			return false
+		}
+		call := l.node.NewCall(l.conn)
+		call.Check, call.CommitsNothing = true, true
+		if nodes.Exchange(ctx, l.conn) != nil {
+			d.fail()
+			return false
+		}
+		if call.Position >= lsn || !time.Now().Before(until) {
+			return call.Position >= lsn
+		}
+	}
+	return true
+}
+
 // confirms reports whether the objects with the given keys were as known when the primary had the position at.
 func (d *replicaReader) confirms(ctx context.Context, at wal.Position, keys []key, known map[key]*object) bool {
-	ctx, cancel := context.WithTimeoutCause(ctx, replicaLimit, errTimeout)
-	defer cancel()
-	found, position, ok := d.read(ctx, at.Timeline, keys, known)
-	return ok && position >= at.LSN && !slices.ContainsFunc(found, func(o *object) bool { return o != nil })
+	begun := time.Now()
+	for some := range slices.Chunk(keys, keysPerQuery) {
+		if time.Since(begun) > replicaLimit {
+			return false
+		}
+		found, position, ok := d.read(ctx, at.Timeline, some, known)
+		if !ok || position < at.LSN || slices.ContainsFunc(found, func(o *object) bool { return o != nil }) {
+			return false
+		}
+	}
+	return true
 }
 
 // read is like link.query. The result has all commits up to position, on the given timeline. ok is false if that is not proved.
 func (d *replicaReader) read(ctx context.Context, on wal.Timeline, keys []key, known map[key]*object) (found []*object, position wal.LSN, ok bool) {
 	l := &d.link
+	if l.conn == nil { // it was closed between two steps of a search
+		return nil, 0, false
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, queryLimit, errTimeout)
+	defer cancel()
 	found, err := l.query(ctx, keys, known)
 	if err != nil {
 		d.fail()
 		return nil, 0, false
 	}
-	d.failures = 0
+	delete(d.troubles, l.node)
 	call, r := l.conn.Result(), d.nodes.Routes()
 	onTimeline := r.View.Timeline == on && slices.Contains(r.Current, l.node)
 	proves := call.HasPosition && call.Recovering && (call.CheckApart || !l.conn.OneSnapshot()) && l.node.Vouches(l.conn, call)
@@ -80,15 +160,15 @@ func (d *replicaReader) read(ctx context.Context, on wal.Timeline, keys []key, k
 
 func (d *replicaReader) fail() {
 	d.link.close()
-	d.notBefore = time.Now().Add(replicaPauses.After(d.failures))
-	d.failures++
+	failures := d.troubles[d.link.node].failures
+	d.troubles[d.link.node] = trouble{failures + 1, time.Now().Add(replicaPauses.After(failures))}
 }
 
 // follow takes the result of a dial, and gives up a replica that gets no reads any more.
 func (d *replicaReader) follow(r *nodes.Routes) {
 	select {
 	case d.link = <-d.dialed:
-		d.dialed = nil
+		d.dialed, d.lacked = nil, 0
 		if d.link.conn == nil {
 			d.fail()
 		}
