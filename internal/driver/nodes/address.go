@@ -261,9 +261,12 @@ func (n *Node) IsCurrent(conn *pool.Conn) bool {
 // GiveBack returns a connection to the pool, which resets it first if necessary. hints is nil if the connection
 // has executed no statement of the application.
 func (n *Node) GiveBack(conn *pool.Conn, hints *Hints) {
-	if err := conn.Result().Err; err != nil && n.Denied(err) {
-		n.GiveBackDenied(conn, hints)
-		return
+	if call := conn.Result(); call.Err != nil {
+		n.set.noteRefusedDefaults(call)
+		if n.Denied(call.Err) {
+			n.GiveBackDenied(conn, hints)
+			return
+		}
 	}
 	n.giveBack(conn, hints, hints != nil)
 }

@@ -57,6 +57,8 @@ type fitness struct {
 	refusal atomic.Pointer[refusal]   // nil if there was none since the last connection
 	listed  atomic.Pointer[listedLag] // nil unless a directory has told the lag
 
+	defaults commitDefaults
+
 	pooled     atomic.Bool   // whether each answer may come from another server, so that no position is kept
 	lastTold   atomic.Uint64 // wal.LSN; behind a pooler: the position in the last answer, see Node.Reached
 	generation atomic.Uint64 // see Node.Generation; changed under mu
@@ -104,6 +106,7 @@ func (f *fitness) forgetLocked() {
 	f.generation.Store(generations.Add(1))
 	f.load.ResetReplay(0)
 	f.lastTold.Store(0)
+	f.defaults.flushedLSN.Store(0)
 }
 
 // viewed weighs a new view of the node. The parameter before is the node in the previous view, or

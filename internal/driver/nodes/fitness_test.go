@@ -77,7 +77,7 @@ func TestAReplicaWithTooMuchLagIsNotAwaited(t *testing.T) {
 		n := s.All()[0]
 		n.fitness.setLag(time.Second)
 		begun := time.Now()
-		if NewReplayWaiters(s).Await(t.Context(), &Routes{Current: []*Node{n}}, 100, begun.Add(time.Second), time.Second) || time.Since(begun) != 0 {
+		if NewReplayWaiters(s).Await(t.Context(), &Routes{Current: []*Node{n}}, Wanted{LSN: 100, Until: begun.Add(time.Second), CatchUp: time.Second}) || time.Since(begun) != 0 {
 			t.Errorf("Await took %v, want false at once", time.Since(begun))
 		}
 	})

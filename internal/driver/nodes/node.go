@@ -32,6 +32,7 @@ type server struct {
 	load    *router.Backend
 	fitness *fitness // decides which reads avoid the node
 	locks   replayLocks
+	trip    roundTrip
 	down    atomic.Bool // true while the node does not answer probes
 	queued  atomic.Bool // see queue.go; if the server has failed instead, waiting statements end when another node takes over
 	blamed  atomic.Bool // whether a connection has failed since the last answer to a probe
@@ -92,10 +93,14 @@ func (n *Node) Showed(generation uint64, replayed wal.LSN) {
 	if replayed <= n.load.Replay() {
 		return
 	}
-	view := n.set.View()
-	if v := In(view, n.name); v != nil && v.OnTimeline(view.Timeline) {
+	if isOnTimeline(n.set.View(), n) {
 		n.fitness.showed(generation, replayed)
 	}
+}
+
+func isOnTimeline(view *topology.View, n *Node) bool {
+	v := In(view, n.name)
+	return v != nil && v.OnTimeline(view.Timeline)
 }
 
 // Proved records that the replica had a position when a read needed another, and reports whether that

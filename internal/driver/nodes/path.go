@@ -199,6 +199,9 @@ func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timel
 	if n.timelines == nil || len(n.timelines) > 2*maxServers {
 		n.timelines = map[int64]wal.Timeline{}
 	}
+	if n.timelines[started] == 0 { // it may have been put back to a snapshot
+		n.fitness.defaults.flushedLSN.Store(0)
+	}
 	if id == 0 || system == 0 || system == id {
 		n.timelines[started] = max(n.timelines[started], timeline)
 	}
@@ -207,6 +210,14 @@ func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timel
 // Vouches is called with the answer of a replica to the query for its position. It reports whether the position is
 // on the cluster's timeline and for the primary's database, and records it. Behind a pooler, a probe must have reached the same server.
 func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
+	counts := n.takePosition(conn, call)
+	if counts && call.CheckDefaults {
+		n.noteDefaults(conn, call)
+	}
+	return counts
+}
+
+func (n *Node) takePosition(conn *pool.Conn, call *pool.Call) bool {
 	if !n.IsCurrent(conn) || !n.set.database.hasName(call.Database) {
 		return false
 	}

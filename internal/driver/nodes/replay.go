@@ -3,8 +3,10 @@ package nodes
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
@@ -19,17 +21,35 @@ import (
 type ReplayWaiters struct {
 	set *Set
 
+	// Copies from delay, which each global read needs. They are written under mu.
+	usual   atomic.Int64
+	lacking atomic.Bool
+
 	mu     sync.Mutex
 	waits  []*replayWait           // guarded by mu
 	polled map[*Node]chan struct{} // guarded by mu; replicas for which pollReplay is running, and what ends its pause
 	delay  replayDelay             // guarded by mu
+	plan   pollPlan                // guarded by mu
+}
+
+// A Wanted is what a read waits for.
+type Wanted struct {
+	LSN         wal.LSN
+	DefaultsLSN wal.LSN // the polls should also bring Node.FlushesByDefault up to here
+	Until       time.Time
+	CatchUp     time.Duration
 }
 
 // A replayWait is the wait of all reads that need the same position.
 type replayWait struct {
 	lsn   wal.LSN
-	reads int           // guarded by ReplayWaiters.mu
 	ready chan struct{} // closed when a replica has reached lsn
+
+	// ReplayWaiters.mu guards these. Times are values of Set.Elapsed.
+	reads         int
+	defaultsLSN   wal.LSN
+	begun, lastAt int64 // lastAt is the latest poll that the first read can use
+	late          bool  // whether the first planned poll was in vain
 }
 
 // NewReplayWaiters returns waiters for the replicas of s.
@@ -39,9 +59,9 @@ func NewReplayWaiters(s *Set) *ReplayWaiters {
 
 // Times between two queries to a replica.
 const (
-	PollPause        = 500 * time.Microsecond // while reads wait
-	longestPollPause = 25 * time.Millisecond  // while only the delay is measured
-	failedPollPause  = 50 * time.Millisecond  // after an error
+	PollPause        = 500 * time.Microsecond // the shortest
+	longestPollPause = 25 * time.Millisecond
+	failedPollPause  = 50 * time.Millisecond // after an error
 )
 
 // An Outlook says what a read with a new position can expect of the replicas.
@@ -56,9 +76,20 @@ const (
 
 // UsualDelay returns how long the fastest replica has needed in the last measurements; 0 if there are too few.
 func (p *ReplayWaiters) UsualDelay() time.Duration {
+	return time.Duration(p.usual.Load())
+}
+
+// Lacking reports whether the replicas have lacked a position that a read has needed, and no poll has shown it since.
+func (p *ReplayWaiters) Lacking() bool { return p.lacking.Load() }
+
+// Measure is for a read that does not wait, although a replica has just lacked lsn. Polls find out how long it would have waited.
+func (p *ReplayWaiters) Measure(r *Routes, lsn wal.LSN) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.delay.usual
+	p.delay.expects(wal.Position{Timeline: r.View.Timeline, LSN: lsn}, p.set.Elapsed(), 0)
+	p.delay.lacked = true
+	p.pollLocked(r)
+	p.lacking.Store(len(p.polled) > 0)
 }
 
 // Outlook returns the outlook for a position that the primary has not told yet.
@@ -75,14 +106,14 @@ func (p *ReplayWaiters) Outlook(r *Routes, catchUp time.Duration) Outlook {
 	return outlook
 }
 
-// Await waits until a replica has reached lsn, see [Node.Reached]. It returns false if this takes too
-// long. It returns false at once if reads avoid all replicas, or if the replicas need more than catchUp.
-func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until time.Time, catchUp time.Duration) bool {
+// Await waits until a replica has reached the position, see [Node.Reached]. It returns false if this takes too
+// long. It returns false at once if reads avoid all replicas, or if the replicas need more than CatchUp.
+func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, want Wanted) bool {
 	if !slices.ContainsFunc(r.Current, (*Node).mayAnswer) {
 		return false
 	}
-	left := time.Until(until)
-	w := p.join(r, lsn, left > 0, catchUp)
+	left := time.Until(want.Until)
+	w := p.join(r, want, left)
 	if w == nil {
 		return false
 	}
@@ -99,16 +130,20 @@ func (p *ReplayWaiters) Await(ctx context.Context, r *Routes, lsn wal.LSN, until
 	return false
 }
 
-// join adds a read that needs lsn. It returns nil if the read is not to wait. The delay is measured in any case.
-func (p *ReplayWaiters) join(r *Routes, lsn wal.LSN, mayWait bool, catchUp time.Duration) *replayWait {
+// join adds a read that has the time left. It returns nil if the read is not to wait. The delay is measured in any case.
+func (p *ReplayWaiters) join(r *Routes, want Wanted, left time.Duration) *replayWait {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	inTime := p.delay.expects(wal.Position{Timeline: r.View.Timeline, LSN: lsn}, p.set.Elapsed(), catchUp)
+	now := p.set.Elapsed()
+	inTime := p.delay.expects(wal.Position{Timeline: r.View.Timeline, LSN: want.LSN}, now, want.CatchUp)
 	p.pollLocked(r)
-	if !inTime || !mayWait {
+	if !inTime || left <= 0 {
 		return nil
 	}
-	if len(p.waits) == 0 {
+	i := slices.IndexFunc(p.waits, func(w *replayWait) bool { return w.lsn == want.LSN })
+	if i < 0 {
+		lastAt := now + int64(left-max(left/8, PollPause))
+		i, p.waits = len(p.waits), append(p.waits, &replayWait{lsn: want.LSN, ready: make(chan struct{}), begun: now, lastAt: lastAt})
 		for _, wake := range p.polled {
 			select {
 			case wake <- struct{}{}:
@@ -116,12 +151,10 @@ func (p *ReplayWaiters) join(r *Routes, lsn wal.LSN, mayWait bool, catchUp time.
 			}
 		}
 	}
-	i := slices.IndexFunc(p.waits, func(w *replayWait) bool { return w.lsn == lsn })
-	if i < 0 {
-		i, p.waits = len(p.waits), append(p.waits, &replayWait{lsn: lsn, ready: make(chan struct{})})
-	}
-	p.waits[i].reads++
-	return p.waits[i]
+	w := p.waits[i]
+	w.reads++
+	w.defaultsLSN = max(w.defaultsLSN, want.DefaultsLSN)
+	return w
 }
 
 // leave removes a read that does not wait any more.
@@ -145,20 +178,56 @@ func (p *ReplayWaiters) pollLocked(r *Routes) {
 
 // pollReplay asks n for its replay position again and again, as long as reads wait or the delay is measured.
 func (p *ReplayWaiters) pollReplay(n *Node, wake <-chan struct{}) {
-	for {
-		answered := p.askReplay(n)
-		pause, needed := p.told(n)
-		if !needed {
+	for polledAt := int64(-PollPause); ; {
+		pause, needed := p.untilPoll(n, polledAt)
+		switch {
+		case !needed:
 			return
+		case pause > 0:
+			if p.set.Pause(p.set.ended, pause, wake, fault.ErrClosed) != nil {
+				return
+			}
+			continue
 		}
-		changed := wake
-		if !answered {
-			pause, changed = failedPollPause, nil
-		}
-		if p.set.Pause(p.set.ended, pause, changed, fault.ErrClosed) != nil {
+		polledAt = p.set.Elapsed()
+		answered := p.askReplay(n)
+		p.told(n, polledAt)
+		if !answered && p.set.Pause(p.set.ended, failedPollPause, nil, fault.ErrClosed) != nil {
 			return
 		}
 	}
+}
+
+// untilPoll returns the time until n is to be asked again. If needed is false, pollReplay must end.
+func (p *ReplayWaiters) untilPoll(n *Node, polledAt int64) (pause time.Duration, needed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	due := int64(math.MaxInt64)
+	switch {
+	case len(p.waits) > 0 && p.waitsOnServer(n):
+		due = polledAt + int64(PollPause)
+	case len(p.waits) > 0:
+		for _, w := range p.waits {
+			due = min(due, w.begun+int64(p.plan.next(time.Duration(polledAt-w.begun), p.delay.usual)))
+			if polledAt < w.lastAt {
+				due = min(due, w.lastAt)
+			}
+		}
+		due = max(due, polledAt+int64(PollPause))
+	case p.delay.target.LSN != 0:
+		due = p.delay.nextPoll(polledAt)
+	default:
+		delete(p.polled, n)
+		p.lacking.Store(false)
+		return 0, false
+	}
+	return time.Duration(due - p.set.Elapsed()), true
+}
+
+// waitsOnServer reports whether n has WAIT FOR.
+func (p *ReplayWaiters) waitsOnServer(n *Node) bool {
+	v := In(p.set.View(), n.name)
+	return v != nil && v.Version >= 190000 && p.set.Proof() == front.ByWAL && !n.Path().Shares()
 }
 
 // HasReplayed reports whether the replica n has replayed lsn. It asks n if that is not known.
@@ -182,9 +251,10 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	conn.AvoidSerializable = !p.set.View().Settings.SnapshotPerStmt
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot
-	var next wal.LSN
-	if v := In(p.set.View(), n.name); v != nil && v.Version >= 190000 && p.set.Proof() == front.ByWAL && !conn.Pooled() {
-		next = p.next()
+	next, defaultsLSN := p.needs()
+	call.CheckDefaults = n.FlushesByDefault() < defaultsLSN && p.set.ChecksDefaults()
+	if !p.waitsOnServer(n) || conn.Pooled() {
+		next = 0
 	}
 	if next != 0 {
 		call.Main = pool.OneShot("WAIT FOR LSN '" + next.String() + "' WITH (MODE 'standby_replay', TIMEOUT '5ms', NO_THROW)")
@@ -216,16 +286,17 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	return true
 }
 
-// next returns the lowest position that a read waits for; 0 if none waits.
-func (p *ReplayWaiters) next() (lowest wal.LSN) {
+// needs returns the lowest position that a read waits for, and the highest Wanted.DefaultsLSN. Both are 0 if none waits.
+func (p *ReplayWaiters) needs() (lowest, defaultsLSN wal.LSN) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, w := range p.waits {
 		if lowest == 0 || w.lsn < lowest {
 			lowest = w.lsn
 		}
+		defaultsLSN = max(defaultsLSN, w.defaultsLSN)
 	}
-	return lowest
+	return lowest, defaultsLSN
 }
 
 // lacked notes that a replica has not had a position before the server waited for it.
@@ -235,26 +306,23 @@ func (p *ReplayWaiters) lacked() {
 	p.delay.lacked = true
 }
 
-// told ends the wait of all reads that n can answer. It returns whether n is to be asked again, and when.
-func (p *ReplayWaiters) told(n *Node) (pause time.Duration, needed bool) {
+// told ends the wait of all reads that n can answer, after a poll that was sent at polledAt.
+func (p *ReplayWaiters) told(n *Node, polledAt int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	reached := n.Reached()
 	p.waits = slices.DeleteFunc(p.waits, func(w *replayWait) bool {
 		if w.lsn > reached {
+			w.late = w.late || time.Duration(polledAt-w.begun) >= p.plan.first
 			return false
 		}
+		p.plan.ended(w.late, p.delay.usual)
 		close(w.ready)
 		return true
 	})
-	age, measuring := p.delay.saw(reached, p.set.Elapsed(), len(p.waits) > 0)
-	switch {
-	case len(p.waits) > 0:
-		return PollPause, true
-	case measuring:
-		return min(max(age/8, PollPause), longestPollPause), true
-	default:
-		delete(p.polled, n)
-		return 0, false
+	p.delay.saw(reached, p.set.Elapsed(), len(p.waits) > 0)
+	p.usual.Store(int64(p.delay.usual))
+	if p.delay.target.LSN == 0 {
+		p.lacking.Store(false)
 	}
 }

@@ -15,6 +15,7 @@ type replayDelay struct {
 	begun    int64        // when a read first needed it
 	wantedAt int64        // when a read has last asked for the outlook or for a position
 	lacked   bool         // whether a replica is known to have lacked it since begun
+	lackedAt int64        // when a poll has last shown that
 
 	last  [5]time.Duration // the last measurements
 	usual time.Duration    // their median, so that one or two pauses of a replica keep no read from waiting
@@ -45,7 +46,7 @@ func (d *replayDelay) expects(at wal.Position, now int64, catchUp time.Duration)
 	outlook := d.outlook(at.Timeline, now, catchUp)
 	switch {
 	case d.target.LSN == 0:
-		d.target, d.begun = at, now
+		d.target, d.begun, d.lackedAt = at, now, now
 		d.lacked = outlook == Slow // such a read has asked for a proof first
 	case at.LSN < d.target.LSN: // the replicas may be just before it
 		return d.usual <= catchUp
@@ -53,26 +54,33 @@ func (d *replayDelay) expects(at wal.Position, now int64, catchUp time.Duration)
 	return outlook == InTime
 }
 
-// saw notes the position of a replica. It returns whether the measurement goes on, and how long it has taken.
+// nextPoll returns when to ask again while no read waits.
+func (d *replayDelay) nextPoll(polledAt int64) int64 {
+	if polledAt < d.begun && !d.lacked {
+		return d.begun
+	}
+	polledAt = max(polledAt, d.begun)
+	return polledAt + int64(min(max(time.Duration(polledAt-d.begun)/8, d.usual/8, PollPause), longestPollPause))
+}
+
+// saw notes the position of a replica.
 //
 // A position that the replica had at the first query says nothing: it may have been committed long ago.
-func (d *replayDelay) saw(reached wal.LSN, now int64, readsWait bool) (age time.Duration, measuring bool) {
+func (d *replayDelay) saw(reached wal.LSN, now int64, readsWait bool) {
 	if d.target.LSN == 0 {
-		return 0, false
+		return
 	}
-	age = time.Duration(now - d.begun)
 	wanted := readsWait || time.Duration(now-d.wantedAt) < followedFor
 	if reached < d.target.LSN && wanted {
-		d.lacked = true
-		return age, true
+		d.lacked, d.lackedAt = true, now
+		return
 	}
 	if d.lacked {
 		copy(d.last[1:], d.last[:])
-		d.last[0] = age
+		d.last[0] = time.Duration((d.lackedAt+now)/2 - d.begun) // it has got the position between two polls
 		sorted := d.last
 		slices.Sort(sorted[:])
 		d.usual = sorted[len(sorted)/2]
 	}
 	d.target = wal.Position{}
-	return age, false
 }

@@ -32,7 +32,8 @@ type Set struct {
 
 	waits, primaryChanges atomic.Uint64
 
-	lockedReplicas atomic.Int32 // number of nodes for which ReplayWaits returns true
+	lockedReplicas  atomic.Int32 // number of nodes for which ReplayWaits returns true
+	defaultsRefused atomic.Bool  // whether a replica has refused the query for the defaults of synchronous_commit
 
 	unseen atomic.Bool   // see Unseen
 	proof  atomic.Uint32 // see Proof
