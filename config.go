@@ -100,6 +100,9 @@ type Config struct {
 	// empty, those of the companions are used.
 	Tracker []string
 
+	// PrimaryReads says whether the primary also takes reads when the replicas are busy.
+	PrimaryReads PrimaryReadsMode
+
 	template  *pgx.ConnConfig // see ConfigOf; nil for a Config from a DSN
 	noCatchUp bool            // whether the DSN has catch_up=0, which also holds at the level Global
 	ambient   Consistency     // the level of HELIOS_DRIVER_DEFAULTS if the DSN names none; else the zero value
@@ -111,6 +114,11 @@ func (c *Config) globalCatchUp() time.Duration {
 		return 10 * time.Millisecond
 	}
 	return c.CatchUp
+}
+
+// spills reports whether the primary may take reads from busy replicas.
+func (c *Config) spills() bool {
+	return c.PrimaryReads == PrimaryReadsSpill && c.ReplicaFallback == FallbackPrimary && c.TargetSessionAttrs == TargetAny
 }
 
 // Host is the address of one node.
@@ -170,8 +178,9 @@ func (c *Config) keys() *flag.FlagSet {
 	fs.Var((*nameList)(&c.Zones), "zones", "zone of each host, in the order of the hosts: `eu1a,eu1b,`")
 	fs.Var((*weightList)(&c.Weights), "weights", "share of the reads for each host, in the order of the hosts, 1 if not given: `1,1,2`")
 	fs.DurationVar(&c.MaxLag, "max_lag", c.MaxLag, "skip replicas with a greater lag; 0 accepts any lag")
-	fs.DurationVar(&c.CatchUp, "catch_up", c.CatchUp, "how long a read waits for a replica that is behind, before the primary answers it; 0 does not wait; if not given, global reads wait 10ms if they are expensive or the primary has a queue")
+	fs.DurationVar(&c.CatchUp, "catch_up", c.CatchUp, "how long a read waits for a replica that is behind, before the primary answers it; 0 does not wait; if not given, global reads wait up to 10ms if they would be slow on the primary")
 	fs.TextVar(&c.ReplicaFallback, "replica_fallback", c.ReplicaFallback, "what happens to a read that no replica may answer: the primary answers it, or it fails: `primary | error`")
+	fs.TextVar(&c.PrimaryReads, "primary_reads", c.PrimaryReads, "which reads the primary takes: those that no replica may answer, or also some while the replicas are busy: `fallback | spill`")
 	fs.DurationVar(&c.FailoverWait, "failover_wait", c.FailoverWait, "how long a write waits for a primary before it is sent, if the cluster was reachable before; 0 does not wait")
 	fs.DurationVar(&c.ProbeInterval, "probe_interval", c.ProbeInterval, "time between two probes of a node while the cluster has a primary")
 	fs.DurationVar(&c.ProbeTimeout, "probe_timeout", c.ProbeTimeout, "time after which a probe has failed")

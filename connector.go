@@ -217,7 +217,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		MinReplicas: cfg.MinReplicas, ReadFunctions: cfg.ReadFunctions, WriteFunctions: cfg.WriteFunctions, HarmlessExtensions: cfg.HarmlessExtensions,
 		Target: cfg.TargetSessionAttrs.String(), TrackAll: cfg.Track == TrackAll, RetryOff: cfg.Retry == RetryOff,
 		ResolveAll: cfg.Resolve == ResolveAll, ResolveOff: cfg.Resolve == ResolveOff, PgxTracer: s.pgxTracer,
-		ShareReads: cfg.ShareReads == ShareOn, ConnString: cfg.connString, PingTimeout: cfg.PoolPingTimeout,
+		Spill: cfg.spills(), ShareReads: cfg.ShareReads == ShareOn, ConnString: cfg.connString, PingTimeout: cfg.PoolPingTimeout,
 	}
 	if s.tracer != nil {
 		e.Tracer = func(ctx context.Context, x engine.Execution) { s.tracer(ctx, Execution(x)) }

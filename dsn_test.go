@@ -134,6 +134,7 @@ func TestEveryKeySetsItsField(t *testing.T) {
 		"min_replicas":                  {"1", func(c *Config) { c.MinReplicas = 1 }},
 		"retry":                         {"off", func(c *Config) { c.Retry = RetryOff }},
 		"share_reads":                   {"off", func(c *Config) { c.ShareReads = ShareOff }},
+		"primary_reads":                 {"spill", func(c *Config) { c.PrimaryReads = PrimaryReadsSpill }},
 		"resolve":                       {"all", func(c *Config) { c.Resolve = ResolveAll }},
 		"target_session_attrs": {"prefer-standby", func(c *Config) {
 			c.TargetSessionAttrs = TargetPreferStandby
@@ -181,6 +182,7 @@ func TestNamedValuesRoundTrip(t *testing.T) {
 		"replica_fallback": "primary|error",
 		"retry":            "safe|off",
 		"share_reads":      "on|off",
+		"primary_reads":    "fallback|spill",
 		"resolve":          "transactions|all|off",
 		sessionAttrsKey:    "any|read-write|read-only|primary|standby|prefer-standby",
 	} {

@@ -136,6 +136,30 @@ func (f Fallback) MarshalText() ([]byte, error) { return []byte(f.String()), nil
 // UnmarshalText implements [encoding.TextUnmarshaler].
 func (f *Fallback) UnmarshalText(text []byte) error { return byName(fallbackNames, text, f) }
 
+// PrimaryReadsMode determines which reads the primary takes.
+type PrimaryReadsMode uint8
+
+const (
+	// PrimaryReadsFallback gives the primary only the reads that no replica may answer.
+	PrimaryReadsFallback PrimaryReadsMode = iota
+	// PrimaryReadsSpill also gives it reads that would take several times as long on a busy replica. It
+	// has no effect on reads with a hint, with [FallbackError], or with another target than [TargetAny].
+	PrimaryReadsSpill
+)
+
+var primaryReadsNames = []string{"fallback", "spill"}
+
+// String returns the mode as written in a DSN.
+func (m PrimaryReadsMode) String() string { return nameOf(primaryReadsNames, m) }
+
+// MarshalText implements [encoding.TextMarshaler].
+func (m PrimaryReadsMode) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (m *PrimaryReadsMode) UnmarshalText(text []byte) error {
+	return byName(primaryReadsNames, text, m)
+}
+
 // RetryMode determines whether the driver sends a failed statement again.
 type RetryMode uint8
 

@@ -3,6 +3,7 @@ package driver_test
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -49,7 +50,7 @@ func wantCommitsSeen(t *testing.T, c *pgtest.Cluster, db *sql.DB, raise func() i
 		want := raise()
 		for range 2 { // the second read has its own question
 			if got := harness.Value[int](t, helios.WithSession(pgtest.Context(t), helios.NewSession()), db, counterSQL); got != want {
-				t.Fatalf("a global read returns %d, want %d", got, want)
+				t.Fatalf("stale read: it returns %d, want %d", got, want)
 			}
 		}
 	}
@@ -79,7 +80,10 @@ func TestGlobalReadsSeeUnflushedCommitsOfTheirProcess(t *testing.T) {
 func TestGlobalReadsSeeCommitsThatAreUnflushedByDefault(t *testing.T) {
 	tier.CI(t)
 	c, ctx := newSlowlyFlushingCluster(t), pgtest.Context(t)
+	tracker := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
+	startTracker(t, c, tracker)
 	for _, tt := range []struct{ name, prepare, alter string }{
+		{"server", "", "ALTER SYSTEM"},
 		{"database", "", "ALTER DATABASE postgres"},
 		{"role", "", "ALTER ROLE other"},
 		{"role in the database", "", "ALTER ROLE other IN DATABASE postgres"},
@@ -89,15 +93,24 @@ func TestGlobalReadsSeeCommitsThatAreUnflushedByDefault(t *testing.T) {
 			if tt.prepare != "" {
 				pgtest.OK(t, c.Primary().Exec(ctx, tt.prepare))
 			}
-			db := openAs(t, c, "app", "consistency=global")
-			awaitReplica(t, c, db)
-			pgtest.OK(t, c.Primary().Exec(ctx, tt.alter+" SET synchronous_commit = off"))
-			defer func() { pgtest.OK(t, c.Primary().Exec(ctx, tt.alter+" RESET synchronous_commit")) }()
-			writer := connectAs(t, c, "other")
-			if mode := harness.PgxValue[string](t, ctx, writer, "SHOW synchronous_commit"); mode != "off" {
-				t.Fatalf("the writer has synchronous_commit = %s, want off", mode)
+			handles := []*sql.DB{openAs(t, c, "app", "consistency=global"), openAs(t, c, "app", "consistency=global", "companion_sslmode=disable", "tracker="+tracker)}
+			for _, db := range handles {
+				awaitReplica(t, c, db)
 			}
-			wantCommitsSeen(t, c, db, func() int { return harness.PgxValue[int](t, ctx, writer, raiseSQL) })
+			alter := func(change, want string) (writer *pgx.Conn) {
+				pgtest.OK(t, c.Primary().Exec(ctx, tt.alter+change))
+				pgtest.OK(t, c.Primary().Exec(ctx, "SELECT pg_reload_conf()"))
+				harness.Await(t, "a session with synchronous_commit = "+want, func() bool {
+					writer = connectAs(t, c, "other")
+					return harness.PgxValue[string](t, ctx, writer, "SHOW synchronous_commit") == want
+				})
+				return writer
+			}
+			writer := alter(" SET synchronous_commit = off", "off")
+			defer alter(" RESET synchronous_commit", "on")
+			for _, db := range handles {
+				wantCommitsSeen(t, c, db, func() int { return harness.PgxValue[int](t, ctx, writer, raiseSQL) })
+			}
 		})
 	}
 }

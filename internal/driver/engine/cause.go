@@ -27,6 +27,7 @@ const (
 	reasonStrong        = "consistency strong"
 	reasonReadCommitted = "consistency global, in a transaction with read committed"
 	reasonUnknown       = "the catalog does not know all its names yet"
+	reasonSpill         = "the replicas are busy"
 	reasonHeld          = "the session keeps its connection"
 )
 
@@ -40,6 +41,7 @@ var fixedCauses = map[string]offload.Cause{
 	reasonRefusedOnce:   {Remedy: "see the error in the log of the replica"},
 	reasonMayWrite:      {Remedy: "run DDL and DO blocks less often, so that the driver can check the names again"},
 	reasonStrong:        {Text: "its consistency level is strong", Remedy: "use consistency=global, or set catch_up"},
+	reasonSpill:         {Text: "the replicas are busy, and primary_reads=spill lets the primary help", Remedy: "add a replica"},
 	reasonReadCommitted: {Remedy: "begin the transaction with " + readOnlyOptions},
 }
 

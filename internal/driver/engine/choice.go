@@ -63,8 +63,6 @@ type routing struct {
 	noGuess      bool // whether a guess has failed
 	forExplain   bool // whether the read is only explained, so that no replica can prove a guess
 	guessesPay   bool // whether replicas have mostly had the commits of recent reads
-	expensive    bool // whether the statement would take much of the primary's time
-	primaryBusy  bool // whether the primary has a queue, or would have one with all global reads
 
 	// findOutlook sets these.
 	hasOutlook bool
@@ -78,6 +76,8 @@ func (s *routing) choose() choice {
 		return s.byStatement()
 	case s.obstacle != nil:
 		return s.withoutReplica()
+	case s.spills():
+		return onPrimary(reasonSpill, offload.Spill)
 	case s.unconfirmed:
 		return s.beforePosition()
 	default:
@@ -133,6 +133,14 @@ func (s *routing) primaryStandsInForGlobal() bool {
 	return s.routes.ReadablePrimary != nil && s.config.Level.seesAllPrograms()
 }
 
+// spills reports whether the primary takes a read that a replica could answer. After a position query, the decision has been made.
+func (s *routing) spills() bool {
+	if !s.q.expected.spills || s.q.hint() == router.HintReplica || s.q.global.state != unasked {
+		return false
+	}
+	return s.routes.Primary != nil && !s.routes.Guess && !s.routes.View.Split
+}
+
 // beforePosition is for a global read whose position query has no answer yet. The primary needs no such query.
 func (s *routing) beforePosition() choice {
 	switch {
@@ -151,18 +159,15 @@ func (s *routing) beforePosition() choice {
 // wastes the read if the replica lacks a commit.
 func (s *routing) mayGuess() bool {
 	switch {
-	case s.noGuess || s.mustNotBeWasted():
+	case s.noGuess || s.forExplain || !s.fallsBackFreely():
 		return false
 	case s.trackedFresh:
 		return true
-	default: // on a busy primary, reads that wait for one answer also share their round trip to the replica
-		return s.guessesPay && !s.primaryBusy
+	case s.q.expected.costly && s.waitPays(): // reads that wait for one answer also share their round trip to the replica
+		return false
+	default:
+		return s.guessesPay
 	}
-}
-
-// mustNotBeWasted reports whether the read is too costly to be sent twice, or cannot simply go to the primary instead.
-func (s *routing) mustNotBeWasted() bool {
-	return s.expensive || s.forExplain || !s.fallsBackFreely()
 }
 
 func (s *routing) fallsBackFreely() bool { return s.config.fallsBack() && !s.q.readOnlyTx }
@@ -185,7 +190,7 @@ func (s *routing) waitPays() bool {
 	if callerWantsWait || !s.fallsBackFreely() {
 		return true
 	}
-	return s.primaryBusy || s.expensive
+	return s.q.expected.waits
 }
 
 // withoutReplica is for a read that no replica can answer now.
@@ -207,8 +212,8 @@ func (s *routing) withoutReplica() choice {
 	return onPrimary(reason, cause)
 }
 
-// mayWait reports whether the read waits until the obstacle has passed. A global read does so even without a catch_up. That
-// wait ends at once, but makes nodes.ReplayWaiters measure the delay of the replicas for later outlooks.
+// mayWait reports whether the read waits until the obstacle has passed. With catch_up=0, the wait of a global read
+// ends at once, but makes nodes.ReplayWaiters measure the delay of the replicas for later outlooks.
 func (s *routing) mayWait() bool {
 	global := s.q.level.Kind == LevelGlobal
 	switch {

@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -17,7 +18,10 @@ func TestChoices(t *testing.T) {
 	behind := func(s *routing) { s.lookedUp, s.obstacle = true, errAllBehind }
 	global := func(s *routing) { s.q.level.Kind, s.q.catchUp = LevelGlobal, time.Millisecond }
 	unconfirmed := func(s *routing) { s.lookedUp, s.unconfirmed, s.guessesPay, s.hasOutlook = true, true, true, true }
-	busy := func(s *routing) { s.primaryBusy = true }
+	busy := func(s *routing) { s.q.expected.waits, s.q.expected.costly = true, true }
+	spill := func(s *routing) {
+		s.q.expected.spills, s.routes.Primary, s.routes.View = true, new(nodes.Node), new(topology.View)
+	}
 	missing := func(s *routing) { s.guessesPay = false }
 	farBehind := func(s *routing) { s.outlook = nodes.FarBehind }
 	noFallback := func(s *routing) { s.config.NoFallback = true }
@@ -42,7 +46,11 @@ func TestChoices(t *testing.T) {
 		"with replicas far behind":  {[]with{global, unconfirmed, busy, farBehind}, behindOnPrimary},
 		"the same without fallback": {[]with{global, unconfirmed, farBehind, noFallback}, choice{step: awaitPosition}},
 		"confirmed and cheap":       {[]with{global, behind}, behindOnPrimary},
-		"confirmed and expensive":   {[]with{global, behind, func(s *routing) { s.expensive = true }}, choice{step: awaitReplica}},
+		"confirmed and slow":        {[]with{global, behind, busy}, choice{step: awaitReplica}},
+		"that spills":               {[]with{lookedUp, spill}, onPrimary(reasonSpill, offload.Spill)},
+		"and a hint":                {[]with{lookedUp, spill, func(s *routing) { s.q.options.Hint = router.HintReplica }}, choice{step: useFreshReplica}},
+		"and no primary":            {[]with{lookedUp, spill, func(s *routing) { s.routes.Primary = nil }}, choice{step: useFreshReplica}},
+		"and a lost write":          {[]with{lookedUp, spill, func(s *routing) { s.obstacle = fault.ErrWriteLost }}, choice{step: fail}},
 		"after its wait":            {[]with{global, behind, busy, func(s *routing) { s.doneWaiting = true }}, behindOnPrimary},
 	} {
 		q := &query{stmt: router.Classify("SELECT 1"), level: Level{Kind: LevelSession}}
@@ -62,13 +70,28 @@ func TestWhatAGlobalReadRequires(t *testing.T) {
 		{sessionLSN: 300}: 0,
 		{primary: wal.Position{Timeline: 1, LSN: 500}}: 0,
 		{primary: primary, sessionLSN: 300}:            500,
-		{primary, 600, 700, 100}:                       600,
-		{primary, 300, 499, 100}:                       500,
-		{primary, 300, 500, 100}:                       100,
-		{primary, 300, 700, 650}:                       500,
+		{primary, 600, false, 700, 100, 0}:             600,
+		{primary, 300, false, 499, 100, 0}:             500,
+		{primary, 300, false, 500, 100, 0}:             100,
+		{primary, 300, false, 700, 650, 0}:             500,
 	} {
 		if got, known := e.requiredLSN(2); got != want || known != (want != 0) {
 			t.Errorf("%+v: requiredLSN = %d, %t; want %d", e, got, known, want)
+		}
+	}
+}
+
+func TestUpToWhereAGlobalReadMustKnowTheDefaults(t *testing.T) {
+	primary := wal.Position{Timeline: 2, LSN: 500}
+	for e, want := range map[evidence]wal.LSN{
+		{primary: primary}:                        0,
+		{primary: primary, assumesDefaults: true}: 500,
+		{primary: primary, assumesDefaults: true, decodedLSN: 499, floorLSN: 100}: 500,
+		{primary: primary, assumesDefaults: true, decodedLSN: 500, floorLSN: 100}: 100,
+		{primary: primary, assumesDefaults: true, decodedLSN: 700, floorLSN: 600}: 500,
+	} {
+		if got := e.defaultsLSN(); got != want {
+			t.Errorf("%+v: defaultsLSN = %d, want %d", e, got, want)
 		}
 	}
 }

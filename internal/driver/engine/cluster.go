@@ -40,6 +40,7 @@ type Config struct {
 	TrackAll               bool
 	RetryOff               bool
 	ShareReads             bool
+	Spill                  bool // whether the primary may take reads from busy replicas
 	ResolveAll, ResolveOff bool
 
 	// For pools of pgx.

@@ -2,78 +2,152 @@ package engine
 
 import (
 	"hash/maphash"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
-	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 )
 
-// A costModel learns what pays for global reads. Only speed depends on it, so concurrent calls may lose each other's updates. The
-// zero value expects that replicas are in time, and that reads are cheap.
+// A costModel learns how long reads take on the primary and on replicas. So an instance notices queues that other
+// instances cause. Only speed depends on it, and concurrent calls may lose each other's updates. With the zero
+// value, no read waits or spills.
 type costModel struct {
-	misses  atomic.Int32 // moving average of the doubtful reads whose replica lacked a commit, in parts of allMissed
-	triedAt atomic.Int64 // when such a read was last sent in spite of that
+	texts [1024]textCosts // by the hash of a statement
+}
 
-	reads atomic.Int32 // global reads that have no answer yet
-
-	slow [1024]atomic.Int32 // by the hash of a statement: its slow executions in a row
+// textCosts are those of one statement.
+type textCosts struct {
+	primary, replica average // its times beyond the round trip
+	waiting          portion // of its reads that wait if the replicas lack a commit
+	spilling         portion // of its reads that the primary takes although a replica could answer
+	reads            atomic.Uint32
 }
 
 const (
-	allMissed = 1 << 10
-	// A miss costs a second round trip. With more than mostMisses, only one read in tryEvery is sent to a doubtful replica.
-	mostMisses = allMissed / 3
-	tryEvery   = 100 * time.Millisecond
-
-	// A read is expensive if it has taken expensiveFrom beyond the round trip, slowInARow times.
-	expensiveFrom = time.Millisecond
-	slowInARow    = 8
+	// noticeable is the shortest delay that is no noise.
+	noticeable = time.Millisecond
+	// A side that gets no reads would keep its old time. So one read in forgetEvery ignores it.
+	forgetEvery = 64
 )
 
-// guessesPay reports whether a read should be sent to a replica that is not known to have enough. now is nodes.Set.Elapsed.
-func (m *costModel) guessesPay(now int64) bool {
-	last := m.triedAt.Load()
-	return m.misses.Load() <= mostMisses || last == 0 || now-last >= int64(tryEvery)
+// prefersPrimary is the rule for both waiting and spilling. wait is the time until a replica has what the read needs. Time on the
+// primary counts more, because there a read also delays writes. With primary_reads=spill, it counts only a little more.
+func prefersPrimary(primary, replica, wait time.Duration, spill bool) bool {
+	if spill {
+		return wait+replica > primary+primary/8
+	}
+	return wait+replica > 4*primary
 }
 
-// noteGuess notes such a read.
-func (m *costModel) noteGuess(now int64) {
-	if m.misses.Load() > mostMisses {
-		m.triedAt.Store(now)
+// An average is a moving average of times.
+type average struct {
+	value, last atomic.Int64
+	falls       atomic.Bool // whether the last time was shorter than the one before
+}
+
+func (a *average) get() time.Duration { return time.Duration(a.value.Load()) }
+
+// add takes the time of one read. A single stall counts only as twice the usual time. If the average is outdated, it can only fall.
+func (a *average) add(d time.Duration, outdated bool) {
+	value := a.value.Load()
+	if outdated {
+		value = min(value, int64(d))
+	}
+	before := a.last.Swap(int64(d))
+	a.value.Store((value + min(int64(d), max(2*value, before))) / 2)
+	a.falls.Store(int64(d) < before)
+}
+
+// A portion is a part of the reads, in steps. If instances followed their last answers at once, they would all change
+// sides together, and overload each server in turn.
+type portion struct{ steps atomic.Int32 }
+
+const portionSteps = 16
+
+// moveIf moves the portion by one step up or down.
+func (p *portion) moveIf(should bool, step int32) {
+	if steps := p.steps.Load() + step; should && steps >= 0 && steps <= portionSteps {
+		p.steps.Store(steps)
 	}
 }
 
-// noteGuessResult notes whether its replica has lacked a commit. After a success, the next one may follow at once.
-func (m *costModel) noteGuessResult(missed bool) {
-	const weight = 16
-	switch misses := m.misses.Load(); {
-	case missed:
-		m.misses.Store(misses + (allMissed-misses)/weight)
-	case misses >= weight:
-		m.misses.Store(misses - misses/weight)
-		m.triedAt.Store(0)
-	}
+// includes draws whether a read belongs to the portion.
+func (p *portion) includes() bool { return rand.Int32N(portionSteps) < p.steps.Load() } //nolint:gosec // it only spreads the reads
+
+// An expectation has the advice of the cost model for one read, and measures its time. The zero value measures nothing.
+type expectation struct {
+	waits   bool          // whether the read should wait if the replicas lack a commit
+	spills  bool          // whether the primary should take it in any case
+	costly  bool          // whether it is slow, or meets a queue
+	wasFast bool          // whether a replica has answered the last read of the text at once
+	primary time.Duration // its time on the primary
+
+	costs   *textCosts
+	wait    time.Duration
+	spill   bool
+	forgets *average // nil for most reads
+	sentAt  int64    // nodes.Set.Elapsed when the read got its node; 0 if it has none
 }
 
 var textSeed = maphash.MakeSeed()
 
-func (m *costModel) slowOf(stmt *router.Statement) *atomic.Int32 {
-	return &m.slow[maphash.Comparable(textSeed, stmt)%uint64(len(m.slow))]
+// expect returns the expectation for one execution of a text. wait is how long replicas need for a commit, and spill the key of the DSN.
+func (m *costModel) expect(sql string, wait time.Duration, spill bool) expectation {
+	t := &m.texts[maphash.String(textSeed, sql)%uint64(len(m.texts))]
+	primary, replica, last := t.primary.get(), t.replica.get(), time.Duration(t.replica.last.Load())
+	e := expectation{
+		waits: t.waiting.includes(), spills: spill && t.spilling.includes(),
+		costly: max(primary, replica) >= noticeable, wasFast: last != 0 && last < noticeable, primary: primary,
+		costs: t, wait: max(wait, noticeable), spill: spill,
+	}
+	switch t.reads.Add(1) % forgetEvery {
+	case 0:
+		e.forgets = &t.primary
+		e.waits, e.spills = e.advice(0, replica)
+	case forgetEvery / 2:
+		e.forgets = &t.replica
+		e.waits, e.spills = e.advice(primary, 0)
+	}
+	return e
 }
 
-// isExpensive reports whether stmt would take much of the primary's time.
-func (m *costModel) isExpensive(stmt *router.Statement) bool {
-	return m.slowOf(stmt).Load() >= slowInARow
+// advice applies the rule to the given times. A replica is not busy unless its queue is noticeable.
+func (e *expectation) advice(primary, replica time.Duration) (waits, spills bool) {
+	return !prefersPrimary(primary, replica, e.wait, e.spill), e.spill && prefersPrimary(primary, replica, -noticeable, true)
 }
 
-// took notes the time of an execution of stmt on a node whose round trip takes at most trip.
-func (m *costModel) took(stmt *router.Statement, d, trip time.Duration) {
-	switch slow := m.slowOf(stmt); {
-	case d-trip < expensiveFrom:
-		if slow.Load() != 0 {
-			slow.Store(0)
-		}
-	case slow.Load() < slowInARow:
-		slow.Add(1)
+// start is called when the read has got its node, before it waits for a connection.
+func (e *expectation) start(set *nodes.Set) {
+	if e.costs != nil {
+		e.sentAt = max(set.Elapsed(), 1)
+	}
+}
+
+// stop is called when the node at p has answered.
+func (e *expectation) stop(set *nodes.Set, p *place) {
+	if e.sentAt != 0 {
+		e.took(p.node.BeyondTrip(time.Duration(set.Elapsed()-e.sentAt)), p.replica)
+		e.sentAt = 0
+	}
+}
+
+// took teaches the model the time of the read. The worse side then gets fewer reads. That stops as soon as its times fall: by
+// the end of its queue, far too many reads would have left it.
+func (e *expectation) took(d time.Duration, onReplica bool) {
+	t := e.costs
+	side := &t.primary
+	if onReplica {
+		side = &t.replica
+	}
+	side.add(max(d, 1), side == e.forgets)
+	waits, spills := e.advice(t.primary.get(), t.replica.get())
+	if !t.primary.falls.Load() {
+		t.waiting.moveIf(waits, +1)
+		t.spilling.moveIf(!spills, -1)
+	}
+	if !t.replica.falls.Load() {
+		t.waiting.moveIf(!waits, -1)
+		t.spilling.moveIf(spills, +1)
 	}
 }

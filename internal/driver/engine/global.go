@@ -14,7 +14,7 @@ import (
 // A globalState says how far a global read has come.
 //
 //	unasked ─────────── confirm ──────────▶ confirmed or unanswered
-//	   └── guess ──▶ guessed ── checkGuess ──▶ confirmed, unanswered or asked
+//	   └── guess ──▶ guessed ──── settle ────▶ confirmed, unanswered or asked
 //	                            asked ── confirm ──▶ confirmed or unanswered
 type globalState uint8
 
@@ -45,7 +45,8 @@ type globalRead struct {
 	doubtful  bool    // whether no replica was known to have guessLSN
 	missed    bool    // whether a guessed replica has lacked a commit
 	batchSize int     // of the reads that have shared the position query
-	sentAt    int64   // when the read was sent, plus its waits for the primary; 0 if it is not timed
+
+	asksDefaults bool // whether the primary must look up the defaults of synchronous_commit, because no replica can
 }
 
 func (g *globalRead) inFlight() bool { return g.state == guessed || g.state == asked }
@@ -77,6 +78,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
 			g.tracker = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 		}
+		g.asksDefaults = g.asksDefaults || q.readOnlyTx || !c.nodes.ChecksDefaults()
 		if g.tracker != nil {
 			g.decodedBefore = g.tracker.Decoded()
 		}
@@ -95,12 +97,15 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 // ask sends the position query, unless it is in flight. Reads share only a query that is not sent yet.
 func (g *globalRead) ask(c *chooser) {
 	if !g.inFlight() {
-		g.pending = c.ledger.RequestPosition()
+		g.pending = c.ledger.RequestPosition(g.asksDefaults)
 		g.state = asked
+		if g.tracker != nil {
+			g.tracker.Ask()
+		}
 	}
 }
 
-// guess is called when the read is about to be sent to a replica without a confirmed position. checkGuess must follow before
+// guess is called when the read is about to be sent to a replica without a confirmed position. settle must follow before
 // the application gets a row.
 func (g *globalRead) guess(c *chooser, doubtful bool) {
 	g.ask(c)
@@ -108,48 +113,76 @@ func (g *globalRead) guess(c *chooser, doubtful bool) {
 	g.doubtful = doubtful
 }
 
-// checkGuess compares the position that the guessed replica had replayed before the read with the primary's position, which was
-// requested at the same time. It returns the position that the read needs. If known is false, the rows must be dropped.
-func (g *globalRead) checkGuess(ctx context.Context, c *chooser, q *query, replayLSN wal.LSN) (requiredLSN wal.LSN, known bool) {
-	g.state = asked
-	// If the replica lacks even the guess, and the read will not wait for it, then the primary can answer at once.
-	if replayLSN >= g.guessLSN || c.waitPays(q) {
-		g.confirm(ctx, c, q, replayLSN)
+// checksDefaults reports whether the replica n must tell the defaults of synchronous_commit with a proof.
+func (g *globalRead) checksDefaults(n *nodes.Node) bool {
+	switch {
+	case g.state == confirmed:
+		return n.FlushesByDefault() < g.evidence.defaultsLSN()
+	case g.state != guessed || g.asksDefaults:
+		return false
+	default:
+		return g.tracker == nil || n.FlushesByDefault() < g.tracker.Floor()
+	}
+}
+
+// A proof is what a replica had before the read took its snapshot. The zero value stands for a read that is on no replica.
+type proof struct{ replayLSN, defaultsLSN wal.LSN }
+
+// settle returns the position that the read needs on the replica that has given p. If known is false, the rows must be dropped.
+func (g *globalRead) settle(ctx context.Context, c *chooser, q *query, p proof) (requiredLSN wal.LSN, known bool) {
+	wasGuessed := g.state == guessed
+	if wasGuessed {
+		g.state = asked
+		// If the replica lacks even the guess, and the read will not wait for it, then the primary can answer at once.
+		if p.replayLSN >= g.guessLSN || c.waitPays(q) {
+			g.confirm(ctx, c, q, p)
+		}
 	}
 	requiredLSN, known = g.evidence.requiredLSN(c.nodes.View().Timeline)
-	g.missed = !known || replayLSN < requiredLSN
-	if g.doubtful {
-		c.costs.noteGuessResult(g.missed)
+	if known && p.replayLSN >= requiredLSN && p.defaultsLSN < g.evidence.defaultsLSN() {
+		g.asksDefaults = true
+		g.confirm(ctx, c, q, p)
+		requiredLSN, known = g.evidence.requiredLSN(c.nodes.View().Timeline)
+	}
+	if wasGuessed {
+		g.missed = !known || p.replayLSN < requiredLSN
+		g.noteGuessResult(c, max(requiredLSN, g.guessLSN), p)
 	}
 	return requiredLSN, known
 }
 
-// confirm waits for the primary's position, and for the tracker unless replayLSN is enough without it. replayLSN is that of the
-// guessed replica, or 0.
-func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, replayLSN wal.LSN) {
-	waitingSince := c.nodes.Elapsed()
-	g.ask(c)
-	primary, callers := c.ledger.AwaitPosition(ctx, g.pending)
-	g.batchSize = callers
-	switch {
-	case callers == 0:
-		g.state = unanswered
-	case primary.Timeline != g.timeline, c.nodes.DatabaseOID() != g.databaseOID: // the replica and the tracker were chosen on another one
-		g.state = unasked
-	default:
-		g.state = confirmed
-		g.evidence.primary = primary
-		trackerMayHelp := replayLSN < primary.LSN && g.evidence.sessionLSN <= primary.LSN
-		if g.tracker != nil && trackerMayHelp {
-			g.askTracker(ctx, c, q)
-		}
+func (g *globalRead) noteGuessResult(c *chooser, neededLSN wal.LSN, p proof) {
+	if g.doubtful {
+		c.guesses.noteResult(g.missed)
 	}
-	if g.sentAt != 0 {
-		g.sentAt += c.nodes.Elapsed() - waitingSince
+	if g.missed && p.replayLSN < neededLSN {
+		c.waiters.Measure(c.nodes.Routes(), neededLSN)
 	}
 }
 
-// trackerTimeout is how long a read waits for the tracker after the answer of the primary.
+// confirm waits for the primary's position, and for the tracker unless p is enough without it.
+func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, p proof) {
+	g.ask(c)
+	answer := c.ledger.AwaitPosition(ctx, g.pending)
+	g.batchSize = answer.Callers
+	g.evidence = evidence{sessionLSN: g.evidence.sessionLSN}
+	switch {
+	case answer.Callers == 0:
+		g.state = unanswered
+	case answer.Timeline != g.timeline, c.nodes.DatabaseOID() != g.databaseOID: // the replica and the tracker were chosen on another one
+		g.state = unasked
+	default:
+		g.state = confirmed
+		g.evidence.primary, g.evidence.assumesDefaults = answer.Position, answer.AssumesDefaults
+		enough := p.replayLSN >= answer.LSN && p.defaultsLSN >= g.evidence.defaultsLSN()
+		if g.tracker != nil && !enough && g.evidence.sessionLSN <= answer.LSN {
+			g.askTracker(ctx, c, q)
+		}
+	}
+}
+
+// trackerTimeout is how long a read waits for the tracker after the answer of the primary, besides the time that it would
+// take on the primary.
 const trackerTimeout = 5 * time.Millisecond
 
 // askTracker adds the last commit to the read's tables to the evidence.
@@ -158,11 +191,12 @@ func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
 		g.tracker.Distrust()
 		return
 	}
-	g.tracker.Await(ctx, g.evidence.primary.LSN, trackerTimeout)
-	decodedLSN := g.tracker.Decoded() // before LastCommit, which then covers at least that much
+	g.tracker.Await(ctx, g.evidence.primary.LSN, trackerTimeout+c.ledger.Trip()+q.expected.primary)
+	decodedLSN := g.tracker.Decoded() // before LastCommit and Floor, which then cover at least that much
 	if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
 		g.evidence.decodedLSN = decodedLSN
 		g.evidence.lastCommitLSN = last
+		g.evidence.floorLSN = g.tracker.Floor()
 	}
 }
 
@@ -172,12 +206,5 @@ const smallestBatch = 4
 
 func (g *globalRead) inBatch() bool { return g.batchSize >= smallestBatch }
 
-// startClock is called before the read is sent, and stopClock when its node has answered. The cost model gets the time.
-func (g *globalRead) startClock(c *chooser) { g.sentAt = c.nodes.Elapsed() }
-
-func (g *globalRead) stopClock(c *chooser, q *query) {
-	if g.sentAt != 0 {
-		c.costs.took(q.stmt, time.Duration(c.nodes.Elapsed()-g.sentAt), c.ledger.Trip())
-		g.sentAt = 0
-	}
-}
+// isSafeBet reports whether the read is on its way to a replica that has all commits to its tables that are known so far.
+func (g *globalRead) isSafeBet() bool { return g.state == guessed && !g.doubtful }

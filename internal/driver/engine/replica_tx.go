@@ -98,10 +98,10 @@ func (t *tx) chooseNodeAgain(ctx context.Context, q *query) error {
 // limit. It reports whether that has happened.
 func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 	c, n := t.dc.cluster, t.dc.heldNode
-	end, callers := c.ledger.AwaitPosition(ctx, c.ledger.RequestPosition())
+	end := c.ledger.AwaitPosition(ctx, c.ledger.RequestPosition(true))
 	var wait tries
 	wait.limitCatchUp(ctx, time.Now(), limit, t.reads == 0)
-	for callers > 0 {
+	for end.Callers > 0 {
 		r := c.nodes.Routes()
 		if r.View.Timeline != end.Timeline || !slices.Contains(r.Current, n) {
 			break
@@ -114,7 +114,7 @@ func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 		}
 		c.ledger.CompleteRecord(end.LSN)
 		// Await ends when any replica has the position. A query inside the transaction would take its snapshot.
-		reached := c.chooser.waiters.Await(ctx, r, end.LSN, wait.catchUpBy, wait.catchUp)
+		reached := c.chooser.waiters.Await(ctx, r, nodes.Wanted{LSN: end.LSN, Until: wait.catchUpBy, CatchUp: wait.catchUp})
 		if n.Replayed() >= end.LSN {
 			continue
 		}

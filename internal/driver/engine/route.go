@@ -27,21 +27,23 @@ type chooser struct {
 	waiters  *nodes.ReplayWaiters
 	trackers *tracker.Follower // nil if the DSN names none
 	costs    costModel
+	guesses  guesses
 
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
 }
 
 // A place is the node for a statement, with the reason. Only chooser.decide chooses nodes.
 type place struct {
-	node         *nodes.Node
-	replica      bool    // whether the node was chosen as a replica
-	mustProve    bool    // whether the node must prove before the read that it has replayed minLSN
-	minLSN       wal.LSN // position the read must see; 0 for any; only a guess while a global read is in the state guessed
-	shownBy      uint64  // generation of the replica that has shown minLSN to the session, see run.attempt; 0 for none
-	unlocated    uint64  // number of the session's newest write whose position this read must also find out; 0 for none
-	unflushed    bool    // whether these writes may have been committed without waiting for their flush
-	checkVisible bool    // whether the primary must first prove that it shows what the session has read on replicas
-	reason       string  // explains the choice, for Explain
+	node           *nodes.Node
+	replica        bool    // whether the node was chosen as a replica
+	mustProve      bool    // whether the node must prove before the read that it has replayed minLSN
+	checksDefaults bool    // with mustProve: whether it must also tell the defaults of synchronous_commit, see fresh.go
+	minLSN         wal.LSN // position the read must see; 0 for any; only a guess while a global read is in the state guessed
+	shownBy        uint64  // generation of the replica that has shown minLSN to the session, see run.attempt; 0 for none
+	unlocated      uint64  // number of the session's newest write whose position this read must also find out; 0 for none
+	unflushed      bool    // whether these writes may have been committed without waiting for their flush
+	checkVisible   bool    // whether the primary must first prove that it shows what the session has read on replicas
+	reason         string  // explains the choice, for Explain
 
 	cause offload.Reason // why the node is not a replica, for the counters
 }
@@ -148,12 +150,15 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) (step, e
 		case findRequiredLSN:
 			s.lookedUp = true
 			s.obstacle = c.findRequiredLSN(&s, t, p)
+			c.expect(q)
 		case findOutlook:
 			s.hasOutlook = true
 			s.outlook = c.waiters.Outlook(r, q.catchUp)
 		case useFreshReplica:
 			s.obstacle = c.pickFresh(r, p, q, t)
 			if s.obstacle == nil {
+				p.checksDefaults = q.global.checksDefaults(p.node)
+				p.mustProve = p.mustProve || p.checksDefaults
 				return next.step, nil
 			}
 		case useGuessedReplica:
@@ -274,7 +279,6 @@ func (c *chooser) findRequiredLSN(s *routing, t *tries, p *place) (err error) {
 		}
 	case LevelGlobal:
 		p.reason = "global read"
-		c.addCosts(s)
 		lsn, known = q.global.evidence.requiredLSN(r.View.Timeline)
 		if !known {
 			lsn, err = c.describeUnconfirmed(s, t)
@@ -306,23 +310,22 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 		return 0, errUnanswered
 	}
 	s.trackedFresh = q.global.estimate(c, r, q, sessionLSN)
-	s.guessesPay = c.costs.guessesPay(q.global.begunAt)
+	s.guessesPay = c.guesses.pay(q.global.begunAt) && !c.waiters.Lacking()
 	s.noGuess = t.behind > 0
 	s.forExplain = t.forExplain
 	return sessionLSN, nil
 }
 
-// addCosts adds what a global read would cost on the primary.
-func (c *chooser) addCosts(s *routing) {
-	crowd, primary := c.config.crowd(), s.routes.Primary
-	s.primaryBusy = int(c.costs.reads.Load()) > crowd || (primary != nil && primary.Running() >= crowd)
-	s.expensive = c.costs.isExpensive(s.q.stmt)
+// expect gets the advice of the cost model, if q needs it. Other reads do not look at the clock.
+func (c *chooser) expect(q *query) {
+	if q.expected.costs == nil && (q.level.Kind == LevelGlobal || c.config.Spill) {
+		q.expected = c.costs.expect(q.stmt.SQL, min(c.waiters.UsualDelay(), q.catchUp), c.config.Spill)
+	}
 }
 
-// waitPays is [routing.waitPays] with the present costs.
+// waitPays is [routing.waitPays] for a read that has its node.
 func (c *chooser) waitPays(q *query) bool {
 	s := c.newRouting(c.nodes.Routes(), q)
-	c.addCosts(&s)
 	return s.waitPays()
 }
 
@@ -330,7 +333,7 @@ func (c *chooser) waitPays(q *query) bool {
 func (c *chooser) pickGuessed(s *routing, t *tries, p *place) bool {
 	g := &s.q.global
 	if !s.trackedFresh {
-		c.costs.noteGuess(g.begunAt)
+		c.guesses.note(g.begunAt)
 	}
 	need := nodes.Need{OnTimeline: true, MinLSN: g.guessLSN, Prove: true, Reached: s.trackedFresh, FallsBack: true, Tried: t.tried}
 	n := c.nodes.Pick(s.routes, &need, s.q.seed)
@@ -339,6 +342,7 @@ func (c *chooser) pickGuessed(s *routing, t *tries, p *place) bool {
 	}
 	*p = place{node: n, replica: true, mustProve: true, minLSN: max(g.guessLSN, 1), reason: p.reason}
 	g.guess(c, !s.trackedFresh)
+	p.checksDefaults = g.checksDefaults(n)
 	return true
 }
 

@@ -80,11 +80,6 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 		return r.executeHeld(ctx)
 	case r.q.level.Kind == LevelStrong && dc.cluster.offloads(&r.q):
 		return r.executeOffloaded(ctx)
-	case r.q.level.Kind == LevelGlobal && r.q.repeatable():
-		reads := &dc.cluster.chooser.costs.reads
-		reads.Add(1)
-		defer reads.Add(-1)
-		return r.tryNodes(ctx, &tries{})
 	default:
 		return r.tryNodes(ctx, &tries{})
 	}
@@ -108,6 +103,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			continue
 		}
 		r.q.placed(r.place.replica, dc.tx == nil && !r.distrustsCatalog())
+		r.q.expected.start(dc.cluster.nodes)
 		mayJoinGroup := t.attempts == 0 && !t.alone && t.strong == nil
 		if s := &dc.cluster.sharing; mayJoinGroup && s.worthTrying(r) {
 			result := s.try(ctx, r, t)
@@ -182,6 +178,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	r.released = false
 	r.sentAt = 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
+	conn.CheckDefaults = r.place.checksDefaults
 	conn.UseSchema(r.dc.cluster.catalog.Version())
 	// A session's position may be one byte after a replica's, for a record that it was replaying (pool.Sight). That same server shows no
 	// less now. The generation is read after acquire, because a new connection ends it.
@@ -211,9 +208,6 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 		tx.place(r)
 	}
 	f := r.chooseFrame()
-	if r.q.level.Kind == LevelGlobal && r.q.repeatable() {
-		r.q.global.startClock(&r.dc.cluster.chooser)
-	}
 	if !r.q.repeatable() {
 		conn.Callbacks.Deliver() // the notices of a long write must not wait for its end
 	}
@@ -291,7 +285,7 @@ func (r *run) release() {
 	}
 	r.place.node.End(took)
 	dc := r.dc
-	r.q.global.stopClock(&dc.cluster.chooser, &r.q)
+	r.q.expected.stop(dc.cluster.nodes, &r.place)
 	if dc.held == r.conn {
 		dc.busy = false
 		dc.unpin(r.conn.Result())

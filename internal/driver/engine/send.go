@@ -144,7 +144,9 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	r.generation = r.place.node.Generation()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
-	call.CheckAtOnce = f.Check // a slow statement would otherwise run to its end before a failed proof is known
+	call.CheckDefaults = f.Check && r.place.checksDefaults
+	// A slow statement would otherwise run to its end before a failed proof is known. The second answer costs a tenth of a fast one.
+	call.CheckAtOnce = f.Check && (!q.global.isSafeBet() || !q.expected.wasFast)
 	call.Whole = r.keepsResults()
 	call.CommitsNothing = r.commitsNothing()
 	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the query for the durability switches warnings on
@@ -338,18 +340,20 @@ func (r *run) provedFresh(ctx context.Context, call *pool.Call) bool {
 	return known && enough
 }
 
-// settleMinLSN replaces the guess of a global read by what the read needs, and reports whether that is known. The replica
+// settleMinLSN sets what a global read needs after a guess or a check of the defaults, and reports whether that is known. The replica
 // had replayed replayLSN before the read.
 func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
-	if r.q.global.state != guessed {
+	if !r.mustSettle() {
 		return true
 	}
-	requiredLSN, known := r.q.global.checkGuess(ctx, &r.dc.cluster.chooser, &r.q, replayLSN)
+	requiredLSN, known := r.q.global.settle(ctx, &r.dc.cluster.chooser, &r.q, proof{replayLSN, r.place.node.FlushesByDefault()})
 	if known {
 		r.place.minLSN = requiredLSN
 	}
 	return known
 }
+
+func (r *run) mustSettle() bool { return r.q.global.state == guessed || r.place.checksDefaults }
 
 // checkApart reports whether the query for the replica's position needs its own transaction.
 //

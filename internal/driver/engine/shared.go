@@ -65,6 +65,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	read.SQL = r.q.stmt.SQL
 	read.MinLSN = r.place.minLSN
 	read.MustProve = r.place.mustProve
+	read.CheckDefaults = r.place.checksDefaults
 	read.Look = r.q.tracked
 	read.ShownBy = r.place.shownBy
 	read.OnPrimary = !r.place.replica
@@ -83,7 +84,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if result == share.Left {
 		return result
 	}
-	if result == share.Answered && r.q.global.state == guessed { // the group has checked its proof only against the guess
+	if result == share.Answered && r.mustSettle() { // the group has checked its proof only against the guess
 		if known := r.settleMinLSN(ctx, read.Proved); !known || read.Proved < r.place.minLSN {
 			t.behind++
 			c.counts.behind.Add(1)
@@ -99,6 +100,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if r.q.tracked {
 		c.ledger.Read(n, read.Generation, r.q.session, &read.Bound)
 	}
+	r.q.expected.stop(c.nodes, &r.place)
 	n.Executed(r.dc.number, false)
 	r.countRead()
 	if r.q.raw || r.trace != nil {

@@ -13,7 +13,11 @@ func (c *Cluster) offloads(q *query) bool {
 		return false
 	}
 	s := c.chooser.newRouting(c.nodes.Routes(), q)
-	return s.choose().onlyForLevel
+	if !s.choose().onlyForLevel {
+		return false
+	}
+	c.chooser.expect(q)
+	return !s.spills()
 }
 
 // checkable reports whether the read q is known to use only replicated data, and to have taken its only

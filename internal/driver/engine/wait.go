@@ -28,7 +28,7 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		next, err := c.decide(r, q, t, p)
 		switch {
 		case next == awaitPosition:
-			q.global.confirm(ctx, c, q, 0)
+			q.global.confirm(ctx, c, q, proof{})
 			continue
 		case next == awaitReplica:
 			c.catchUp(ctx, r, q, t, p.minLSN, err)
@@ -145,7 +145,7 @@ func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tri
 		return
 	}
 	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
-	t.doneWaiting = !c.waiters.Await(ctx, r, lsn, t.catchUpBy, t.catchUp)
+	t.doneWaiting = !c.waiters.Await(ctx, r, nodes.Wanted{LSN: lsn, Until: t.catchUpBy, CatchUp: t.catchUp, DefaultsLSN: q.global.evidence.defaultsLSN()})
 	// Use only a replica that has told the position. Behind a pooler, it must still prove it.
 	t.onlyReached = true
 	t.behind = min(t.behind, maxBehind-1)

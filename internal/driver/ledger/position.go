@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/pool"
@@ -24,6 +25,7 @@ type positionQuery struct {
 
 	unflushed      atomic.Uint64                // grows with each commit of this process that may not have waited for its flush
 	defaultsDenied atomic.Bool                  // whether the user must not read the defaults of roles and databases
+	offByDefault   atomic.Bool                  // whether the last answer with these defaults had one that is off
 	last           atomic.Pointer[wal.Position] // the newest answer for global reads; nil before the first
 
 	mu       sync.Mutex
@@ -35,6 +37,7 @@ type positionQuery struct {
 const (
 	forGlobalReads nodes.Flags = 1 << iota // the position must cover the commits of all programs; without it, the caller needs position.call
 	forUnflushed                           // the position must be the insert position
+	forDefaults                            // with forGlobalReads: the primary must look up the defaults of roles, databases and subscriptions
 )
 
 // A position is the answer to a position query.
@@ -43,6 +46,8 @@ type position struct {
 	end   wal.Position // with forGlobalReads: after all commits that the node had acknowledged when it was asked
 	call  *pool.Call   // without it: the whole answer
 	stamp QueryStamp
+
+	assumesDefaults bool // see Answer
 }
 
 // askPrimary sends one position query.
@@ -59,17 +64,24 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
 	defer n.Watch(conn).End()
 	answer := position{node: n, stamp: l.Stamp()}
-	call := n.NewCall(conn)
-	call.Committed = true
-	call.CommitsNothing = true
-	call.Relaxed = flags&forUnflushed != 0
 	unflushed := q.unflushed.Load()
 	global := flags&forGlobalReads != 0
+	relaxed := flags&forUnflushed != 0
 	if global {
-		call.Relaxed = call.Relaxed || q.needsInsertLSN(unflushed) || l.cfg.HidesCommitMode
-		call.OfOthers = !call.Relaxed
+		relaxed = relaxed || q.needsInsertLSN(unflushed) || l.cfg.HidesCommitMode
 	}
-	if err = nodes.Exchange(ctx, conn); err != nil || call.CommitLSN == 0 {
+	ofOthers := global && !relaxed && (flags&forDefaults != 0 || q.offByDefault.Load())
+	ask := func(fastPath bool) (*pool.Call, error) {
+		call := n.NewCall(conn)
+		call.Committed, call.CommitsNothing = true, true
+		call.Relaxed, call.OfOthers, call.FastPath = relaxed, ofOthers, fastPath
+		return call, nodes.Exchange(ctx, conn)
+	}
+	call, err := ask(global)
+	if usable := conn.Idle() && !conn.Broken(); usable && global && call.CommitLSN == 0 { // the fast path was refused, or the setting has changed
+		call, err = ask(false)
+	}
+	if err != nil || call.CommitLSN == 0 {
 		if global {
 			q.noteFailure(n, call, err)
 		}
@@ -83,7 +95,11 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		answer.call = new(*call)
 		return answer, nil
 	}
+	if call.OfOthers {
+		q.offByDefault.Store(call.OffByDefault)
+	}
 	answer.end = q.endOfCommits(call, unflushed)
+	answer.assumesDefaults = !call.OfOthers && !call.Inserted && l.nodes.Proof() == front.ByWAL
 	if answer.end.Timeline != l.nodes.View().Timeline {
 		l.nodes.ProbeAll()
 	}
@@ -137,20 +153,34 @@ func (l *Ledger) noteUnflushed(n *nodes.Node) {
 type PendingPosition struct{ answer *nodes.Pending[position] }
 
 // RequestPosition asks for a position that covers every commit that was acknowledged to any program before the call. It does not wait.
-func (l *Ledger) RequestPosition() PendingPosition {
-	return PendingPosition{l.query.ofGlobalReads.Join(l.nodes, forGlobalReads)}
+// Without withDefaults, the primary usually reads no catalog, see Answer.AssumesDefaults.
+func (l *Ledger) RequestPosition(withDefaults bool) PendingPosition {
+	flags := forGlobalReads
+	if withDefaults {
+		flags |= forDefaults
+	}
+	return PendingPosition{l.query.ofGlobalReads.Join(l.nodes, flags)}
 }
 
-// AwaitPosition waits for the answer. Concurrent callers share one query, and callers is their number. Both results are zero if
-// there is no answer, or if the node that has answered is not the primary any more.
-func (l *Ledger) AwaitPosition(ctx context.Context, p PendingPosition) (end wal.Position, callers int) {
+// An Answer is the result of a position query for global reads.
+type Answer struct {
+	wal.Position
+	Callers int // how many have shared the query
+
+	// AssumesDefaults means that the position misses the unflushed commits of a role, a database or a subscription with
+	// synchronous_commit = off. The caller must rule out that there is one, see nodes.Node.FlushesByDefault.
+	AssumesDefaults bool
+}
+
+// AwaitPosition waits for the answer. The result is zero if there is none, or if the node that has answered is not the primary any more.
+func (l *Ledger) AwaitPosition(ctx context.Context, p PendingPosition) Answer {
 	answer, callers, err := p.answer.Await(ctx)
 	r := l.nodes.Routes()
 	isCurrent := answer.node == r.Primary && answer.end.Timeline == r.View.Timeline && !r.Guess
 	if err != nil || !isCurrent {
-		return wal.Position{}, 0
+		return Answer{}
 	}
-	return answer.end, callers
+	return Answer{answer.end, callers, answer.assumesDefaults}
 }
 
 // LastPosition returns a recent result of AwaitPosition on a timeline; 0 if there is none.

@@ -16,6 +16,7 @@ const (
 	Timeline                   // no replica is known to be on the primary's timeline
 	NoReplica                  // no replica is up and suitable
 	Function                   // it reaches a function that may write, and is not known to have written
+	Spill                      // the replicas are busy, and primary_reads=spill lets the primary help
 
 	reasonCount
 )
@@ -32,6 +33,7 @@ var reasons = [reasonCount]struct{ name, remedy string }{
 	Timeline:     {"timeline", "the replicas are not known to follow the new primary: check that they do, and grant pg_monitor to the user"},
 	NoReplica:    {name: "no_replica"},
 	Function:     {"function", "these reads call functions that may write: declare those that only read as STABLE; package heliosdebug names them"},
+	Spill:        {name: "spill"},
 }
 
 // String returns the name of the reason; "" for None.

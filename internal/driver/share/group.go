@@ -113,7 +113,7 @@ func (g *group) mustProve(r *Read) bool { return r.MustProve || r.MinLSN > g.lin
 // prepare finds the prepared statement of each read. Those that the connection lacks cost one round trip.
 func (g *group) prepare(ctx context.Context) (err error) {
 	conn := g.conn
-	conn.AvoidSerializable = false
+	conn.AvoidSerializable, conn.CheckDefaults = false, false
 	conn.UseSchema(g.line.sharer.schema())
 	missing := false
 	for _, r := range g.reads {
@@ -174,12 +174,14 @@ func (g *group) prepareMissing(ctx context.Context) error {
 // exchange sends the reads, with one proof before them and one position after them, and reads the answers.
 func (g *group) exchange(ctx context.Context) error {
 	conn, prove, look, primary := g.conn, false, false, false
+	defaults := false
 	g.begun = time.Now()
 	for i, r := range g.reads {
 		r.spoilt = !r.bind(conn, g.prepared[i])
 		if !r.spoilt {
 			g.sent, g.batch = append(g.sent, r), append(g.batch, &r.bound)
 			prove, look, primary = prove || g.mustProve(r), look || r.Look, primary || r.OnPrimary
+			defaults = defaults || r.CheckDefaults
 		}
 	}
 	if len(g.sent) == 0 {
@@ -187,6 +189,7 @@ func (g *group) exchange(ctx context.Context) error {
 	}
 	call := g.line.node.NewCall(conn)
 	call.Batch, call.Check, call.Look, call.CommitsNothing = g.batch, prove, look, true
+	call.CheckDefaults = defaults
 	// A group keeps the locks of one read while the next waits for others. With a migration that is a deadlock, which
 	// single reads cannot cause. The server must end the wait itself, because some proxies drop cancel requests.
 	call.LimitLocks = len(g.sent) > 1

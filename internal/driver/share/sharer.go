@@ -60,13 +60,14 @@ type Caller interface {
 
 // A Read is one statement that only reads. It can be used again, unless Do has returned Left.
 type Read struct {
-	Caller    Caller
-	SQL       string
-	MinLSN    wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
-	OnPrimary bool    // whether the node was chosen as the primary
-	ShownBy   uint64  // while the node has this generation, it need not have replayed the last byte of MinLSN; 0 for none
-	MustProve bool    // whether the replica is not known to have MinLSN
-	Look      bool    // whether the caller needs Bound
+	Caller        Caller
+	SQL           string
+	MinLSN        wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
+	OnPrimary     bool    // whether the node was chosen as the primary
+	ShownBy       uint64  // while the node has this generation, it need not have replayed the last byte of MinLSN; 0 for none
+	MustProve     bool    // whether the replica is not known to have MinLSN
+	CheckDefaults bool    // with MustProve: as in pool.Call
+	Look          bool    // whether the caller needs Bound
 
 	OneShot  bool      // whether the text is parsed for this execution only
 	Prepared time.Time // a statement that a connection has prepared before this time must not be used

@@ -1,0 +1,93 @@
+package engine_test
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/testkit/pgfake"
+	"github.com/heliosdb/helios/internal/testkit/stage"
+)
+
+// onPrimaryOf makes reads, and returns how many of them the primary has answered.
+func onPrimaryOf(ctx context.Context, s *stage.Stage, reads int) (n int) {
+	for range reads {
+		if s.ReadNode(ctx, s.DB) == "n1" {
+			n++
+		}
+	}
+	return n
+}
+
+func TestThePrimaryTakesReadsOfABusyReplicaOnlyWithSpill(t *testing.T) {
+	const spill = "&primary_reads=spill"
+	for params, spills := range map[string]bool{
+		"consistency=global":                          false,
+		"consistency=session":                         false,
+		"consistency=eventual" + spill:                true,
+		"consistency=session" + spill:                 true,
+		"consistency=global" + spill:                  true,
+		"consistency=global&catch_up=1s" + spill:      true,
+		"consistency=strong&catch_up=1s" + spill:      true,
+		"replica_fallback=error" + spill:              false,
+		"target_session_attrs=standby" + spill:        false,
+		"target_session_attrs=prefer-standby" + spill: false,
+	} {
+		t.Run(params, func(t *testing.T) {
+			stage.Play(t, 2, stage.Rare+"&"+params, func(s *stage.Stage) {
+				s.SetLatency(quick)
+				if n := onPrimaryOf(s.Context(), s, 70); n != 0 {
+					s.Errorf("the primary has taken %d reads of an idle replica", n)
+				}
+				s.Node(2).Inject(stage.Where, 100, pgfake.Fault{Delay: 20 * time.Millisecond})
+				if n := onPrimaryOf(s.Context(), s, 100); (spills && n < 80) || (!spills && n != 0) {
+					s.Errorf("the primary has taken %d of 100 reads of a busy replica", n)
+				}
+				if n := onPrimaryOf(helios.Replica(s.Context()), s, 100); n != 0 {
+					s.Errorf("the primary has taken %d reads with a hint for replicas", n)
+				}
+				if n := onPrimaryOf(s.Context(), s, 100); n > 90 || onPrimaryOf(s.Context(), s, 20) != 0 {
+					s.Errorf("after the queue has gone, the primary has taken %d of 100 reads, or still takes some", n)
+				}
+			})
+		})
+	}
+}
+
+func TestATransactionThatHasBegunOnABusyReplicaStaysThere(t *testing.T) {
+	playGlobal(t, stage.Rare+"&primary_reads=spill", func(s *stage.Stage) {
+		tx := beginAt(s, sql.LevelRepeatableRead)
+		defer tx.Rollback()
+		s.Node(2).Inject(stage.Where, 0, pgfake.Fault{Delay: 20 * time.Millisecond})
+		s.ReadNode(s.Context(), tx)
+		onPrimaryOf(s.Context(), s, 25)
+		if nodes := []string{s.ReadNode(s.Context(), tx), s.ReadNode(s.Context(), s.DB)}; !slices.Equal(nodes, []string{"n2", "n1"}) {
+			s.Errorf("the reads in and beside the transaction ran on %v", nodes)
+		}
+	})
+}
+
+// The instance has one caller, so it has no queue of its own.
+func TestGlobalReadsWaitWhileOtherInstancesKeepThePrimaryBusy(t *testing.T) {
+	playGlobal(t, global, func(s *stage.Stage) {
+		s.Node(2).FollowAfter(5 * time.Millisecond)
+		onPrimary := func(reads int) (n int) {
+			for range reads {
+				s.CommitElsewhere()
+				n += onPrimaryOf(s.Context(), s, 1)
+			}
+			return n
+		}
+		idle := onPrimary(50)
+		s.Node(1).Queue(8 * time.Millisecond)
+		busy := onPrimary(100)
+		s.Node(1).Queue(0)
+		onPrimary(100)
+		if again := onPrimary(50); idle != 50 || busy > 25 || again != 50 {
+			s.Errorf("the primary has taken %d of 50 reads, %d of 100 with a queue, and %d of 50 after it", idle, busy, again)
+		}
+	})
+}
