@@ -25,7 +25,7 @@ import (
 func Command() cli.Command {
 	return cli.Command{
 		Name:    "bench",
-		Args:    "driver [DSN] | offload [KEY=VALUE…] | scale | wal",
+		Args:    "driver [DSN] | fleet [KEY=VALUE…] | offload [KEY=VALUE…] | scale | wal",
 		Summary: "measure the driver, its use of replicas, or the WAL relay",
 		About: `bench driver: compares helios, pgx under database/sql (stdlib) and pgx with its own pool
 (pgxpool). They take turns of a few milliseconds, so that other load on the machine
@@ -68,19 +68,20 @@ With --canned there is no cluster: a server in memory answers at once, so that o
 the time of the drivers is measured. The driver "empty" does no work there: it shows
 the time of database/sql itself.
 
-` + aboutBenchOffload + "\n\n" + aboutBenchScale + "\n\n" + aboutBenchWAL,
+` + aboutBenchFleet + "\n\n" + aboutBenchOffload + "\n\n" + aboutBenchScale + "\n\n" + aboutBenchWAL,
 		Flags: func(fs *flag.FlagSet) cli.Action {
 			b := &bench{concurrency: []int{1, 8, 32}, subscribers: []int{20, 100}}
 			fs.BoolVar(&b.canned, "canned", false, "use a server in memory; without DSN")
 			fs.BoolVar(&b.local, "local", false, "start a cluster on this machine; without DSN")
 			fs.BoolVar(&b.oneServer, "one-server", false, "start no replica (driver --local)")
 			fs.StringVar(&b.workload, "workload", "all", "`LIST` of workloads, separated by commas")
+			fs.StringVar(&b.setups, "setups", "", "`LIST` of set-ups to compare with pgx, instead of those of the workload (fleet)")
 			fs.Var(&b.concurrency, "concurrency", "`LIST` of numbers of concurrent goroutines")
 			fs.DurationVar(&b.duration, "duration", 5*time.Second, "`DURATION` of each measurement, for all its drivers together")
-			fs.DurationVar(&b.link, "link", 0, "add `DURATION` to each round trip, with a proxy in this process (driver --local)")
-			fs.DurationVar(&b.lag, "lag", 0, "the replica replays each commit after `DURATION` (driver --local)")
+			fs.DurationVar(&b.link, "link", 0, "add `DURATION` to each round trip, with a proxy in this process (driver --local, fleet)")
+			fs.DurationVar(&b.lag, "lag", 0, "the replica replays each commit after `DURATION` (driver --local, fleet)")
 			fs.DurationVar(&b.stall, "stall", 0, "stop the servers for `DURATION` every 4s (driver --local)")
-			fs.StringVar(&b.profile, "cpuprofile", "", "write a CPU profile with the label \"driver\" to `FILE` (driver)")
+			fs.StringVar(&b.profile, "cpuprofile", "", "write a CPU profile with the label \"driver\" to `FILE` (driver, fleet)")
 			fs.IntVar(&b.conns, "conns", 20, "at most `N` connections to a node, for each driver")
 			fs.IntVar(&b.goroutines, "goroutines", 10_000, "`N` goroutines for crowd")
 			fs.Var(&b.subscribers, "subscribers", "`LIST` of numbers of concurrent subscribers (wal)")
@@ -88,7 +89,10 @@ the time of database/sql itself.
 			fs.BoolVar(&b.asJSON, "json", false, "print a JSON object")
 			fs.StringVar(&b.laps, "benchstat", "", "also write a `FILE` for benchstat, with ten lines per result")
 			return func(ctx context.Context, s cli.Streams, args []string) error {
-				fs.Visit(func(f *flag.Flag) { b.concurrencySet = b.concurrencySet || f.Name == "concurrency" })
+				fs.Visit(func(f *flag.Flag) {
+					b.concurrencySet = b.concurrencySet || f.Name == "concurrency"
+					b.lagSet = b.lagSet || f.Name == "lag"
+				})
 				return b.run(ctx, s, args)
 			}
 		},
@@ -99,7 +103,8 @@ the time of database/sql itself.
 type bench struct {
 	canned, local, asJSON   bool
 	short, concurrencySet   bool
-	oneServer               bool
+	oneServer, lagSet       bool
+	setups                  string
 	workload, laps, profile string
 	concurrency             numbers
 	subscribers             numbers
@@ -123,6 +128,8 @@ func (b *bench) run(ctx context.Context, s cli.Streams, args []string) error {
 	defer stop()
 	defer context.AfterFunc(ctx, stop)() // a second signal ends the process without clean-up
 	switch {
+	case len(args) > 0 && args[0] == "fleet":
+		return b.runFleet(ctx, s, args[1:])
 	case len(args) > 0 && args[0] == "offload":
 		return b.runOffload(ctx, s, args[1:])
 	case len(args) > 0 && args[0] == "scale":
@@ -184,7 +191,7 @@ func (b *bench) check(args []string) (*helios.Config, error) {
 	}
 	switch {
 	case len(args) == 0 || args[0] != "driver":
-		return nil, refuse("want helios bench driver, helios bench offload, helios bench scale or helios bench wal")
+		return nil, refuse("want helios bench driver, helios bench fleet, helios bench offload, helios bench scale or helios bench wal")
 	case b.canned && b.local:
 		return nil, refuse("--canned and --local exclude each other")
 	case len(args) != want && want == 1:

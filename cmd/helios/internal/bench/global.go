@@ -34,7 +34,7 @@ const longestPause = 10 * time.Millisecond
 // several tables, helios also runs with a tracker.
 func besideWriter(level helios.Consistency, pause time.Duration, tables int) func(context.Context, *benchTarget, int) (*driverSet, error) {
 	return func(ctx context.Context, a *benchTarget, clients int) (*driverSet, error) {
-		w, err := startWriter(ctx, a, tables)
+		w, err := startWriter(ctx, a.local, writes{tables: tables, rows: benchRows, interval: writeInterval})
 		if err != nil {
 			return nil, err
 		}

@@ -15,9 +15,12 @@ import (
 	"github.com/heliosdb/helios/wal/relay"
 )
 
+// directDSN returns the DSN of a node without its proxy.
+func directDSN(n *pgtest.Node) string { return strings.Replace(n.DSN(), n.Addr(), n.DirectAddr(), 1) }
+
 // startTracker starts a tracker of tables beside the primary, like that of a companion.
 func startTracker(ctx context.Context, primary *pgtest.Node) (address string, stop func(), err error) {
-	source, err := relay.ParseSource(strings.Replace(primary.DSN(), primary.Addr(), primary.DirectAddr(), 1))
+	source, err := relay.ParseSource(directDSN(primary))
 	if err != nil {
 		return "", nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/pprof"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// Write number n sets the version of the row n % benchRows to n. %d is the number of the table.
+// Write number n sets the version of the row n % writes.rows to n. %d is the number of the table.
 const (
 	createVersionsSQL = `CREATE TABLE IF NOT EXISTS helios_bench.versions_%d (id bigint PRIMARY KEY, version bigint NOT NULL) WITH (fillfactor = 50)`
 	resetVersionsSQL  = `INSERT INTO helios_bench.versions_%d SELECT generate_series(0, $1::int - 1), 0 ON CONFLICT (id) DO UPDATE SET version = 0`
@@ -34,12 +35,24 @@ type versions struct {
 	acknowledged atomic.Int64 // the number of its last write
 }
 
+// writes describes the work of a writer.
+type writes struct {
+	tables, rows int
+	otherRows    int // that each table has besides those that are written
+	interval     time.Duration
+}
+
 // writer stands for another program. It writes on the primary of a local cluster, without helios and
 // without a proxy.
 type writer struct {
 	port         int          // of the primary
 	acknowledged atomic.Int64 // the number of the last write
 	tables       []versions
+	rows         int
+	interval     time.Duration
+
+	mu        sync.Mutex
+	latencies []time.Duration // guarded by mu
 
 	observer *pgx.Conn // for primaryCPU; nil if the primary runs in a container
 	stop     context.CancelFunc
@@ -47,21 +60,24 @@ type writer struct {
 }
 
 // startWriter resets the tables, waits until the replicas have them, and begins to write.
-func startWriter(ctx context.Context, a *benchTarget, tables int) (_ *writer, err error) {
-	primary, w := a.local.Primary(), &writer{tables: make([]versions, tables)}
+func startWriter(ctx context.Context, c *pgtest.Cluster, work writes) (_ *writer, err error) {
+	primary, w := c.Primary(), &writer{tables: make([]versions, work.tables), rows: work.rows, interval: work.interval}
 	for i := range w.tables {
 		w.tables[i].write, w.tables[i].read = fmt.Sprintf(writeVersionSQL, i), fmt.Sprintf(readVersionSQL, i)
 		if err := primary.Exec(ctx, fmt.Sprintf(createVersionsSQL, i)); err != nil {
 			return nil, err
 		}
-		if err := primary.Exec(ctx, fmt.Sprintf(resetVersionsSQL, i), benchRows); err != nil {
+		if err := primary.Exec(ctx, fmt.Sprintf(resetVersionsSQL, i), w.rows+work.otherRows); err != nil {
 			return nil, err
 		}
+	}
+	if err := primary.Exec(ctx, "VACUUM ANALYZE"); err != nil {
+		return nil, err
 	}
 	if err := primary.Exec(ctx, "CHECKPOINT"); err != nil { // a tracker needs its list of running transactions
 		return nil, err
 	}
-	if err := a.local.WaitCaughtUp(ctx); err != nil {
+	if err := c.WaitCaughtUp(ctx); err != nil {
 		return nil, err
 	}
 	w.port, err = pgtest.Value[int](ctx, primary, "SELECT inet_server_port()")
@@ -94,15 +110,27 @@ func (w *writer) write(ctx context.Context, conn *pgx.Conn) error {
 		if cold := int64(len(w.tables) - 1); cold > 0 && n%coldEvery == 0 {
 			table = &w.tables[1+n/coldEvery%cold]
 		}
+		begun := time.Now()
 		// A cancelled write could commit after the next writer has reset the table.
-		if _, err := conn.Exec(context.WithoutCancel(ctx), table.write, n, n%benchRows); err != nil {
+		if _, err := conn.Exec(context.WithoutCancel(ctx), table.write, n, n%int64(w.rows)); err != nil {
 			return fmt.Errorf("writer: %w", err)
 		}
 		table.acknowledged.Store(n)
 		w.acknowledged.Store(n)
-		due = due.Add(writeInterval)
+		w.mu.Lock()
+		w.latencies = append(w.latencies, time.Since(begun))
+		w.mu.Unlock()
+		due = due.Add(w.interval)
 	}
 	return nil
+}
+
+// takeLatencies returns the durations of the writes since its last call.
+func (w *writer) takeLatencies() (latencies []time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	latencies, w.latencies = w.latencies, nil
+	return latencies
 }
 
 // primaryCPU returns the CPU time of each process in the primary's pg_stat_activity, by its ID. It
