@@ -117,7 +117,7 @@ func (b *bench) fleetPlan(params []string) (*fleetPlan, error) {
 	case b.concurrencySet && slices.Max(b.concurrency) > maxInstances:
 		return nil, fmt.Errorf("--concurrency must be at most %d", maxInstances)
 	}
-	for _, word := range strings.Split(strings.ReplaceAll(b.setups, "+", ","), ",") {
+	for word := range strings.SplitSeq(strings.ReplaceAll(b.setups, "+", ","), ",") {
 		if b.setups != "" && setupKeys[word] == "" {
 			return nil, fmt.Errorf("unknown word %q in --setups: want helios, tracker, catch_up or spill", word)
 		}
