@@ -434,7 +434,7 @@ func (c *Conn) AllKnown(texts []string) bool {
 // keepFresh, because this call may still use the removed statements.
 func (c *Conn) keepFresh() {
 	for _, p := range c.fresh {
-		if c.Known(p.desc.SQL) || !(p.Reused || c.prepared.admit(p.desc.SQL)) {
+		if c.Known(p.desc.SQL) || (!p.Reused && !c.prepared.admit(p.desc.SQL)) {
 			c.discarded = append(c.discarded, p.desc.Name)
 			continue
 		}

@@ -26,8 +26,8 @@ func (f *follower) askTracker(ctx context.Context, due *round, patience time.Dur
 	stream, at := f.stream.Load(), f.link.at
 	isOutdated := func(e *entry) bool {
 		c := &e.replicaCheck
-		comparable := c.stream == stream && c.at.Timeline == at.Timeline && c.path == f.link.path
-		return !comparable || c.at.LSN < stream.Floor() || due.begun-c.begun > keptFor
+		sameSource := c.stream == stream && c.at.Timeline == at.Timeline && c.path == f.link.path
+		return !sameSource || c.at.LSN < stream.Floor() || due.begun-c.begun > keptFor
 	}
 	if stream == nil || stream.Timeline != at.Timeline || slices.ContainsFunc(due.entries, isOutdated) {
 		return false

@@ -27,11 +27,11 @@ var replicaPauses = wait.Backoff{First: 5 * time.Second, Longest: 5 * time.Minut
 // A replicaReader reads the catalog of a replica, so that the primary need not. Its answer counts only if it has replayed a
 // position of the primary. Only the follower uses it.
 type replicaReader struct {
-	nodes    *nodes.Set
-	link     link
-	dialed   chan link // gets the result of the running dial; nil if there is none
-	lacked   wal.LSN   // the last position of readyWith that the replica was not known to have
-	troubles map[*nodes.Node]trouble
+	nodes      *nodes.Set
+	link       link
+	dialed     chan link // gets the result of the running dial; nil if there is none
+	lacksSince time.Time // when readyWith has first found the replica behind; zero after a success
+	troubles   map[*nodes.Node]trouble
 }
 
 // A trouble is the reason to avoid a replica.
@@ -55,18 +55,25 @@ func (d *replicaReader) ready() *nodes.Node {
 	return nil
 }
 
-// readyWith reports whether there is a replica. It leaves one that seems to be stuck before lsn, if another one has replayed that.
+// stuckAfter is the time after which a replica that lacks the needed positions gives way to another one.
+const stuckAfter = 500 * time.Millisecond
+
+// readyWith reports whether there is a replica that has replayed lsn.
 func (d *replicaReader) readyWith(lsn wal.LSN) bool {
-	n := d.ready()
-	if n == nil || n.Reached() >= lsn || d.link.at.LSN >= lsn {
-		return n != nil
+	now := time.Now()
+	switch {
+	case d.ready() == nil:
+	case d.reaches(d.nodes.Context(), lsn, now):
+		d.lacksSince = time.Time{}
+		return true
+	case d.lacksSince.IsZero():
+		d.lacksSince = now
+	case now.Sub(d.lacksSince) > stuckAfter:
+		if other := d.choose(d.nodes.Routes()); other != nil && other != d.link.node && other.Reached() >= lsn {
+			d.fail()
+		}
 	}
-	if other := d.choose(d.nodes.Routes()); other != nil && other.Reached() >= lsn && d.lacked >= lsn {
-		d.fail()
-		return d.ready() != nil
-	}
-	d.lacked = lsn
-	return true
+	return false
 }
 
 // choose returns a replica that is not avoided, or nil. It prefers those with the least lag.
@@ -168,7 +175,7 @@ func (d *replicaReader) fail() {
 func (d *replicaReader) follow(r *nodes.Routes) {
 	select {
 	case d.link = <-d.dialed:
-		d.dialed, d.lacked = nil, 0
+		d.dialed, d.lacksSince = nil, time.Time{}
 		if d.link.conn == nil {
 			d.fail()
 		}
