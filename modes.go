@@ -142,7 +142,7 @@ type PrimaryReadsMode uint8
 const (
 	// PrimaryReadsFallback gives the primary only the reads that no replica may answer.
 	PrimaryReadsFallback PrimaryReadsMode = iota
-	// PrimaryReadsSpill also gives it reads that would take several times as long on a busy replica. It
+	// PrimaryReadsSpill also gives it reads that would be slower on a busy replica. It
 	// has no effect on reads with a hint, with [FallbackError], or with another target than [TargetAny].
 	PrimaryReadsSpill
 )

@@ -201,8 +201,9 @@ func (c *Conn) sendStep(r *Call, h Helper) {
 // sendCommitted sends HelperCommitted or HelperShown.
 func (c *Conn) sendCommitted(r *Call) {
 	helper := HelperCommitted
+	r.FastPath = r.FastPath && c.fastPath.suits(c, r)
 	switch {
-	case r.FastPath && c.fastPath.suits(c, r):
+	case r.FastPath:
 		c.fastPath.send(c, r)
 		return
 	case r.Shown:

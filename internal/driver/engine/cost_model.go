@@ -18,23 +18,23 @@ type costModel struct {
 
 // textCosts are those of one statement.
 type textCosts struct {
-	primary, replica average // its times beyond the round trip
-	waiting          portion // of its reads that wait if the replicas lack a commit
-	spilling         portion // of its reads that the primary takes although a replica could answer
+	primary, replica average     // its times beyond the round trip
+	waiting          portion     // of its reads that wait if the replicas lack a commit
+	spilling         portion     // of its reads that the primary takes although a replica could answer
+	queued           atomic.Bool // whether the replica of its last read had a queue for other statements too
 	reads            atomic.Uint32
 }
 
 const (
-	// noticeable is the shortest delay that is no noise.
-	noticeable = time.Millisecond
+	noticeable = nodes.Noticeable
 	// A side that gets no reads would keep its old time. So one read in forgetEvery ignores it.
 	forgetEvery = 64
 )
 
 // prefersPrimary is the rule for both waiting and spilling. wait is the time until a replica has what the read needs. Time on the
-// primary counts more, because there a read also delays writes. With primary_reads=spill, it counts only a little more.
-func prefersPrimary(primary, replica, wait time.Duration, spill bool) bool {
-	if spill {
+// primary counts more, because there a read also delays writes. If it should help, it counts only a little more.
+func prefersPrimary(primary, replica, wait time.Duration, helps bool) bool {
+	if helps {
 		return wait+replica > primary+primary/8
 	}
 	return wait+replica > 4*primary
@@ -48,7 +48,7 @@ type average struct {
 
 func (a *average) get() time.Duration { return time.Duration(a.value.Load()) }
 
-// add takes the time of one read. A single stall counts only as twice the usual time. If the average is outdated, it can only fall.
+// add takes the time of one read. A single stall counts only as twice the usual time. An outdated average gives way to a shorter time at once.
 func (a *average) add(d time.Duration, outdated bool) {
 	value := a.value.Load()
 	if outdated {
@@ -112,9 +112,11 @@ func (m *costModel) expect(sql string, wait time.Duration, spill bool) expectati
 	return e
 }
 
-// advice applies the rule to the given times. A replica is not busy unless its queue is noticeable.
+// advice applies the rule to the given times. A replica is not busy unless its delay is noticeable. If nothing else
+// shows a queue, the delay must be large, because the arguments of the reads may be its cause.
 func (e *expectation) advice(primary, replica time.Duration) (waits, spills bool) {
-	return !prefersPrimary(primary, replica, e.wait, e.spill), e.spill && prefersPrimary(primary, replica, -noticeable, true)
+	waits = !prefersPrimary(primary, replica, e.wait, e.spill)
+	return waits, e.spill && prefersPrimary(primary, replica, -noticeable, e.costs.queued.Load())
 }
 
 // start is called when the read has got its node, before it waits for a connection.
@@ -127,6 +129,9 @@ func (e *expectation) start(set *nodes.Set) {
 // stop is called when the node at p has answered.
 func (e *expectation) stop(set *nodes.Set, p *place) {
 	if e.sentAt != 0 {
+		if p.replica && e.spill {
+			e.costs.queued.Store(p.node.HasQueue())
+		}
 		e.took(p.node.BeyondTrip(time.Duration(set.Elapsed()-e.sentAt)), p.replica)
 		e.sentAt = 0
 	}

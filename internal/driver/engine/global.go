@@ -78,7 +78,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
 			g.tracker = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 		}
-		g.asksDefaults = g.asksDefaults || q.readOnlyTx || !c.nodes.ChecksDefaults()
+		g.asksDefaults = g.asksDefaults || !c.nodes.ChecksDefaults()
 		if g.tracker != nil {
 			g.decodedBefore = g.tracker.Decoded()
 		}
@@ -117,11 +117,11 @@ func (g *globalRead) guess(c *chooser, doubtful bool) {
 func (g *globalRead) checksDefaults(n *nodes.Node) bool {
 	switch {
 	case g.state == confirmed:
-		return n.FlushesByDefault() < g.evidence.defaultsLSN()
+		return n.DefaultsLSN() < g.evidence.defaultsLSN()
 	case g.state != guessed || g.asksDefaults:
 		return false
 	default:
-		return g.tracker == nil || n.FlushesByDefault() < g.tracker.Floor()
+		return g.tracker == nil || n.DefaultsLSN() < g.tracker.Floor()
 	}
 }
 
@@ -156,7 +156,7 @@ func (g *globalRead) noteGuessResult(c *chooser, neededLSN wal.LSN, p proof) {
 		c.guesses.noteResult(g.missed)
 	}
 	if g.missed && p.replayLSN < neededLSN {
-		c.waiters.Measure(c.nodes.Routes(), neededLSN)
+		c.waiters.Measure(c.nodes.Routes(), wal.Position{Timeline: g.timeline, LSN: neededLSN})
 	}
 }
 

@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -78,6 +79,52 @@ func TestAWaitCostsTheReplicaFewPolls(t *testing.T) {
 		}
 		if polls, took := logged(s, "n2", "pg_last_wal_replay_lsn"), time.Since(begun)/reads; polls > 7*reads/4 || took > lag+lag/4 {
 			s.Errorf("%d reads have made %d polls, and taken %v each", reads, polls, took)
+		}
+	})
+}
+
+func TestAWaitEndsSoonAfterAnyLagWithinCatchUp(t *testing.T) {
+	playGlobal(t, global+"&catch_up=1s", func(s *stage.Stage) {
+		for _, lag := range []time.Duration{980 * time.Millisecond, 3 * time.Millisecond} {
+			s.Node(2).FollowAfter(lag)
+			begun := time.Now()
+			for range 50 {
+				wantFresh(s.Context(), s, s.DB, "n2")
+			}
+			if took := time.Since(begun); took > 50*lag+time.Second {
+				s.Errorf("50 reads with a lag of %v took %v", lag, took)
+			}
+		}
+	})
+}
+
+func TestAPositionThatAFailoverHasLostKeepsNoReadOnThePrimary(t *testing.T) {
+	stage.Play(t, 3, "consistency=global", func(s *stage.Stage) {
+		s.SetLatency(quick)
+		s.Warm(stage.Insert)
+		s.Node(2).StopReplay()
+		s.Node(3).StopReplay()
+		for range 500 {
+			s.CommitElsewhere()
+		}
+		s.ReadNode(s.Context(), s.DB)
+		s.Pass(3 * time.Second)
+		s.Node(3).Inject("SELECT pg_catalog.pg_is_in_recovery(), *", 1, pgfake.Fault{Delay: 1500 * time.Millisecond})
+		var guesses sync.WaitGroup
+		for range 2 {
+			guesses.Go(func() { s.ReadNode(s.Context(), s.DB) })
+		}
+		s.Pass(30 * time.Millisecond)
+		stage.TakeOver(s)
+		s.Node(3).FollowImmediately()
+		guesses.Wait()
+		s.Node(1).Kill()
+		for range 30 {
+			s.Pass(100 * time.Millisecond)
+			s.ReadNode(s.Context(), s.DB)
+		}
+		if node := s.ReadNode(s.Context(), s.DB); node != "n3" {
+			s.Errorf("the read ran on %s", node)
 		}
 	})
 }

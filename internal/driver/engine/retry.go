@@ -156,6 +156,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 	switch {
 	case void && t.repeated < 1:
 		t.repeated++
+	case nodes.RefusedDefaults(r.conn.Result()): // the next attempt asks the primary for them
 	case r.q.guarded && refused.Code == fault.CodeReadOnly:
 		r.learnWrite(refused)
 	case r.place.replica && r.refusedByReplica(refused):

@@ -149,8 +149,8 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) (step, e
 		switch next.step {
 		case findRequiredLSN:
 			s.lookedUp = true
-			s.obstacle = c.findRequiredLSN(&s, t, p)
 			c.expect(q)
+			s.obstacle = c.findRequiredLSN(&s, t, p)
 		case findOutlook:
 			s.hasOutlook = true
 			s.outlook = c.waiters.Outlook(r, q.catchUp)
@@ -310,7 +310,8 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 		return 0, errUnanswered
 	}
 	s.trackedFresh = q.global.estimate(c, r, q, sessionLSN)
-	s.guessesPay = c.guesses.pay(q.global.begunAt) && !c.waiters.Lacking()
+	knownBehind := c.waiters.Lacking() && !q.expected.costly // the polls of a busy replica are late
+	s.guessesPay = c.guesses.pay(q.global.begunAt) && !knownBehind
 	s.noGuess = t.behind > 0
 	s.forExplain = t.forExplain
 	return sessionLSN, nil

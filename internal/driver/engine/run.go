@@ -178,7 +178,7 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	r.released = false
 	r.sentAt = 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
-	conn.CheckDefaults = r.place.checksDefaults
+	conn.CheckDefaults = r.asksForDefaults()
 	conn.UseSchema(r.dc.cluster.catalog.Version())
 	// A session's position may be one byte after a replica's, for a record that it was replaying (pool.Sight). That same server shows no
 	// less now. The generation is read after acquire, because a new connection ends it.
@@ -307,6 +307,7 @@ func (r *run) executeOffloaded(ctx context.Context) (event pool.Event, err error
 func (r *run) attemptStrong(ctx context.Context, t *tries) (event pool.Event, err error) {
 	err = r.dc.cluster.strong.Confirm(ctx, r.place.node, t.strong, func() (err error) {
 		event, err = r.attempt(ctx, t)
+		r.q.expected.stop(r.dc.cluster.nodes, &r.place) // the checks say nothing about the replica's queue
 		return err
 	})
 	return event, err

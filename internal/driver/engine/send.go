@@ -144,8 +144,8 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	r.generation = r.place.node.Generation()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
-	call.CheckDefaults = f.Check && r.place.checksDefaults
-	// A slow statement would otherwise run to its end before a failed proof is known. The second answer costs a tenth of a fast one.
+	call.CheckDefaults = f.Check && r.asksForDefaults()
+	// A slow statement would otherwise run to its end before a failed proof is known. A fast one would take a tenth longer.
 	call.CheckAtOnce = f.Check && (!q.global.isSafeBet() || !q.expected.wasFast)
 	call.Whole = r.keepsResults()
 	call.CommitsNothing = r.commitsNothing()
@@ -346,11 +346,16 @@ func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
 	if !r.mustSettle() {
 		return true
 	}
-	requiredLSN, known := r.q.global.settle(ctx, &r.dc.cluster.chooser, &r.q, proof{replayLSN, r.place.node.FlushesByDefault()})
+	requiredLSN, known := r.q.global.settle(ctx, &r.dc.cluster.chooser, &r.q, proof{replayLSN, r.place.node.DefaultsLSN()})
 	if known {
 		r.place.minLSN = requiredLSN
 	}
 	return known
+}
+
+// asksForDefaults reports whether the proof includes the defaults of synchronous_commit.
+func (r *run) asksForDefaults() bool {
+	return r.place.checksDefaults && r.dc.cluster.nodes.ChecksDefaults()
 }
 
 func (r *run) mustSettle() bool { return r.q.global.state == guessed || r.place.checksDefaults }

@@ -65,7 +65,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	read.SQL = r.q.stmt.SQL
 	read.MinLSN = r.place.minLSN
 	read.MustProve = r.place.mustProve
-	read.CheckDefaults = r.place.checksDefaults
+	read.CheckDefaults = r.asksForDefaults()
 	read.Look = r.q.tracked
 	read.ShownBy = r.place.shownBy
 	read.OnPrimary = !r.place.replica

@@ -3,6 +3,7 @@ package engine_test
 import (
 	"context"
 	"database/sql"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -38,11 +39,10 @@ func TestThePrimaryTakesReadsOfABusyReplicaOnlyWithSpill(t *testing.T) {
 	} {
 		t.Run(params, func(t *testing.T) {
 			stage.Play(t, 2, stage.Rare+"&"+params, func(s *stage.Stage) {
-				s.SetLatency(quick)
 				if n := onPrimaryOf(s.Context(), s, 70); n != 0 {
 					s.Errorf("the primary has taken %d reads of an idle replica", n)
 				}
-				s.Node(2).Inject(stage.Where, 100, pgfake.Fault{Delay: 20 * time.Millisecond})
+				s.Node(2).Inject(stage.Where, 100, pgfake.Fault{Delay: 60 * time.Millisecond})
 				if n := onPrimaryOf(s.Context(), s, 100); (spills && n < 80) || (!spills && n != 0) {
 					s.Errorf("the primary has taken %d of 100 reads of a busy replica", n)
 				}
@@ -61,7 +61,7 @@ func TestATransactionThatHasBegunOnABusyReplicaStaysThere(t *testing.T) {
 	playGlobal(t, stage.Rare+"&primary_reads=spill", func(s *stage.Stage) {
 		tx := beginAt(s, sql.LevelRepeatableRead)
 		defer tx.Rollback()
-		s.Node(2).Inject(stage.Where, 0, pgfake.Fault{Delay: 20 * time.Millisecond})
+		s.Node(2).Inject(stage.Where, 0, pgfake.Fault{Delay: 60 * time.Millisecond})
 		s.ReadNode(s.Context(), tx)
 		onPrimaryOf(s.Context(), s, 25)
 		if nodes := []string{s.ReadNode(s.Context(), tx), s.ReadNode(s.Context(), s.DB)}; !slices.Equal(nodes, []string{"n2", "n1"}) {
@@ -90,4 +90,30 @@ func TestGlobalReadsWaitWhileOtherInstancesKeepThePrimaryBusy(t *testing.T) {
 			s.Errorf("the primary has taken %d of 50 reads, %d of 100 with a queue, and %d of 50 after it", idle, busy, again)
 		}
 	})
+}
+
+func TestAReplicaWithoutAQueueKeepsItsReads(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for name, beforeRead := range map[string]func(s *stage.Stage){
+		"beside a distant primary": func(s *stage.Stage) { s.Node(2).SetLatency(quick) },
+		"whose time depends on their arguments": func(s *stage.Stage) {
+			delay := pgfake.Fault{Delay: time.Duration(random.Int64N(int64(20 * time.Millisecond)))}
+			for _, n := range s.Nodes() {
+				n.Inject(stage.Where, 1, delay)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			stage.Play(t, 2, global+"&primary_reads=spill", func(s *stage.Stage) {
+				n := 0
+				for range 400 {
+					beforeRead(s)
+					n += onPrimaryOf(s.Context(), s, 1)
+				}
+				if n > 40 {
+					s.Errorf("the primary has taken %d of 400 reads", n)
+				}
+			})
+		})
+	}
 }

@@ -78,7 +78,7 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		return call, nodes.Exchange(ctx, conn)
 	}
 	call, err := ask(global)
-	if usable := conn.Idle() && !conn.Broken(); usable && global && call.CommitLSN == 0 { // the fast path was refused, or the setting has changed
+	if usable := conn.Idle() && !conn.Broken(); usable && call.FastPath && call.CommitLSN == 0 { // the fast path was refused, or the setting has changed
 		call, err = ask(false)
 	}
 	if err != nil || call.CommitLSN == 0 {
@@ -168,7 +168,7 @@ type Answer struct {
 	Callers int // how many have shared the query
 
 	// AssumesDefaults means that the position misses the unflushed commits of a role, a database or a subscription with
-	// synchronous_commit = off. The caller must rule out that there is one, see nodes.Node.FlushesByDefault.
+	// synchronous_commit = off. The caller must rule out that there is one, see nodes.Node.DefaultsLSN.
 	AssumesDefaults bool
 }
 

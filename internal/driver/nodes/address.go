@@ -262,7 +262,7 @@ func (n *Node) IsCurrent(conn *pool.Conn) bool {
 // has executed no statement of the application.
 func (n *Node) GiveBack(conn *pool.Conn, hints *Hints) {
 	if call := conn.Result(); call.Err != nil {
-		n.set.noteRefusedDefaults(call)
+		n.set.noteFailure(call)
 		if n.Denied(call.Err) {
 			n.GiveBackDenied(conn, hints)
 			return

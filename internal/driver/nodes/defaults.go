@@ -14,9 +14,9 @@ type commitDefaults struct {
 	flushedLSN atomic.Uint64 // wal.LSN; when the replica had replayed this, no default was off; 0 if that is not known
 }
 
-// FlushesByDefault returns a position up to which no commit has left a role, the database or a subscription with
-// synchronous_commit = off, according to the replica n. It is 0 if n has not told that since its last new connection.
-func (n *Node) FlushesByDefault() wal.LSN { return wal.LSN(n.fitness.defaults.flushedLSN.Load()) }
+// DefaultsLSN returns a position that the replica n had replayed when it had no role, database or subscription with
+// synchronous_commit = off. It is 0 if n has not told that since its last new connection.
+func (n *Node) DefaultsLSN() wal.LSN { return wal.LSN(n.fitness.defaults.flushedLSN.Load()) }
 
 // ChecksDefaults reports whether replicas may be asked for the defaults. With one snapshot for a whole transaction, that query
 // would see an older state than the position before it.
@@ -38,10 +38,15 @@ func (n *Node) noteDefaults(conn *pool.Conn, call *pool.Call) {
 	}
 }
 
-// noteRefusedDefaults is called after each call that has failed.
-func (s *Set) noteRefusedDefaults(call *pool.Call) {
-	onlyPosition := call.Database != nil && !call.HasPosition
-	if call.CheckDefaults && onlyPosition && call.Err.Code == fault.CodeDenied {
+// RefusedDefaults reports whether call has failed because the user may not read the defaults.
+func RefusedDefaults(call *pool.Call) bool {
+	onlyPosition := call.CheckDefaults && call.Database != nil && !call.HasPosition
+	return onlyPosition && call.Err != nil && call.Err.Code == fault.CodeDenied
+}
+
+// noteFailure takes the last call of a connection that is given back after an error.
+func (s *Set) noteFailure(call *pool.Call) {
+	if RefusedDefaults(call) {
 		s.defaultsRefused.Store(true)
 	}
 }

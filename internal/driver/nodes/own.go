@@ -54,6 +54,7 @@ func (n *Node) GiveBackOwn(conn *pool.Conn) {
 	case conn.Clean() && conn.Result().Err == nil:
 		n.spare.Release(conn, nil)
 	default:
+		n.set.noteFailure(conn.Result())
 		n.spare.Discard(conn)
 	}
 }

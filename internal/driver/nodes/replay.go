@@ -35,21 +35,21 @@ type ReplayWaiters struct {
 // A Wanted is what a read waits for.
 type Wanted struct {
 	LSN         wal.LSN
-	DefaultsLSN wal.LSN // the polls should also bring Node.FlushesByDefault up to here
+	DefaultsLSN wal.LSN // the polls should also bring Node.DefaultsLSN up to here
 	Until       time.Time
 	CatchUp     time.Duration
 }
 
-// A replayWait is the wait of all reads that need the same position.
+// A replayWait is the wait of all reads that need the same position by the same time.
 type replayWait struct {
 	lsn   wal.LSN
 	ready chan struct{} // closed when a replica has reached lsn
 
 	// ReplayWaiters.mu guards these. Times are values of Set.Elapsed.
-	reads         int
-	defaultsLSN   wal.LSN
-	begun, lastAt int64 // lastAt is the latest poll that the first read can use
-	late          bool  // whether the first planned poll was in vain
+	reads        int
+	defaultsLSN  wal.LSN
+	begun, until int64 // when a read has first waited for lsn, and when the wait of these reads ends
+	late         bool  // whether the first planned poll was in vain
 }
 
 // NewReplayWaiters returns waiters for the replicas of s.
@@ -82,11 +82,14 @@ func (p *ReplayWaiters) UsualDelay() time.Duration {
 // Lacking reports whether the replicas have lacked a position that a read has needed, and no poll has shown it since.
 func (p *ReplayWaiters) Lacking() bool { return p.lacking.Load() }
 
-// Measure is for a read that does not wait, although a replica has just lacked lsn. Polls find out how long it would have waited.
-func (p *ReplayWaiters) Measure(r *Routes, lsn wal.LSN) {
+// Measure is for a read that does not wait, although a replica has just lacked a position. Polls find out how long it would have waited.
+func (p *ReplayWaiters) Measure(r *Routes, lacked wal.Position) {
+	if lacked.Timeline != r.View.Timeline {
+		return
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.delay.expects(wal.Position{Timeline: r.View.Timeline, LSN: lsn}, p.set.Elapsed(), 0)
+	p.delay.expects(lacked, p.set.Elapsed(), 0)
 	p.delay.lacked = true
 	p.pollLocked(r)
 	p.lacking.Store(len(p.polled) > 0)
@@ -140,10 +143,20 @@ func (p *ReplayWaiters) join(r *Routes, want Wanted, left time.Duration) *replay
 	if !inTime || left <= 0 {
 		return nil
 	}
-	i := slices.IndexFunc(p.waits, func(w *replayWait) bool { return w.lsn == want.LSN })
-	if i < 0 {
-		lastAt := now + int64(left-max(left/8, PollPause))
-		i, p.waits = len(p.waits), append(p.waits, &replayWait{lsn: want.LSN, ready: make(chan struct{}), begun: now, lastAt: lastAt})
+	begun, until := now, now+int64(left)
+	var w *replayWait
+	for _, other := range p.waits {
+		if other.lsn != want.LSN {
+			continue
+		}
+		begun = other.begun
+		if time.Duration(until-other.until).Abs() < PollPause {
+			w = other
+		}
+	}
+	if w == nil {
+		w = &replayWait{lsn: want.LSN, ready: make(chan struct{}), begun: begun, until: until}
+		p.waits = append(p.waits, w)
 		for _, wake := range p.polled {
 			select {
 			case wake <- struct{}{}:
@@ -151,7 +164,6 @@ func (p *ReplayWaiters) join(r *Routes, want Wanted, left time.Duration) *replay
 			}
 		}
 	}
-	w := p.waits[i]
 	w.reads++
 	w.defaultsLSN = max(w.defaultsLSN, want.DefaultsLSN)
 	return w
@@ -208,12 +220,8 @@ func (p *ReplayWaiters) untilPoll(n *Node, polledAt int64) (pause time.Duration,
 		due = polledAt + int64(PollPause)
 	case len(p.waits) > 0:
 		for _, w := range p.waits {
-			due = min(due, w.begun+int64(p.plan.next(time.Duration(polledAt-w.begun), p.delay.usual)))
-			if polledAt < w.lastAt {
-				due = min(due, w.lastAt)
-			}
+			due = min(due, w.begun+int64(p.plan.next(time.Duration(polledAt-w.begun), p.delay.usual, time.Duration(w.until-w.begun))))
 		}
-		due = max(due, polledAt+int64(PollPause))
 	case p.delay.target.LSN != 0:
 		due = p.delay.nextPoll(polledAt)
 	default:
@@ -252,7 +260,7 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot
 	next, defaultsLSN := p.needs()
-	call.CheckDefaults = n.FlushesByDefault() < defaultsLSN && p.set.ChecksDefaults()
+	call.CheckDefaults = n.DefaultsLSN() < defaultsLSN && p.set.ChecksDefaults()
 	if !p.waitsOnServer(n) || conn.Pooled() {
 		next = 0
 	}
@@ -316,7 +324,7 @@ func (p *ReplayWaiters) told(n *Node, polledAt int64) {
 			w.late = w.late || time.Duration(polledAt-w.begun) >= p.plan.first
 			return false
 		}
-		p.plan.ended(w.late, p.delay.usual)
+		p.plan.ended(max(time.Duration(polledAt-w.begun), 0), w.late)
 		close(w.ready)
 		return true
 	})

@@ -5,24 +5,43 @@ import (
 	"time"
 )
 
-// A roundTrip is the shortest recent time in which a node has answered: that of the network, without a queue. Only speed
-// depends on it, so concurrent calls may lose each other's updates. The zero value has no measurement.
-type roundTrip struct{ shortest atomic.Int64 }
+// Noticeable is the shortest delay that is no noise.
+const Noticeable = time.Millisecond
 
-// probed takes the time of a probe. Only probes raise the value, and slowly, so that a queue does not count as distance.
-func (t *roundTrip) probed(d time.Duration) {
-	if old := t.shortest.Load(); old != 0 {
-		d = min(d, time.Duration(old+old/8+1))
-	}
-	t.shortest.Store(int64(d))
+// A roundTrip tells a node's distance from its queue. Only speed depends on it, so concurrent calls may lose each other's
+// updates. The zero value has no measurement.
+type roundTrip struct {
+	shortest atomic.Int64 // the shortest recent time of an answer
+	queuedIn atomic.Int32 // a bit for each probe that was noticeably slower; the lowest is for the last one
 }
 
-// BeyondTrip takes the time of a statement on n, and returns the part in which it has waited or was executed.
-func (n *Node) BeyondTrip(d time.Duration) time.Duration {
-	trip := time.Duration(n.trip.shortest.Load())
-	if d < trip {
-		n.trip.shortest.Store(int64(max(d, 1)))
-		return 0
+// probed takes the time of a probe. Only probes raise the shortest time, and slowly, so that a queue does not count as distance.
+func (t *roundTrip) probed(d time.Duration) {
+	shortest, queuedIn := d, t.queuedIn.Load()<<1
+	if old := t.shortest.Load(); old != 0 {
+		shortest = min(d, time.Duration(old+old/8+1))
 	}
-	return d - trip
+	if d-shortest > 2*Noticeable { // the probe itself may take one
+		queuedIn |= 1
+	}
+	t.shortest.Store(int64(shortest))
+	t.queuedIn.Store(queuedIn)
+}
+
+// HasQueue reports whether one of the last three probes of n has waited, or whether statements wait for its pool.
+func (n *Node) HasQueue() bool {
+	return n.trip.queuedIn.Load()&0b111 != 0 || n.Running() >= n.set.cfg.Pool.MaxConns
+}
+
+// BeyondTrip takes the time of a statement on n, and returns the part in which it has waited or was executed. The round trip to
+// the primary does not count either: a read on the primary needs it too.
+func (n *Node) BeyondTrip(d time.Duration) time.Duration {
+	trip := n.trip.shortest.Load()
+	if int64(d) < trip {
+		n.trip.shortest.Store(int64(max(d, 1)))
+	}
+	if primary := n.set.Routes().Primary; primary != nil {
+		trip = max(trip, primary.trip.shortest.Load())
+	}
+	return max(d-time.Duration(trip), 0)
 }
