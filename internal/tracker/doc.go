@@ -14,8 +14,7 @@
 // # Invariant
 //
 // Take any commit that ends at or before the decoded position, and has changed rows of a file. The floor, or the position of
-// the file's bucket, is at or after the end of that commit. A commit that has changed anything else that a query can see, such as
-// a definition, ends at or before the floor. Time plays no part in this.
-//
-// The floor for one database leaves out other databases, and what only a query of unknown tables can see (see sideCatalogs).
+// the file's bucket, is at or after the end of that commit. A commit that has changed a definition in the driver's database, or one for
+// all databases, ends at or before the floor. For a driver that names no database, that holds for anything else that a query can
+// see. Time plays no part in this.
 package tracker

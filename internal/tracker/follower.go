@@ -41,8 +41,6 @@ type Follower struct {
 const (
 	// silence is the longest time without a line. It is also how long a tracker is kept that helps no read.
 	silence = 4 * heartbeat
-	// mostTimeouts is how often a tracker may be late in that time, if there is another one. That is about a third of the time.
-	mostTimeouts = int32(silence / restAfterLate / 3)
 	// idleFor is the time without a read after which the stream ends.
 	idleFor = 30 * time.Second
 	// maxLine has room for all buckets.
@@ -66,16 +64,15 @@ func (f *Follower) Positions(system uint64, timeline wal.Timeline) *Positions {
 		f.Go(f.run)
 	}
 	c := f.current.Load()
-	if c == nil || c.SystemID != system || c.Timeline != timeline {
-		return nil
-	}
-	if c.database != 0 && c.database != f.Database() {
+	if c == nil || !c.IsFor(system, timeline, f.Database()) {
 		return nil
 	}
 	if c.isLate() {
+		c.lateReads.Add(1)
 		c.Ask()
 		return nil
 	}
+	c.reads.Add(1)
 	if !f.useful.Load() {
 		f.useful.Store(true)
 	}
@@ -144,6 +141,11 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 		return false, err
 	}
 	var c *Positions
+	defer func() {
+		if c != nil {
+			c.end()
+		}
+	}()
 	for checkedAt, askedAt := time.Now(), time.Now(); lines.Scan(); {
 		u, err := parseUpdate(lines.Bytes())
 		if err != nil {
@@ -161,7 +163,7 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 			continue
 		}
 		switch asked, useful := f.asked.Swap(false), f.useful.Swap(false); {
-		case c.timeouts.Swap(0) > mostTimeouts && len(f.Trackers) > 1:
+		case c.wasOftenLate() && len(f.Trackers) > 1:
 			return false, errUseless
 		case useful:
 			helped = true

@@ -19,15 +19,31 @@ type Positions struct {
 	asks     io.Writer   // nil if the tracker sends each change by itself
 	asked    atomic.Bool // whether an ask was sent after the last line
 
+	ended atomic.Bool
+
 	decoded, floor atomic.Uint64
 	last           [Buckets]atomic.Uint64
 
-	timedOutAt atomic.Uint64 // a position for which Await has waited in vain
-	retryAfter atomic.Int64  // Unix time in ns until which no read waits after that
-	timeouts   atomic.Int32  // how often that has happened since the follower has looked
+	timedOutAt       atomic.Uint64 // a position for which Await has waited in vain
+	retryAfter       atomic.Int64  // Unix time in ns until which no read waits after that
+	reads, lateReads atomic.Int64  // since the last call of wasOftenLate
 
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; nil unless Await waits
+}
+
+// IsFor reports whether the stream goes on, and is about the given database of a cluster.
+func (c *Positions) IsFor(system uint64, timeline wal.Timeline, database uint32) bool {
+	sameHistory := c.SystemID == system && c.Timeline == timeline
+	return sameHistory && (c.database == 0 || c.database == database) && !c.ended.Load()
+}
+
+func (c *Positions) end() { c.ended.Store(true) }
+
+// wasOftenLate reports whether the tracker was late for more than a third of the reads since the last call.
+func (c *Positions) wasOftenLate() bool {
+	late, reads := c.lateReads.Swap(0), c.reads.Swap(0)
+	return late > 1 && 2*late > reads
 }
 
 // Decoded returns the position up to which later calls of Floor and Last cover all commits.
@@ -78,9 +94,8 @@ func (c *Positions) isLate() bool {
 func (c *Positions) Await(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
 	reached := c.wait(ctx, lsn, limit)
 	if !reached && ctx.Err() == nil {
-		if now := time.Now(); c.retryAfter.Swap(now.Add(restAfterLate).UnixNano()) < now.UnixNano() {
-			c.timeouts.Add(1)
-		}
+		c.lateReads.Add(1)
+		c.retryAfter.Store(time.Now().Add(restAfterLate).UnixNano())
 		c.timedOutAt.Store(uint64(lsn))
 	}
 	return reached

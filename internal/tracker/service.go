@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,8 @@ type Service struct {
 	source Source
 	log    *slog.Logger
 	wanted chan struct{} // capacity 1; has an element if a driver has asked
-	pushed atomic.Int32  // listeners that do not ask for their lines
+	asking hijacked      // the listeners that ask for their lines
+	pushed atomic.Int32  // the number of the others
 
 	mu        sync.Mutex
 	reading   *reading      // guarded by mu, with its fields; nil while nothing is decoded
@@ -53,13 +55,16 @@ const (
 
 // NewService returns a service that is not running yet.
 func NewService(source Source, log *slog.Logger) *Service {
-	return &Service{source: source, log: log, wanted: make(chan struct{}, 1), changed: make(chan struct{})}
+	s := &Service{source: source, log: log, wanted: make(chan struct{}, 1), changed: make(chan struct{})}
+	s.asking.conns = map[net.Conn]bool{}
+	return s
 }
 
 var errUnused = errors.New("no driver listens")
 
 // Run decodes until ctx ends. It begins anew after each error of the source, such as a new timeline.
 func (s *Service) Run(ctx context.Context) error {
+	defer s.asking.close()
 	for {
 		select {
 		case <-s.wanted:

@@ -84,7 +84,7 @@ func (s *Service) StreamFor(ctx context.Context, w http.ResponseWriter, header h
 	}
 	if header.Get("Upgrade") == askingProtocol {
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
-			st.answer(ctx, conn)
+			s.asking.serve(conn, func() { st.answer(ctx, conn) })
 			return nil
 		}
 	}
@@ -131,11 +131,9 @@ func (st *stream) push(ctx context.Context, w http.ResponseWriter) {
 	}
 }
 
-// answer sends the lines that the driver asks for. It closes conn.
+// answer sends the lines that the driver asks for.
 func (st *stream) answer(ctx context.Context, conn net.Conn) {
-	defer conn.Close()                                      //nolint:errcheck // the stream has ended
-	defer context.AfterFunc(ctx, func() { conn.Close() })() //nolint:errcheck // this ends a read
-	conn.SetDeadline(time.Now().Add(writeTimeout))          //nolint:errcheck // the write fails instead
+	conn.SetDeadline(time.Now().Add(writeTimeout)) //nolint:errcheck // the write fails instead
 	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+askingProtocol+"\r\n\r\n"); err != nil {
 		return
 	}

@@ -48,6 +48,7 @@ func playStream(t *testing.T, ignoresHeaders bool, f func(ctx context.Context, s
 		s.dial = func(ctx context.Context, addr string) (net.Conn, error) { return network.DialContext(ctx, "tcp", addr) }
 		s.running.Go(func() { web.Serve(listener) })
 		defer s.running.Wait()
+		defer s.service.asking.close()
 		defer web.Close()
 		defer cancel()
 		f(ctx, s)
@@ -70,9 +71,9 @@ func (s *streamScene) commitTo(database, file uint32) wal.LSN {
 	return s.write(insertIn(s.xid, database, file), commit(s.xid))
 }
 
-func (s *streamScene) follow(ctx context.Context, database func() uint32) *Follower {
+func (s *streamScene) follow(ctx context.Context, database func() uint32, more ...string) *Follower {
 	f := &Follower{
-		Trackers: []string{"tracker:7102"}, Connect: s.dial, Token: func() (string, error) { return "", nil }, Database: database,
+		Trackers: append(more, "tracker:7102"), Connect: s.dial, Token: func() (string, error) { return "", nil }, Database: database,
 		Go: func(run func(context.Context)) { s.running.Go(func() { run(ctx) }) }, Log: slog.New(slog.DiscardHandler),
 	}
 	f.Positions(1, 1)
@@ -109,8 +110,30 @@ func TestTheFloorOfAnotherDatabaseIsNotUsed(t *testing.T) {
 	playStream(t, false, func(ctx context.Context, s *streamScene) {
 		oid := uint32(database)
 		f := s.follow(ctx, func() uint32 { return oid })
-		if oid++; f.Positions(1, 1) != nil {
-			t.Error("after a swap of databases, the follower offers the stream of the old one")
+		p := f.Positions(1, 1)
+		if oid++; f.Positions(1, 1) != nil || p.IsFor(1, 1, oid) {
+			t.Error("after a swap of databases, the stream of the old one counts")
+		}
+		s.service.asking.close()
+		if synctest.Wait(); p.IsFor(1, 1, database) {
+			t.Error("a stream counts after its end")
+		}
+	})
+}
+
+func TestATrackerThatIsOftenLateGivesWayToAnother(t *testing.T) {
+	playStream(t, false, func(ctx context.Context, s *streamScene) {
+		f := s.follow(ctx, func() uint32 { return database }, "tracker:7102")
+		first := f.Positions(1, 1)
+		for range 10 { // the tracker gets each commit 400 ms after a read needs it
+			if p := f.Positions(1, 1); p != nil {
+				p.Await(ctx, s.log.At()+1, 5*time.Millisecond)
+			}
+			wait.For(ctx, 400*time.Millisecond)
+			s.commitTo(database, orders)
+		}
+		if first.IsFor(1, 1, database) {
+			t.Error("the follower still listens to its first tracker")
 		}
 	})
 }

@@ -35,7 +35,8 @@ const firstUserFile = 16384
 
 const sharedDependencies = 1214 // pg_shdepend
 
-// sideCatalogs define nothing that a query of tables depends on. Until a catalog is rewritten, the number of its file is its OID.
+// sideCatalogs matter only to reads of unknown tables: to those that name them, to EXPLAIN, and to some functions (readAnyTable in
+// package router). Until a catalog is rewritten, the number of its file is its OID.
 var sideCatalogs = []uint32{
 	2613, 2995, // pg_largeobject and pg_largeobject_metadata
 	2619, 2840, 3429, 3430, // pg_statistic and pg_statistic_ext_data, each with its TOAST table
@@ -118,7 +119,7 @@ func scopeOfRows(r *wal.Record) scope {
 // wrote notes a change by the transaction of r.
 func (t *tables) wrote(r *wal.Record, s scope) {
 	if r.XID == 0 {
-		t.floors.raise(max(s, allDatabases), r.End)
+		t.floors.raise(max(s, allDatabases), r.End) // no commit follows, so rows of a table count at once, and for all
 		return
 	}
 	if t.previous == [2]uint32{r.XID, uint32(s)} {
@@ -155,8 +156,8 @@ func (t *tables) ended(r *wal.Record) {
 	}
 }
 
-// invalidated handles a commit with invalidation messages. They show DDL also if its catalogs were rewritten, and look like
-// tables. DDL changes rows. Without that, the commit is one of ANALYZE, or of a VACUUM that has shortened a table.
+// invalidated handles a commit with invalidation messages. They are the only sign of DDL if its catalogs were rewritten, because
+// these then look like tables. DDL changes rows. Without that, the commit is one of ANALYZE, or of a VACUUM that has shortened a table.
 func (t *tables) invalidated(end *wal.TransactionEnd, changedRows bool, at wal.LSN) {
 	t.floors.raise(unknownTables, at)
 	for m := range end.Invalidations() {

@@ -53,7 +53,7 @@ func Run(ctx context.Context, cfg Config, l net.Listener) error {
 	running.Go(func() { stop(service.Run(ctx)) })
 	running.Go(func() { stop(web.Serve(l)) })
 	<-ctx.Done()
-	web.Close() //nolint:errcheck // it ends the streams
+	web.Close() //nolint:errcheck // the service ends the other streams
 	running.Wait()
 	return context.Cause(ctx)
 }
