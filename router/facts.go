@@ -107,8 +107,11 @@ func BuiltIn(name Name, generation uint64) (Fact, bool) {
 
 // readAnyTable are functions whose results depend on more than the tables that a text names. The pg_input functions run the checks of
 // a domain that a string names. The age of a transaction ID grows with each transaction (xid_age in xid.c), and a text does not
-// show whether the argument is one.
-var readAnyTable = []string{"lo_get", "pg_input_is_valid", "pg_input_error_info", "age", "mxid_age", "has_largeobject_privilege"}
+// show whether the argument is one. The others can read the catalogs of large objects, which a tracker leaves out (sideCatalogs).
+var readAnyTable = []string{
+	"pg_input_is_valid", "pg_input_error_info", "age", "mxid_age",
+	"lo_get", "has_largeobject_privilege", "pg_get_acl", "pg_describe_object", "pg_identify_object", "pg_identify_object_as_address", "pg_get_object_address",
+}
 
 func (h harm) class() Class {
 	return [...]Class{absent: Read, harmless: Read, perNode: PrimaryRead, mayWrite: Write}[h]

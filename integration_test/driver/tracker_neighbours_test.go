@@ -60,7 +60,7 @@ func TestATrackerHelpsBesideOtherWork(t *testing.T) {
 	for _, work := range []string{
 		"INSERT INTO busy VALUES (2)", // its index writes Generic records, like those of pgvector
 		"SET LOCAL ROLE app; INSERT INTO busy VALUES (3); SELECT lo_unlink(lo_from_bytea(0, 'x')), lo_from_bytea(0, 'y')",
-		"SELECT lo_put(70000, 0, 'new')",
+		"SELECT lo_put(70000, 0, 'new'), lo_create(70001)",
 		"DELETE FROM shrinks", "VACUUM shrinks", "ANALYZE busy", "INSERT INTO scratch VALUES (1)",
 		"",
 	} {
@@ -76,6 +76,9 @@ func TestATrackerHelpsBesideOtherWork(t *testing.T) {
 	for range 20 {
 		if got := harness.Value[string](t, ctx, db, "SELECT encode(lo_get(70000), 'escape') FROM quiet"); got != "new" {
 			t.Fatalf("the large object is %q", got)
+		}
+		if !harness.Value[bool](t, ctx, db, "SELECT pg_describe_object(2613, 70001, 0) IS NOT NULL FROM quiet") {
+			t.Fatal("a read has missed a new large object")
 		}
 		if n := harness.Value[int](t, ctx, db, "SELECT count(*) FROM pg_stats WHERE tablename = 'busy'"); n != 1 {
 			t.Fatal("a read has missed the statistics of ANALYZE")

@@ -29,7 +29,8 @@ func (f *follower) askTracker(ctx context.Context, due *round, patience time.Dur
 		sameSource := c.stream == stream && c.at.Timeline == at.Timeline && c.path == f.link.path
 		return !sameSource || c.at.LSN < stream.Floor() || due.begun-c.begun > keptFor
 	}
-	if stream == nil || stream.Timeline != at.Timeline || slices.ContainsFunc(due.entries, isOutdated) {
+	usable := stream != nil && stream.IsFor(f.nodes.View().SystemID, at.Timeline, f.nodes.DatabaseOID())
+	if !usable || slices.ContainsFunc(due.entries, isOutdated) {
 		return false
 	}
 	return stream.Reaches(ctx, at.LSN, patience) && !slices.ContainsFunc(due.entries, isOutdated)

@@ -50,16 +50,21 @@ func (f *follower) findFiles() {
 
 // beginSearch gives s the names whose files are wanted, unless it runs or rests.
 func (f *follower) beginSearch(s *fileSearch, stream *tracker.Positions, takes func(*entry) bool) {
-	if s.entries != nil || f.now() < s.notBefore || !f.replica.readyWith(stream.Floor()) {
+	if s.entries != nil || f.now() < s.notBefore {
 		return
 	}
+	var wanted []*entry
 	f.mu.Lock()
 	for _, e := range f.names {
-		if takes(e) && e.filesWanted.Swap(false) {
-			s.entries = append(s.entries, e)
+		if e.filesWanted.Load() && takes(e) {
+			wanted = append(wanted, e)
 		}
 	}
 	f.mu.Unlock()
+	if wanted == nil || !f.replica.readyWith(stream.Floor()) {
+		return
+	}
+	s.entries = wanted
 	s.stream, s.spent = stream, 0
 	s.at = wal.Position{Timeline: f.nodes.View().Timeline, LSN: math.MaxUint64}
 	s.graph = graph{objects: map[key]*object{}, fetched: map[key]bool{}, functions: f.cfg.Functions, harmless: f.cfg.Harmless, needed: map[key]bool{}}
@@ -107,6 +112,6 @@ func (s *fileSearch) publish(now moment) {
 			buckets: slices.Sorted(maps.Keys(w.buckets)), tables: w.buckets, all: w.readsAll || w.untracked || w.class != e.fact.Class,
 			at: s.at, stream: s.stream, ended: now,
 		})
-		e.filesWanted.Store(false) // reads have set it again meanwhile
+		e.filesWanted.Store(false)
 	}
 }

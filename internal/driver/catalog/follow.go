@@ -262,7 +262,8 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 		f.state, f.stateSince = state, due.begun
 	}
 	needed = min(needed, f.written.get())
-	patience := 4 * (f.now() - due.begun) // a busy machine delays the others too
+	took := f.now() - due.begun
+	patience := took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
 	if needed > f.doubted.get() {
 		patience = max(patience, trustedFor-replayMargin-(f.now()-needed))
 	}

@@ -40,7 +40,9 @@ WITH asked AS MATERIALIZED (
    (SELECT string_agg(link, '' ORDER BY link) FROM modules),
    -- A tracker knows a catalog by the low number of its file, which VACUUM FULL replaces. Shared files have the database 0.
    (SELECT string_agg(concat(':file ', CASE WHEN relisshared THEN 0::oid ELSE (SELECT d.oid FROM pg_database d WHERE datname = current_database()) END,
-     '/', pg_relation_filenode(oid)), '' ORDER BY oid) FROM pg_class WHERE oid < 16384 AND relkind = 'r' AND pg_relation_filenode(oid) >= 16384),
+     '/', pg_relation_filenode(oid)), '' ORDER BY oid) FROM pg_class WHERE oid < 16384 AND relkind = 'r' AND pg_relation_filenode(oid) >= 16384
+    -- These are the tracker's sideCatalogs.
+    AND oid NOT IN (1214, 2613, 2619, 2995, 3429)),
    (SELECT ':relid ' || c.oid FROM pg_extension, pg_class c WHERE extname = 'postgis' AND relname = 'spatial_ref_sys' AND relnamespace = extnamespace))
   -- All that the type of any column may call. Of the domains whose checks call the same functions, one is enough.
   WHEN kind LIKE 'O%' AND name = 'ANY_TYPE' THEN

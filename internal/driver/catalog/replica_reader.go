@@ -114,9 +114,6 @@ func (d *replicaReader) reaches(ctx context.Context, lsn wal.LSN, until time.Tim
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Until(until)+queryLimit, errTimeout)
 	defer cancel()
 	for l := &d.link; l.node.Replayed() < lsn; {
-		if d.nodes.Pause(ctx, min(time.Until(until), replayPause), nil, errTimeout) != nil {
-			return false
-		}
 		call := l.node.NewCall(l.conn)
 		call.Check, call.CommitsNothing = true, true
 		if nodes.Exchange(ctx, l.conn) != nil {
@@ -125,6 +122,9 @@ func (d *replicaReader) reaches(ctx context.Context, lsn wal.LSN, until time.Tim
 		}
 		if call.Position >= lsn || !time.Now().Before(until) {
 			return call.Position >= lsn
+		}
+		if d.nodes.Pause(ctx, min(time.Until(until), replayPause), nil, errTimeout) != nil {
+			return false
 		}
 	}
 	return true

@@ -181,9 +181,11 @@ func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, p proof)
 	}
 }
 
-// trackerTimeout is how long a read waits for the tracker after the answer of the primary, besides the time that it would
-// take on the primary.
-const trackerTimeout = 5 * time.Millisecond
+// trackerPatience returns how long q waits for the tracker after the answer of the primary. That is longer if the primary would need long.
+func (c *chooser) trackerPatience(q *query) time.Duration {
+	const least, most = 5 * time.Millisecond, 50 * time.Millisecond
+	return min(least+q.expected.primary, most) + c.ledger.Trip()
+}
 
 // askTracker adds the last commit to the read's tables to the evidence.
 func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
@@ -191,7 +193,7 @@ func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
 		g.tracker.Distrust()
 		return
 	}
-	g.tracker.Await(ctx, g.evidence.primary.LSN, trackerTimeout+c.ledger.Trip()+q.expected.primary)
+	g.tracker.Await(ctx, g.evidence.primary.LSN, c.trackerPatience(q))
 	decodedLSN := g.tracker.Decoded() // before LastCommit and Floor, which then cover at least that much
 	if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
 		g.evidence.decodedLSN = decodedLSN
