@@ -21,8 +21,10 @@ const Path = "/v1/tables"
 // A driver may send these headers. A tracker that ignores them sends lines that are as safe.
 const (
 	// With "Upgrade: askingProtocol" and the answer 101, the lines follow without HTTP's framing. Each byte that the driver sends
-	// then asks for the next change. Otherwise only heartbeats are sent. So an instance that seldom reads costs little.
+	// then asks for the next change, and for all within askedFor: the tracker may get the ask before the primary gets the
+	// position query. Otherwise only heartbeats are sent. So an instance that seldom reads costs little.
 	askingProtocol = "helios-tables"
+	askedFor       = 2 * time.Millisecond
 
 	// databaseHeader has the OID of the driver's database. The floor then leaves out what cannot affect reads of its tables.
 	databaseHeader = "Helios-Database"
@@ -140,10 +142,16 @@ func (st *stream) answer(ctx context.Context, conn net.Conn) {
 	lines, beat := json.NewEncoder(conn), time.NewTicker(heartbeat)
 	defer beat.Stop()
 	var asks [64]byte
-	for ctx.Err() == nil && st.send(lines) {
+	for until := (time.Time{}); ctx.Err() == nil && st.send(lines); {
+		if time.Now().Before(until) {
+			if st.awaitNews(ctx, beat.C); time.Now().Before(until) {
+				continue
+			}
+		}
 		conn.SetReadDeadline(time.Now().Add(heartbeat)) //nolint:errcheck // the read fails instead
 		switch _, err := conn.Read(asks[:]); {
 		case err == nil:
+			until = time.Now().Add(askedFor)
 			st.awaitNews(ctx, beat.C)
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return

@@ -94,10 +94,13 @@ func TestADriverGetsLinesWhenItAsksOrElseAsTheyCome(t *testing.T) {
 			if !p.Await(ctx, end, time.Millisecond) || p.Last(BucketOf(database, users)) < end || time.Since(begun) != 0 {
 				t.Errorf("after %v, a read has the position %v, want %v", time.Since(begun), p.Decoded(), end)
 			}
-			p.Ask()
 			if end = s.commitTo(database+1, pgClass); p.Decoded() < end || (p.Floor() >= end) != pushes {
 				t.Errorf("after DDL in another database at %v, the driver is at %v with the floor %v", end, p.Decoded(), p.Floor())
 			}
+			if end = s.commitTo(database, orders); p.Decoded() < end {
+				t.Error("the driver lacks a commit from just after its ask")
+			}
+			wait.For(ctx, askedFor)
 			end = s.commitTo(database, orders)
 			if wait.For(ctx, 2*heartbeat); p.Decoded() < end {
 				t.Error("no heartbeat has brought the last commit")
