@@ -14,6 +14,7 @@ import (
 // value, no read waits or spills.
 type costModel struct {
 	texts [1024]textCosts // by the hash of a statement
+	reads atomic.Int32    // global reads that have no answer yet
 }
 
 // textCosts are those of one statement.
@@ -83,23 +84,29 @@ type expectation struct {
 	wasFast bool          // whether a replica has answered the last read of the text at once
 	primary time.Duration // its time on the primary
 
-	costs   *textCosts
-	wait    time.Duration
-	spill   bool
+	costs *textCosts
+	circumstances
 	forgets *average // nil for most reads
 	sentAt  int64    // nodes.Set.Elapsed when the read got its node; 0 if it has none
 }
 
 var textSeed = maphash.MakeSeed()
 
-// expect returns the expectation for one execution of a text. wait is how long replicas need for a commit, and spill the key of the DSN.
-func (m *costModel) expect(sql string, wait time.Duration, spill bool) expectation {
+// The circumstances of a read are what it knows besides the times of its text.
+type circumstances struct {
+	wait  time.Duration // until it can be sent to a replica that lacks a commit
+	queue time.Duration // the least time on the primary if all concurrent reads of this instance went there
+	spill bool          // the key of the DSN
+}
+
+// expect returns the expectation for one execution of a text.
+func (m *costModel) expect(sql string, now circumstances) expectation {
 	t := &m.texts[maphash.String(textSeed, sql)%uint64(len(m.texts))]
 	primary, replica, last := t.primary.get(), t.replica.get(), time.Duration(t.replica.last.Load())
 	e := expectation{
-		waits: t.waiting.includes(), spills: spill && t.spilling.includes(),
-		costly: max(primary, replica) >= noticeable, wasFast: last != 0 && last < noticeable, primary: primary,
-		costs: t, wait: max(wait, noticeable), spill: spill,
+		waits: t.waiting.includes(), spills: now.spill && t.spilling.includes(),
+		costly: max(primary, replica, now.queue) >= noticeable, wasFast: last != 0 && last < noticeable, primary: primary,
+		costs: t, circumstances: now,
 	}
 	switch t.reads.Add(1) % forgetEvery {
 	case 0:
@@ -115,7 +122,7 @@ func (m *costModel) expect(sql string, wait time.Duration, spill bool) expectati
 // advice applies the rule to the given times. A replica is not busy unless its delay is noticeable. If nothing else
 // shows a queue, the delay must be large, because the arguments of the reads may be its cause.
 func (e *expectation) advice(primary, replica time.Duration) (waits, spills bool) {
-	waits = !prefersPrimary(primary, replica, e.wait, e.spill)
+	waits = !prefersPrimary(max(primary, e.queue), replica, e.wait, e.spill)
 	return waits, e.spill && prefersPrimary(primary, replica, -noticeable, e.costs.queued.Load())
 }
 

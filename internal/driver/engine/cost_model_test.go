@@ -29,7 +29,7 @@ func TestAFleetWithSpillDoesNotSwing(t *testing.T) {
 				}
 				return a.at <= now
 			})
-			e, server := models[random.IntN(instances)].expect("TABLE orders", 0, true), 1
+			e, server := models[random.IntN(instances)].expect("TABLE orders", circumstances{spill: true}), 1
 			e.costs.queued.Store(true)
 			if e.spills {
 				server = 0

@@ -319,9 +319,17 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 
 // expect gets the advice of the cost model, if q needs it. Other reads do not look at the clock.
 func (c *chooser) expect(q *query) {
-	if q.expected.costs == nil && (q.level.Kind == LevelGlobal || c.config.Spill) {
-		q.expected = c.costs.expect(q.stmt.SQL, min(c.waiters.UsualDelay(), q.catchUp), c.config.Spill)
+	if q.expected.costs != nil || (q.level.Kind != LevelGlobal && !c.config.Spill) {
+		return
 	}
+	now := circumstances{wait: max(min(c.waiters.UsualDelay(), q.catchUp), noticeable), spill: c.config.Spill}
+	if primary := c.nodes.Routes().Primary; primary != nil {
+		now.wait += 2 * primary.Trip() // the position query and a poll
+	}
+	if !now.spill { // with it, reads reach the primary, and measure its queue
+		now.queue = noticeable * time.Duration((int(c.costs.reads.Load())-1)/c.config.crowd())
+	}
+	q.expected = c.costs.expect(q.stmt.SQL, now)
 }
 
 // waitPays is [routing.waitPays] for a read that has its node.

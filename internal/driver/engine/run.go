@@ -80,6 +80,11 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 		return r.executeHeld(ctx)
 	case r.q.level.Kind == LevelStrong && dc.cluster.offloads(&r.q):
 		return r.executeOffloaded(ctx)
+	case r.q.level.Kind == LevelGlobal && r.q.repeatable():
+		reads := &dc.cluster.chooser.costs.reads
+		reads.Add(1)
+		defer reads.Add(-1)
+		return r.tryNodes(ctx, &tries{})
 	default:
 		return r.tryNodes(ctx, &tries{})
 	}

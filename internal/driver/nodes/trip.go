@@ -28,13 +28,16 @@ func (t *roundTrip) probed(d time.Duration) {
 	t.queuedIn.Store(queuedIn)
 }
 
+// Trip returns the shortest recent round trip to n; 0 before the first probe.
+func (n *Node) Trip() time.Duration { return time.Duration(n.trip.shortest.Load()) }
+
 // HasQueue reports whether one of the last three probes of n has waited, or whether statements wait for its pool.
 func (n *Node) HasQueue() bool {
 	return n.trip.queuedIn.Load()&0b111 != 0 || n.Running() >= n.set.cfg.Pool.MaxConns
 }
 
 // BeyondTrip takes the time of a statement on n, and returns the part in which it has waited or was executed. The round trip to
-// the primary does not count either: a read on the primary needs it too.
+// the primary does not count either: a read on the primary needs it too. A usual round trip may take twice as long as the shortest.
 func (n *Node) BeyondTrip(d time.Duration) time.Duration {
 	trip := n.trip.shortest.Load()
 	if int64(d) < trip {
@@ -43,5 +46,5 @@ func (n *Node) BeyondTrip(d time.Duration) time.Duration {
 	if primary := n.set.Routes().Primary; primary != nil {
 		trip = max(trip, primary.trip.shortest.Load())
 	}
-	return max(d-time.Duration(trip), 0)
+	return max(d-2*time.Duration(trip), 0)
 }
