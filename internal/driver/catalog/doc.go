@@ -10,7 +10,7 @@
 //	replica_reader.go  a replica that takes the checks of known names off the primary
 //	files.go    the files behind a name, for a tracker of tables
 //	file_search.go  their look-up on that replica
-//	by_tracker.go  a tracker that takes the checks off the replica
+//	confirm.go  when that replica, or a tracker, confirms them
 //	query.go    its query, which locks no table of the application
 //	object.go   what one row of the answer means
 //	facts.go    the rules: what a name does, together with all objects that it leads to

@@ -263,11 +263,11 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	}
 	needed = min(needed, f.written.get())
 	took := f.now() - due.begun
-	patience := took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
+	patience := leastPatience + took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
 	if needed > f.doubted.get() {
 		patience = max(patience, trustedFor-replayMargin-(f.now()-needed))
 	}
-	if earliest < f.stateSince && !f.askOthers(ctx, due, min(patience, replicaLimit)) {
+	if earliest < f.stateSince && !f.askOthers(ctx, due, min(patience, optionalCheckTimeout/2)) {
 		return false, nil
 	}
 	f.mu.Lock()
@@ -283,34 +283,12 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	return true, nil
 }
 
-// replayMargin is the time before a statement would wait in which a round does not wait for a replica any more.
-const replayMargin = 50 * time.Millisecond
-
-// askOthers reports whether a tracker or a replica confirms the entries of a round, for the position in f.link. They
-// get the time patience to reach it.
-func (f *follower) askOthers(ctx context.Context, due *round, patience time.Duration) bool {
-	// The replica compares the objects, which a round for other names may have replaced since an entry got its fact.
-	if f.link.at.LSN == 0 || slices.ContainsFunc(due.entries, func(e *entry) bool { return e.confirmed.get() < f.changedAt }) {
-		return false
-	}
-	until := time.Now().Add(patience)
-	return f.askTracker(ctx, due, patience) || f.askReplica(ctx, due, until)
-}
-
-func (f *follower) askReplica(ctx context.Context, due *round, until time.Time) bool {
-	check := replicaCheck{stream: f.stream.Load(), at: f.link.at, path: f.link.path, begun: due.begun}
-	if f.replica.ready() == nil || !f.replica.reaches(ctx, f.link.at.LSN, until) {
-		return false
-	}
-	keys := slices.DeleteFunc(slices.Collect(maps.Keys(due.keys())), key.isBuiltIn)
-	if !f.replica.confirms(ctx, f.link.at, keys, f.objects) {
-		return false
-	}
-	for _, e := range due.entries {
-		e.replicaCheck = check
-	}
-	return true
-}
+const (
+	// replayMargin is the time before a statement would wait in which a round does not wait for a replica any more.
+	replayMargin = 50 * time.Millisecond
+	// leastPatience is about the time of the query for objects, which the wait may save.
+	leastPatience = 2 * time.Millisecond
+)
 
 // A result is what a round has found for an entry.
 type result struct {
