@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -26,7 +27,8 @@ type Positions struct {
 
 	timedOutAt       atomic.Uint64 // a position for which Await has waited in vain
 	retryAfter       atomic.Int64  // Unix time in ns until which no read waits after that
-	reads, lateReads atomic.Int64  // since the last call of wasOftenLate
+	lateInARow       atomic.Int32
+	reads, lateReads atomic.Int64 // since the last call of wasOftenLate
 
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; nil unless Await waits
@@ -81,8 +83,9 @@ func (c *Positions) Ask() {
 	}
 }
 
-// restAfterLate is the time for which no read waits for a tracker that was late.
-const restAfterLate = 50 * time.Millisecond
+// restsAfterLate are the times for which no read waits for a tracker that was late several times in a row. Each such wait
+// wastes a read on a replica, which could keep a busy machine overloaded.
+var restsAfterLate = wait.Backoff{First: 50 * time.Millisecond, Longest: time.Second}
 
 // isLate reports whether reads should not wait for the tracker.
 func (c *Positions) isLate() bool {
@@ -92,21 +95,28 @@ func (c *Positions) isLate() bool {
 
 // Await waits until the tracker has decoded up to lsn, at most for limit. If that fails, the tracker counts as late.
 func (c *Positions) Await(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
-	reached := c.wait(ctx, lsn, limit)
+	reached := c.awaitLine(ctx, lsn, limit)
+	if reached && c.lateInARow.Load() != 0 {
+		c.lateInARow.Store(0)
+	}
 	if !reached && ctx.Err() == nil {
 		c.lateReads.Add(1)
-		c.retryAfter.Store(time.Now().Add(restAfterLate).UnixNano())
-		c.timedOutAt.Store(uint64(lsn))
+		if now := time.Now(); now.UnixNano() >= c.retryAfter.Load() { // concurrent reads count once
+			c.retryAfter.Store(now.Add(restsAfterLate.After(int(c.lateInARow.Add(1) - 1))).UnixNano())
+		}
+		if at := c.timedOutAt.Load(); at != distrusted {
+			c.timedOutAt.CompareAndSwap(at, uint64(lsn))
+		}
 	}
 	return reached
 }
 
-// Reaches is like Await, for a position that the primary may not have flushed. It does not wait for a tracker that counts as late.
+// Reaches is like Await, for a position that the primary may not have flushed. So its failure does not count.
 func (c *Positions) Reaches(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
-	return !c.isLate() && c.wait(ctx, lsn, limit)
+	return c.timedOutAt.Load() != distrusted && c.awaitLine(ctx, lsn, limit)
 }
 
-func (c *Positions) wait(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
+func (c *Positions) awaitLine(ctx context.Context, lsn wal.LSN, limit time.Duration) bool {
 	if c.Decoded() >= lsn {
 		return true
 	}
@@ -135,4 +145,6 @@ func (c *Positions) wait(ctx context.Context, lsn wal.LSN, limit time.Duration) 
 
 // Distrust makes the tracker count as late for ever. It is for a tracker that has WAL which the primary has not written, as that of a
 // copy of the cluster.
-func (c *Positions) Distrust() { c.timedOutAt.Store(1<<64 - 1) }
+func (c *Positions) Distrust() { c.timedOutAt.Store(distrusted) }
+
+const distrusted = 1<<64 - 1
