@@ -76,6 +76,7 @@ the time of database/sql itself.
 			fs.BoolVar(&b.oneServer, "one-server", false, "start no replica (driver --local)")
 			fs.StringVar(&b.workload, "workload", "all", "`LIST` of workloads, separated by commas")
 			fs.StringVar(&b.setups, "setups", "", "`LIST` of set-ups to compare with pgx, instead of those of the workload (fleet)")
+			fs.IntVar(&b.rate, "rate", 2000, "`N` reads a second of all instances together (fleet)")
 			fs.Var(&b.concurrency, "concurrency", "`LIST` of numbers of concurrent goroutines")
 			fs.DurationVar(&b.duration, "duration", 5*time.Second, "`DURATION` of each measurement, for all its drivers together")
 			fs.DurationVar(&b.link, "link", 0, "add `DURATION` to each round trip, with a proxy in this process (driver --local, fleet)")
@@ -110,7 +111,7 @@ type bench struct {
 	subscribers             numbers
 	duration, link          time.Duration
 	lag, stall              time.Duration
-	conns, goroutines       int
+	conns, goroutines, rate int
 
 	workloads []workload
 	target    *benchTarget

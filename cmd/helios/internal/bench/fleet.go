@@ -20,7 +20,7 @@ instances (32) read ten tables evenly, as a role without privileges. Another pro
 writes 250 times a second, 96 % of it to one table. The replica has a --lag of 5ms.
 Arguments such as max_lag=1s are added to the DSN. A stale read fails the command.
 
-  row          each instance has one caller; together they read 2000 rows a second
+  row          each instance has one caller; together they make --rate reads of one row
   rows         the same, but each read adds up 1000 rows
   saturated    32 callers add up 3000 rows without a pause, as 32 instances and as one.
                Each server is bound to a processor. With only two, the replica shares
@@ -112,6 +112,8 @@ func (b *bench) fleetPlan(params []string) (*fleetPlan, error) {
 		return nil, errors.New("--benchstat is for bench driver; use --json")
 	case b.duration <= 0:
 		return nil, errors.New("--duration must be more than 0")
+	case b.rate < 1:
+		return nil, errors.New("--rate must be more than 0")
 	case b.link < 0 || b.lag < 0:
 		return nil, errors.New("--link and --lag must not be negative")
 	case b.concurrencySet && slices.Max(b.concurrency) > maxInstances:
@@ -134,6 +136,9 @@ func (b *bench) fleetPlan(params []string) (*fleetPlan, error) {
 		w := fleetWorkloads[i]
 		if b.concurrencySet {
 			w.instances = b.concurrency
+		}
+		if w.rate != 0 {
+			w.rate = b.rate
 		}
 		if b.setups != "" {
 			w.setups = b.setups
