@@ -23,6 +23,7 @@ type textCosts struct {
 	waiting          portion     // of its reads that wait if the replicas lack a commit
 	spilling         portion     // of its reads that the primary takes although a replica could answer
 	queued           atomic.Bool // whether the replica of its last read had a queue for other statements too
+	guesses          guesses     // with a tracker, because their success depends on the tables
 	reads            atomic.Uint32
 }
 

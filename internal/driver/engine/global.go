@@ -41,10 +41,11 @@ type globalRead struct {
 	decodedBefore wal.LSN
 
 	// Only speed depends on the others.
-	guessLSN  wal.LSN // what the read will probably need
-	doubtful  bool    // whether no replica was known to have guessLSN
-	missed    bool    // whether a guessed replica has lacked a commit
-	batchSize int     // of the reads that have shared the position query
+	guesses   *guesses // of the reads that are like this one
+	guessLSN  wal.LSN  // what the read will probably need
+	doubtful  bool     // whether no replica was known to have guessLSN
+	missed    bool     // whether a guessed replica has lacked a commit
+	batchSize int      // of the reads that have shared the position query
 
 	asksDefaults bool // whether the primary must look up the defaults of synchronous_commit, because no replica can
 }
@@ -85,12 +86,12 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 	}
 	if g.tracker != nil {
 		if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
-			g.guessLSN = last
+			g.guessLSN, g.guesses = last, &q.expected.costs.guesses
 			return r.HasReached(last)
 		}
 		g.tracker = nil
 	}
-	g.guessLSN = max(sessionLSN, c.ledger.LastPosition(r.View.Timeline))
+	g.guessLSN, g.guesses = max(sessionLSN, c.ledger.LastPosition(r.View.Timeline)), &c.guesses
 	return false
 }
 
@@ -153,7 +154,7 @@ func (g *globalRead) settle(ctx context.Context, c *chooser, q *query, p proof) 
 
 func (g *globalRead) noteGuessResult(c *chooser, neededLSN wal.LSN, p proof) {
 	if g.doubtful {
-		c.guesses.noteResult(g.missed)
+		g.guesses.noteResult(g.missed)
 	}
 	if g.missed && p.replayLSN < neededLSN {
 		c.waiters.Measure(c.nodes.Routes(), wal.Position{Timeline: g.timeline, LSN: neededLSN})

@@ -27,7 +27,7 @@ type chooser struct {
 	waiters  *nodes.ReplayWaiters
 	trackers *tracker.Follower // nil if the DSN names none
 	costs    costModel
-	guesses  guesses
+	guesses  guesses // of the reads that need all commits
 
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
 }
@@ -311,7 +311,7 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 	}
 	s.trackedFresh = q.global.estimate(c, r, q, sessionLSN)
 	knownBehind := c.waiters.Lacking() && !q.expected.costly // the polls of a busy replica are late
-	s.guessesPay = c.guesses.pay(q.global.begunAt) && !knownBehind
+	s.guessesPay = q.global.guesses.pay(q.global.begunAt) && !knownBehind
 	s.noGuess = t.behind > 0
 	s.forExplain = t.forExplain
 	return sessionLSN, nil
@@ -342,7 +342,7 @@ func (c *chooser) waitPays(q *query) bool {
 func (c *chooser) pickGuessed(s *routing, t *tries, p *place) bool {
 	g := &s.q.global
 	if !s.trackedFresh {
-		c.guesses.note(g.begunAt)
+		g.guesses.note(g.begunAt)
 	}
 	need := nodes.Need{OnTimeline: true, MinLSN: g.guessLSN, Prove: true, Reached: s.trackedFresh, FallsBack: true, Tried: t.tried}
 	n := c.nodes.Pick(s.routes, &need, s.q.seed)
