@@ -207,6 +207,9 @@ func (f *fleetSite) cpuTimes(ctx context.Context, setup fleetSetup) (map[process
 	var pid int
 	var name string
 	_, err := pgx.ForEachRow(rows, []any{&pid, &name}, func() error {
+		if f.pooled { // its sessions change their names
+			name = ""
+		}
 		add(process{pid, purposeOf[name]})
 		return nil
 	})

@@ -23,15 +23,16 @@ func TestAFleetLineHasTheMedianOfTheRatiosInEachRound(t *testing.T) {
 }
 
 // BenchmarkFleetBehindPgBouncer runs the workload "row" of bench fleet with a pooler in front of each server, also for pgx.
+// It has a quarter of the load, because the poolers need CPU time too.
 func BenchmarkFleetBehindPgBouncer(b *testing.B) {
 	for name, pooler := range map[string]fronts.PgBouncer{"pgbouncer=old": {Old: true}, "pgbouncer=new": {}} {
 		b.Run(name, func(b *testing.B) {
 			w := fleetWorkloads[0]
-			w.setups = "helios,catch_up"
-			site, err := startFleetSite(b.Context(), &fleetPlan{lag: fleetLag, duration: 5 * time.Second}, w)
+			w.setups, w.instances, w.rate = "helios,catch_up", []int{8}, 500
+			site, err := startFleetSite(b.Context(), &fleetPlan{lag: fleetLag, duration: 3 * time.Second}, w)
 			defer func() { pgtest.OK(b, site.close()) }()
 			pgtest.OK(b, err)
-			site.pooled = true
+			site.pooled, pooler.Settings = true, []string{"max_client_conn = 1000"}
 			for i, addr := range site.addrs {
 				site.addrs[i] = pooler.Start(b, addr)
 			}
