@@ -60,5 +60,6 @@ func (f *follower) askOthers(ctx context.Context, due *round, patience time.Dura
 // trackerReaches waits until a stream has the position in f.link. stream may be nil.
 func (f *follower) trackerReaches(ctx context.Context, stream *tracker.Positions, patience time.Duration) bool {
 	at := f.link.at
+	patience += 2 * time.Millisecond // about the time of the query for objects, which the wait may save
 	return stream != nil && stream.IsFor(f.nodes.View().SystemID, at.Timeline, f.nodes.DatabaseOID()) && stream.Reaches(ctx, at.LSN, patience)
 }

@@ -263,7 +263,7 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	}
 	needed = min(needed, f.written.get())
 	took := f.now() - due.begun
-	patience := leastPatience + took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
+	patience := took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
 	if needed > f.doubted.get() {
 		patience = max(patience, trustedFor-replayMargin-(f.now()-needed))
 	}
@@ -283,12 +283,8 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	return true, nil
 }
 
-const (
-	// replayMargin is the time before a statement would wait in which a round does not wait for a replica any more.
-	replayMargin = 50 * time.Millisecond
-	// leastPatience is about the time of the query for objects, which the wait may save.
-	leastPatience = 2 * time.Millisecond
-)
+// replayMargin is the time before a statement would wait in which a round does not wait for a replica any more.
+const replayMargin = 50 * time.Millisecond
 
 // A result is what a round has found for an entry.
 type result struct {
