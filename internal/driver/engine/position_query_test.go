@@ -77,7 +77,7 @@ func TestAWaitCostsTheReplicaFewPolls(t *testing.T) {
 				}
 			}
 		}
-		if polls, took := logged(s, "n2", "pg_last_wal_replay_lsn"), time.Since(begun)/reads; polls > 7*reads/4 || took > lag+lag/4 {
+		if polls, took := logged(s, "n2", "pg_last_wal_replay_lsn"), time.Since(begun)/reads; polls > 7*reads/4 || took > lag+lag/3 {
 			s.Errorf("%d reads have made %d polls, and taken %v each", reads, polls, took)
 		}
 	})

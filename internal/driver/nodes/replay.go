@@ -201,9 +201,10 @@ func (p *ReplayWaiters) pollReplay(n *Node, wake <-chan struct{}) {
 			}
 			continue
 		}
-		polledAt = p.set.Elapsed()
+		sentAt := p.set.Elapsed()
 		answered := p.askReplay(n)
-		p.told(n, polledAt)
+		p.told(n, sentAt)
+		polledAt = p.set.Elapsed() // so a slow replica gets pauses too
 		if !answered && p.set.Pause(p.set.ended, failedPollPause, nil, fault.ErrClosed) != nil {
 			return
 		}
