@@ -157,13 +157,14 @@ func (c *chooser) whyBehindAllCommits(r *nodes.Routes, q *query) offload.Cause {
 	case tables == nil:
 		return offload.Cause{Text: committed + "no tracker helps: " + c.trackers.Trouble(), Remedy: "check that the tracker runs, and the keys tracker, companion_token_file and companion_ssl…"}
 	}
+	lacksFloor := q.stmt.Footprint.Reads.Generation != 0 && !r.HasReached(tables.Floor()) // no replica can tell the files yet
 	switch table, known := catalog.LastWritten(q.stmt, tables); {
-	case !known:
+	case !known && !lacksFloor:
 		cause := catalog.WhyReadsAll(q.stmt)
 		cause.Text = committed + cmp.Or(cause.Text, "the tables of the read are not known")
 		return cause.Or(ledger.WaitForReplica)
 	case table == "":
-		return offload.Cause{Text: "a commit counts for all tables: DDL, ANALYZE, or one from before the start of the tracker", Remedy: "avoid frequent DDL, also of temporary tables"}
+		return offload.Cause{Text: "a commit counts for all tables: DDL, or one from before the start of the tracker", Remedy: "avoid frequent DDL, also of temporary tables"}
 	default:
 		return offload.Cause{Text: "some program has written table " + table, Remedy: ledger.WaitForReplica}
 	}
