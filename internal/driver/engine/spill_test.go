@@ -42,7 +42,7 @@ func TestThePrimaryTakesReadsOfABusyReplicaOnlyWithSpill(t *testing.T) {
 				if n := onPrimaryOf(s.Context(), s, 70); n != 0 {
 					s.Errorf("the primary has taken %d reads of an idle replica", n)
 				}
-				s.Node(2).Inject(stage.Where, 100, pgfake.Fault{Delay: 60 * time.Millisecond})
+				s.Node(2).Inject(stage.Where, 100, pgfake.Fault{Delay: 200 * time.Millisecond})
 				if n := onPrimaryOf(s.Context(), s, 100); (spills && n < 80) || (!spills && n != 0) {
 					s.Errorf("the primary has taken %d of 100 reads of a busy replica", n)
 				}
@@ -61,7 +61,7 @@ func TestATransactionThatHasBegunOnABusyReplicaStaysThere(t *testing.T) {
 	playGlobal(t, stage.Rare+"&primary_reads=spill", func(s *stage.Stage) {
 		tx := beginAt(s, sql.LevelRepeatableRead)
 		defer tx.Rollback()
-		s.Node(2).Inject(stage.Where, 0, pgfake.Fault{Delay: 60 * time.Millisecond})
+		s.Node(2).Inject(stage.Where, 0, pgfake.Fault{Delay: 200 * time.Millisecond})
 		s.ReadNode(s.Context(), tx)
 		onPrimaryOf(s.Context(), s, 25)
 		if nodes := []string{s.ReadNode(s.Context(), tx), s.ReadNode(s.Context(), s.DB)}; !slices.Equal(nodes, []string{"n2", "n1"}) {
