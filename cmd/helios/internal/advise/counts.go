@@ -1,6 +1,7 @@
 package advise
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"math"
@@ -25,6 +26,9 @@ type routeCounts struct {
 	unfollowed bool       // a statement of an unknown session may be in a transaction
 	summed     bool       // pg_stat_statements has counted transactions
 	audited    bool       // a log has entries of pgaudit
+
+	noStatements int    // rows of pg_stat_statements whose text is no statement
+	noStatement  string // the first of them
 }
 
 // A session is the state of a server session in a log or an SQL file.
@@ -95,6 +99,11 @@ func (w *routeCounts) addCalls(sql string, calls int) error {
 	stmt := router.Classify(sql)
 	w.summed = w.summed || stmt.TxControl
 	if stmt.TxControl || stmt.Count == 0 {
+		return nil
+	}
+	if stmt.Verb == "" { // a row of totals, or an expression of PL/pgSQL
+		w.noStatements++
+		w.noStatement = cmp.Or(w.noStatement, strings.Clone(shapeOf(sql)))
 		return nil
 	}
 	if calls > math.MaxInt/100-w.statements { // the report has a percentage

@@ -33,6 +33,9 @@ func (w *routeCounts) notes() (notes []string) {
 	if w.summed {
 		notes = append(notes, "pg_stat_statements does not show which statements share a transaction, so reads in transactions are counted as if they were alone.")
 	}
+	if w.noStatements > 0 {
+		notes = append(notes, fmt.Sprintf("Not counted: %s without a statement, such as %q.", cli.Count(w.noStatements, "row"), cli.Shorten(w.noStatement, sqlWidth)))
+	}
 	if w.audited {
 		notes = append(notes, "The entries of pgaudit are not counted.")
 	}
