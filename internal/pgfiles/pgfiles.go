@@ -27,6 +27,22 @@ func Parse[T any](conninfo string, parse func(string) (T, error)) (T, error) {
 	return config, err
 }
 
+// ParseForReplication is like Parse with pgconn.ParseConfig. password returns that for a replication connection to one of the
+// hosts. Like pg_receivewal, it looks in the password file for a database that is given, and for the database replication
+// (GetConnection in streamutil.c). If there is no such line, it returns the password of config.
+func ParseForReplication(conninfo string) (config *pgconn.Config, password func(host *pgconn.Config) string, err error) {
+	config, f, err := parseFiles(conninfo, pgconn.ParseConfig)
+	return config, func(host *pgconn.Config) string {
+		if f == nil || f.setting("password") != "" {
+			return config.Password
+		}
+		find := func(database string) string {
+			return findPassword(string(f.texts["passfile"]), &pgconn.Config{Host: host.Host, Port: host.Port, User: host.User, Database: database})
+		}
+		return cmp.Or(find(cmp.Or(host.Database, "replication")), find("replication"), find(host.User), config.Password)
+	}, err
+}
+
 // parseFiles does the work of Parse. f is nil after an error.
 func parseFiles[T any](conninfo string, parse func(string) (T, error)) (config T, f *files, err error) {
 	given, err := new(dsn.Parser).Parse(conninfo)

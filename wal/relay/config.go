@@ -179,13 +179,18 @@ func (c Config) check() error {
 // ParseSource parses a PostgreSQL connection string, a URL or key = value, with one or more hosts.
 // The relay streams from the host on the highest timeline. If several hosts are on that timeline,
 // the relay prefers the primary, then the first in the list. It connects like a walreceiver: the
-// user needs the REPLICATION attribute, and the database does not matter.
+// user needs the REPLICATION attribute, and the database does not matter. The password file is
+// read as by pg_receivewal.
 func ParseSource(conninfo string) ([]*pgconn.Config, error) {
-	parsed, err := pgfiles.Parse(conninfo, pgconn.ParseConfig)
+	parsed, password, err := pgfiles.ParseForReplication(conninfo)
 	if err != nil {
 		return nil, errors.New("relay: source: " + withoutConninfo(err))
 	}
-	return splitHosts(parsed), nil
+	hosts := splitHosts(parsed)
+	for _, host := range hosts {
+		host.Password = password(host)
+	}
+	return hosts, nil
 }
 
 // withoutConninfo returns the text of a parse error of pgconn without the connection string. pgconn

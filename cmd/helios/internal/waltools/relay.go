@@ -2,6 +2,7 @@ package waltools
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,6 +16,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios"
@@ -226,13 +228,29 @@ func walSource(dsn string) ([]*pgconn.Config, error) {
 	}
 	var source []*pgconn.Config
 	for _, host := range cfg.Hosts {
-		conf, err := cfg.ConnConfig(host)
+		conf, err := replicationConfig(cfg, host)
 		if err != nil {
 			return nil, err
 		}
-		source = append(source, &conf.Config)
+		source = append(source, conf)
 	}
 	return source, nil
+}
+
+// replicationConfig returns the configuration for a replication connection to a host. It finds the password as relay.ParseSource does.
+func replicationConfig(cfg *helios.Config, host helios.Host) (*pgconn.Config, error) {
+	var conf *pgx.ConnConfig
+	for _, database := range []string{cmp.Or(cfg.Database, "replication"), "replication", cfg.Database} {
+		own := cfg.Clone()
+		own.Database = database
+		var err error
+		if conf, err = own.ConnConfig(host); err != nil {
+			return nil, err
+		} else if conf.Password != "" {
+			break
+		}
+	}
+	return &conf.Config, nil
 }
 
 // readUsers reads a file whose lines have a user and a password or verifier. Both may be in

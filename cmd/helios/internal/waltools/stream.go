@@ -48,11 +48,11 @@ func openStream(ctx context.Context, cfg *helios.Config, from wal.LSN, follow bo
 func dialReplication(ctx context.Context, cfg *helios.Config) (*replication.Client, helios.Host, error) {
 	var all error
 	for _, host := range cfg.Hosts {
-		config, err := cfg.ConnConfig(host)
+		config, err := replicationConfig(cfg, host)
 		if err != nil {
 			return nil, host, cli.Unprefixed(err)
 		}
-		client, err := replication.Connect(ctx, &config.Config)
+		client, err := replication.Connect(ctx, config)
 		if err == nil {
 			return client, host, nil
 		}
