@@ -135,7 +135,7 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Route, error) {
 		return route, err
 	}
 	route.Node, route.Reason, route.Check = choice.Node.Name(), choice.Reason, choice.MustProve
-	route.PrimaryReason, route.Cause, route.Remedy = choice.PrimaryReason.String(), choice.Cause.Text, choice.Cause.Remedy
+	route.PrimaryReason, route.Cause, route.Remedy = choice.PrimaryReason.String(), choice.Cause.String(), choice.Cause.Remedy
 	if v := nodes.In(latest, route.Node); v != nil {
 		route.Role = v.Role.String()
 		if v.State != topology.StateUp {

@@ -257,7 +257,10 @@ func checkAddresses(key string, list []string) error {
 	for i, companion := range list {
 		host, port, err := net.SplitHostPort(companion)
 		n, _ := parsePort(port)
-		if companion != autoCompanion && (err != nil || n == 0 || strings.Contains(host, ",")) {
+		switch valid := companion == autoCompanion || (err == nil && n != 0 && !strings.Contains(host, ",")); {
+		case !valid && key == "tracker":
+			return keyError(key, "%q is neither host:port, nor :port for that port of each host; helios wal track listens on port 7102", companion)
+		case !valid:
 			return keyError(key, "%q is neither host:port, nor :port for that port of each host, nor auto", companion)
 		}
 		if slices.Contains(list[:i], companion) {
@@ -307,6 +310,17 @@ func (c *Config) companionTLS(addr string) ([]*tls.Config, error) {
 		}
 	}
 	return ways, nil
+}
+
+// trackerTLS is like companionTLS. A tracker on this machine needs no TLS, unless a key for companions asks for it.
+func (c *Config) trackerTLS(addr string) ([]*tls.Config, error) {
+	ways, err := c.companionTLS(addr)
+	host, _, _ := net.SplitHostPort(addr) //nolint:errcheck // companionTLS has returned that error
+	asksForTLS := cmp.Or(c.CompanionSSLMode, c.CompanionSSLRootCert, c.CompanionSSLCert) != ""
+	if err == nil && len(c.Tracker) > 0 && isLoopback(host) && !asksForTLS && !slices.Contains(ways, nil) {
+		ways = append(ways, nil)
+	}
+	return ways, err
 }
 
 // parsePort parses a port, which must not be 0.

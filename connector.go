@@ -247,7 +247,7 @@ func (s *extras) engineConfig(cfg *Config) (*engine.Config, error) {
 		e.Companions.TLS[addr] = ways
 	}
 	for _, addr := range cfg.trackers() {
-		ways, err := cfg.companionTLS(addr)
+		ways, err := cfg.trackerTLS(addr)
 		if err != nil {
 			return nil, fmt.Errorf("helios: %w", err)
 		}

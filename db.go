@@ -45,7 +45,7 @@ func runTx(ctx context.Context, db *sql.DB, opts *sql.TxOptions, f func(ctx cont
 // process. The reads can run on replicas, even if ctx has the option [Primary], as in the handler of
 // [Listen], or the option [Node]. Fresh asks the primary once. If there is none, it waits like a write.
 //
-// A worker calls it for each job, before it reads what another process has written for this job. The
+// Call it once for each request or job, together with the key catch_up. The
 // context has the level [PerSession]; reads with the level [Global] need no Fresh. If ctx has a session, Fresh advances this session, and the
 // context keeps it. Otherwise the context has a new session.
 func Fresh(ctx context.Context, db *sql.DB) (context.Context, error) {

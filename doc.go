@@ -8,7 +8,7 @@
 //
 //	import _ "github.com/heliosdb/helios"
 //
-//	db, err := sql.Open("helios", "helios://app@db1,db2,db3/shop")
+//	db, err := sql.Open("helios", "helios://app@db1,db2,db3/shop?consistency=global")
 //
 // Then use database/sql as usual. The driver decides for each statement from its text where it runs:
 //
@@ -33,10 +33,8 @@
 //   - global: all commits that any program has had acknowledged
 //   - strong: that, and all that an earlier strong read has seen
 //
-// The connection string sets the level. The manual says which one to choose, at
-// https://github.com/heliosdb/helios/blob/main/docs/driver/consistency.md#choose-a-level.
-//
-//	db, err := sql.Open("helios", "helios://app@db1,db2,db3/shop?consistency=global")
+// The connection string sets the level. Most programs should use global, as the manual describes at
+// https://github.com/heliosdb/helios/blob/main/docs/driver/global.md.
 //
 // [WithConsistency] and [MaxStaleness] set the level for some reads:
 //

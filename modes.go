@@ -25,7 +25,7 @@ var (
 	// Global makes reads see every commit that was acknowledged to any program before the read began, as on one
 	// server. A replica answers if it has replayed the primary's WAL position, for which concurrent reads
 	// share one query. Otherwise the primary answers. Use it if several instances of a program use the
-	// database. For commits with synchronous_commit = off, see docs/driver/consistency.md.
+	// database. For commits with synchronous_commit = off, see docs/driver/global.md.
 	Global = Consistency{engine.Level{Kind: engine.LevelGlobal}}
 	// Strong makes reads linearizable: they see all acknowledged commits of all programs. The primary
 	// answers them. Replicas do so with catch_up, or if the connections to the primary run out.

@@ -57,6 +57,15 @@ type Status struct {
 
 	Companion *CompanionStatus `json:"companion,omitempty"` // nil if the DSN names none
 	Members   *MembersStatus   `json:"members,omitempty"`   // nil unless Patroni or Aurora lists the members
+	Tracker   *TrackerStatus   `json:"tracker,omitempty"`   // nil if the DSN names neither a tracker nor a companion
+}
+
+// TrackerStatus says whether a tracker of tables helps global reads. The driver connects to one only while such reads come.
+type TrackerStatus struct {
+	State   string `json:"state"`             // ok; idle without recent global reads; or a cause in docs/driver/tracker.md
+	Address string `json:"address,omitempty"` // of the tracker that was asked last; "" if the state does not depend on it
+	Reason  string `json:"reason,omitempty"`  // for people: why it does not help; "" with ok and idle
+	Remedy  string `json:"remedy,omitempty"`  // for people: what to do about that
 }
 
 // MembersStatus describes the last list of members from Patroni or Aurora.
@@ -94,6 +103,9 @@ func (c *Cluster) Status() Status {
 	view, newest := r.View, c.inner().Nodes().Latest()
 	st := Status{Database: c.inner().Database(), SystemID: view.SystemID, Timeline: view.Timeline, Split: view.Split, Companion: c.companionStatus(view.Told)}
 	st.Asleep = c.inner().Nodes().Asleep()
+	if t, named := c.inner().TrackerStatus(); named {
+		st.Tracker = new(TrackerStatus(t))
+	}
 	if r.Primary != nil {
 		st.Primary = r.Primary.Name()
 	}
@@ -187,6 +199,9 @@ type PrimaryRead struct {
 	Calls  uint64        `json:"calls"`            // since the statement has entered the list
 	Time   time.Duration `json:"time_ns"`          // of these calls, each from sending until its last row was read
 	Last   time.Time     `json:"last"`             // end of the last call
+
+	Summary string `json:"summary"`          // the commands and tables, such as "SELECT users"
+	Caller  string `json:"caller,omitempty"` // function, file and line in the program that has made a recent call
 }
 
 // CostliestReads returns up to 200 statements that have cost the primary most time as reads, the most expensive first.

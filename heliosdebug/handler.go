@@ -10,10 +10,13 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/internal/driver/engine"
+	"github.com/heliosdb/helios/internal/driver/offload"
 )
 
 // Handler returns a handler for any path. It answers with a plain page, and with JSON for the query ?format=json.
 // The JSON object has replica_reads and primary_reads as in [helios.Stats], and a list of [helios.PrimaryRead] in statements.
+// causes and tables divide the primary's time, each part with name, calls and time_ns. tracker is a [helios.TrackerStatus].
 //
 // For a heliospgx.Pool, pass the result of its method DB.
 func Handler(db *sql.DB) http.Handler {
@@ -25,6 +28,7 @@ func Handler(db *sql.DB) http.Handler {
 		}
 		stats := cluster.Stats()
 		found := &report{ReplicaReads: stats.ReplicaReads, PrimaryReads: stats.PrimaryReads, Statements: cluster.CostliestReads()}
+		found.Load, found.Tracker = (*engine.Cluster)(cluster).Load(), cluster.Status().Tracker
 		header := w.Header()
 		header.Set("Cache-Control", "no-store")
 		header.Set("X-Content-Type-Options", "nosniff")
@@ -44,9 +48,24 @@ func Handler(db *sql.DB) http.Handler {
 
 // A report is the content of the page.
 type report struct {
-	ReplicaReads uint64               `json:"replica_reads"`
-	PrimaryReads map[string]uint64    `json:"primary_reads"`
-	Statements   []helios.PrimaryRead `json:"statements"`
+	ReplicaReads uint64                `json:"replica_reads"`
+	PrimaryReads map[string]uint64     `json:"primary_reads"`
+	Statements   []helios.PrimaryRead  `json:"statements"`
+	Tracker      *helios.TrackerStatus `json:"tracker,omitempty"`
+	offload.Load
+}
+
+// Total returns the primary's time for reads, with that for the driver's questions.
+func (r *report) Total() (total time.Duration) {
+	for _, cause := range r.Causes {
+		total += cause.Time
+	}
+	return total
+}
+
+// Percent returns the share of d in the total.
+func (r *report) Percent(d time.Duration) string {
+	return fmt.Sprintf("%.0f", 100*float64(d)/float64(max(r.Total(), 1)))
 }
 
 // Share describes how many of all reads the replicas have answered.

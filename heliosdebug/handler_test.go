@@ -28,7 +28,7 @@ func TestThePageShowsStatementsAsTextWithoutTheirData(t *testing.T) {
 			s.Exec(helios.Primary(s.Context()), s.DB, `SELECT '`+secret+`' AS "<script>" /* `+secret+` */`)
 		}
 		page := get(s, "/debug/helios").Body.String()
-		for _, want := range []string{"1 of 4 reads (25 %)", "&lt;script&gt;", "a hint asks for the primary", "remove the hint"} {
+		for _, want := range []string{"1 of 4 reads (25 %)", "&lt;script&gt;", "a hint asks for the primary", "remove the hint", "By cause", "(no table)", "from <code>stage."} {
 			if !strings.Contains(page, want) {
 				s.Errorf("the page lacks %q:\n%s", want, page)
 			}

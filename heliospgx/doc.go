@@ -3,7 +3,7 @@
 // failovers, like a *sql.DB of package helios. Both can be used together: they share connections,
 // sessions and rules.
 //
-//	pool, err := heliospgx.Open("helios://app@db1,db2,db3/shop")
+//	pool, err := heliospgx.Open("helios://app@db1,db2,db3/shop?consistency=global")
 //
 // The code that sqlc generates for pgx/v5, pgx.CollectRows, pgx.BeginFunc and similar functions
 // accept a Pool. Libraries that need a *pgxpool.Pool itself, such as river, get one from

@@ -33,6 +33,7 @@ func NewCollector(db *sql.DB) prometheus.Collector {
 		c.ofMember = append(c.ofMember, m.desc(labels, "member"))
 	}
 	c.primaryReads = primaryReads.desc(labels, "reason")
+	c.trackerState = trackerState.desc(labels, "state")
 	return c
 }
 
@@ -53,7 +54,7 @@ type collector struct {
 	ofCluster []*prometheus.Desc // in the order of clusterMetrics
 	ofMember  []*prometheus.Desc // in the order of memberMetrics
 
-	primaryReads *prometheus.Desc
+	primaryReads, trackerState *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
@@ -64,6 +65,7 @@ func (c *collector) Describe(to chan<- *prometheus.Desc) {
 		}
 	}
 	to <- c.primaryReads
+	to <- c.trackerState
 }
 
 // Collect implements prometheus.Collector.
@@ -74,6 +76,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	for reason, n := range now.stats.PrimaryReads {
 		primaryReads.send(to, c.primaryReads, n, reason)
+	}
+	if t := now.status.Tracker; t != nil {
+		trackerState.send(to, c.trackerState, true, t.State)
 	}
 	for n := range now.status.Nodes {
 		node := &now.status.Nodes[n]

@@ -34,7 +34,7 @@ func open(t *testing.T, database string) *sql.DB {
 	return db
 }
 
-// values returns all values of the collectors, as name{member} or name{reason}.
+// values returns all values of the collectors, as name{member}, name{reason} or name{state}.
 func values(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := registry.Gather()
@@ -43,7 +43,7 @@ func values(t *testing.T, registry *prometheus.Registry) map[string]float64 {
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
 			name := family.GetName()
-			if member := label(m, "member") + label(m, "reason"); member != "" {
+			if member := label(m, "member") + label(m, "reason") + label(m, "state"); member != "" {
 				name += "{" + member + "}"
 			}
 			all[name] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
@@ -87,6 +87,7 @@ func TestTheCollectorShowsTheCluster(t *testing.T) {
 		"helios_driver_timeline":                       1,
 		"helios_driver_primary_changes_total":          1,
 		"helios_driver_companion_connected":            0,
+		"helios_driver_tracker_state{idle}":            1,
 		"helios_driver_member_up{n1:5432}":             1,
 		"helios_driver_member_is_primary{n1:5432}":     1,
 		"helios_driver_member_is_primary{n2:5432}":     0,

@@ -46,6 +46,9 @@ var primaryReads = metric[uint64]{
 	read: func(n uint64) float64 { return float64(n) },
 }
 
+// trackerState has one value, whose label state is that of helios.TrackerStatus.
+var trackerState = metric[bool]{name: "tracker_state", help: "Always 1. The label state is ok, idle, or the reason why no tracker helps global reads.", read: one}
+
 // memberMetrics have a value for each node. The label member is its name, host:port.
 var memberMetrics = []metric[*helios.NodeStatus]{
 	{name: "member_up", help: "1 if statements may be sent to the node.", read: func(n *helios.NodeStatus) float64 { return one(n.Healthy) }},

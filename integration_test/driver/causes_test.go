@@ -41,6 +41,7 @@ type habit struct {
 	hint         bool
 	session      bool
 	tx           *sql.TxOptions
+	first        string // executed before the read in the transaction
 	onConn       string // executed before the read on the same sql.Conn
 }
 
@@ -53,7 +54,7 @@ type causeCase struct {
 func causeCases(tracker, closed string) map[string]causeCase {
 	const insert, update = "INSERT INTO orders VALUES (1)", "UPDATE counters SET n = n + 1"
 	global, tracked := []string{"consistency=global"}, []string{"consistency=global", "companion_sslmode=disable", "tracker=" + tracker}
-	waits := "catch_up=1m"
+	waits, oneSnapshot := "catch_up=1m", &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead}
 	runs := func(from, reason, cause, ddl string) causeCase {
 		return causeCase{habit{from: from}, habit{from: from, ddl: ddl}, reason, cause, "run " + ddl}
 	}
@@ -98,12 +99,27 @@ func causeCases(tracker, closed string) map[string]causeCase {
 		"a tracker at a wrong address": {
 			habit{other: update, params: []string{"consistency=global", "companion_sslmode=disable", "tracker=" + closed}},
 			habit{other: update, params: tracked},
-			"behind", "connection refused", "the keys tracker",
+			"behind", "connection refused", "correct the key tracker",
 		},
 		"a transaction": {
 			habit{tx: &sql.TxOptions{}},
 			habit{tx: &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead}},
 			"transaction", "its transaction may write", "ReadOnly: true",
+		},
+		"a later read of a read-only transaction": {
+			habit{other: update, params: global, tx: oneSnapshot, first: "SELECT count(*) FROM counters"},
+			habit{other: update, params: append(global, waits), tx: oneSnapshot, first: "SELECT count(*) FROM counters", replays: true},
+			"behind", "may read any table; its transaction has begun on the primary with SELECT counters", "set catch_up",
+		},
+		"read committed, with global": {
+			habit{other: update, params: global, tx: &sql.TxOptions{ReadOnly: true}},
+			habit{other: update, params: append(global, waits), tx: oneSnapshot, replays: true},
+			"transaction", "read committed", "LevelRepeatableRead}, and set catch_up",
+		},
+		"a global read of a table that this process writes": {
+			habit{write: insert, params: global},
+			habit{write: insert, params: append(global, waits), replays: true},
+			"behind", "some program has written table orders", "set catch_up",
 		},
 		"a setting on the connection": {
 			habit{onConn: "SET work_mem = '1MB'"},
@@ -118,7 +134,7 @@ func causeCases(tracker, closed string) map[string]causeCase {
 // causesInCI has one case for each part of the driver that names a cause.
 var causesInCI = []string{
 	"a function behind two views", "a write to the same table", "a trigger with EXECUTE", "another program, on the same table",
-	"a tracker at a wrong address", "a setting on the connection",
+	"a tracker at a wrong address", "a setting on the connection", "a later read of a read-only transaction",
 }
 
 func (h *habit) read() string {
@@ -175,6 +191,9 @@ func (h *habit) do(t *testing.T, c *pgtest.Cluster, db *sql.DB) (onReplica bool,
 		tx := beginTx(t, ctx, db, h.tx)
 		defer tx.Rollback()
 		on = tx
+		if h.first != "" {
+			harness.Exec(t, ctx, tx, h.first)
+		}
 	case h.onConn != "":
 		conn, err := db.Conn(ctx)
 		pgtest.OK(t, err)

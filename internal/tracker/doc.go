@@ -7,6 +7,7 @@
 //	stream.go     passes the positions to one driver, over HTTP
 //	follower.go   the driver's end of that stream
 //	positions.go  what the driver knows from it
+//	status.go     why it does not help
 //
 // The tracker knows files, not names, and hashes them into 4,096 buckets. So its memory and each driver's are fixed, and a collision
 // only costs offload. A stream has no queue: a slow driver gets several changes in one line.

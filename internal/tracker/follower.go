@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -32,10 +31,16 @@ type Follower struct {
 	Log      *slog.Logger
 
 	current atomic.Pointer[Positions] // nil without a stream
-	failure atomic.Pointer[error]     // why the last stream has ended
+	failure atomic.Pointer[failure]   // why the last attempt has not helped; nil if there was a stream since
 	running atomic.Bool
 	asked   atomic.Bool // whether Positions was called since the last check
 	useful  atomic.Bool // whether it has returned positions since then
+}
+
+// A failure is the end of an attempt to listen.
+type failure struct {
+	Status
+	at time.Time
 }
 
 const (
@@ -64,7 +69,11 @@ func (f *Follower) Positions(system uint64, timeline wal.Timeline) *Positions {
 		f.Go(f.run)
 	}
 	c := f.current.Load()
-	if c == nil || !c.IsFor(system, timeline, f.Database()) {
+	if c == nil {
+		return nil
+	}
+	if !c.IsFor(system, timeline, f.Database()) {
+		c.unfit.Store(c.misfit(system, timeline))
 		return nil
 	}
 	if c.isLate() {
@@ -79,22 +88,26 @@ func (f *Follower) Positions(system uint64, timeline wal.Timeline) *Positions {
 	return c
 }
 
-// Trouble says why Positions has returned nil.
-func (f *Follower) Trouble() string {
-	switch failure := f.failure.Load(); {
-	case f.current.Load() != nil:
-		return errUseless.Error()
-	case failure != nil:
-		return (*failure).Error()
+// Status says whether a tracker helps reads on a timeline of a cluster. It does not count as a read.
+func (f *Follower) Status(system uint64, timeline wal.Timeline) Status {
+	c, failed := f.current.Load(), f.failure.Load()
+	switch {
+	case c != nil:
+		if t := c.misfit(system, timeline); t != nil {
+			return t.at(c.address)
+		}
+		return Status{State: StateOK, Address: c.address}
+	case failed != nil && time.Since(failed.at) < idleFor:
+		return failed.Status
 	default:
-		return "none has answered yet"
+		return Status{State: StateIdle}
 	}
 }
 
-var (
-	errIdle    = errors.New("no read needs it")
-	errUseless = errors.New("it is late, or has another cluster or timeline")
-)
+// Current returns the positions of the present stream, or nil. It does not count as a read.
+func (f *Follower) Current() *Positions { return f.current.Load() }
+
+var errIdle = errors.New("no read needs it")
 
 // run tries the trackers in turn, until ctx ends or no read has come for a while.
 func (f *Follower) run(ctx context.Context) {
@@ -106,13 +119,14 @@ func (f *Follower) run(ctx context.Context) {
 		if errors.Is(err, errIdle) || ctx.Err() != nil {
 			return
 		}
-		f.failure.Store(&err)
+		status := troubleOf(err).at(tracker)
+		f.failure.Store(&failure{status, time.Now()})
 		failures++
 		if helped {
 			failures = 0
 		}
 		if failures == 3*len(f.Trackers) {
-			f.Log.WarnContext(ctx, "no tracker of tables: global reads need all commits", "tracker", tracker, "error", err)
+			f.Log.WarnContext(ctx, "no tracker of tables: global reads need all commits", "tracker", tracker, "state", status.State, "error", status.Reason, "remedy", status.Remedy)
 		}
 		if failures > 0 && failures%len(f.Trackers) == 0 {
 			f.asked.Store(false)
@@ -152,7 +166,8 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 			return helped, err
 		}
 		if c == nil {
-			c = &Positions{SystemID: u.SystemID, Timeline: u.Timeline, database: database, asks: asks}
+			c = &Positions{SystemID: u.SystemID, Timeline: u.Timeline, address: tracker, database: database, asks: asks}
+			f.failure.Store(nil)
 			f.Log.DebugContext(ctx, "listening to a tracker of tables", "tracker", tracker, "timeline", u.Timeline)
 		}
 		c.apply(u)
@@ -164,12 +179,12 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 		}
 		switch asked, useful := f.asked.Swap(false), f.useful.Swap(false); {
 		case c.wasOftenLate() && len(f.Trackers) > 1:
-			return false, errUseless
+			return false, errLate
 		case useful:
 			helped = true
 			askedAt = now
 		case asked:
-			return false, errUseless
+			return false, cmp.Or(c.unfit.Load(), c.misfit(c.SystemID, c.Timeline), errLate)
 		case now.Sub(askedAt) > idleFor:
 			return helped, errIdle
 		}
@@ -182,7 +197,7 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 func parseUpdate(line []byte) (*Update, error) {
 	u := new(Update)
 	if json.Unmarshal(line, u) != nil || slices.ContainsFunc(u.Commits, func(c Commit) bool { return c.Bucket >= Buckets }) {
-		return nil, errors.New("unexpected answer: a line is not an update")
+		return nil, errNoTracker
 	}
 	return u, nil
 }
@@ -196,7 +211,7 @@ func (f *Follower) request(ctx context.Context, conn net.Conn, tracker string, d
 	}
 	token, err := f.Token()
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, &trouble{StateToken, "gets no token: " + err.Error(), "make that file a readable copy of its token file"}
 	}
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
@@ -210,14 +225,16 @@ func (f *Follower) request(ctx context.Context, conn net.Conn, tracker string, d
 	head := &io.LimitedReader{R: conn, N: maxHead}
 	received := bufio.NewReader(head)
 	switch answer, err := http.ReadResponse(received, request); { //nolint:bodyclose // closing it would read the whole stream
+	case errors.As(err, new(*net.OpError)): // other errors quote the answer
+		return nil, nil, err
 	case err != nil:
-		return nil, nil, errors.New("no answer in HTTP")
+		return nil, nil, errNoTracker
 	case answer.StatusCode == http.StatusOK:
 		lines = bufio.NewScanner(answer.Body)
 	case answer.StatusCode == http.StatusSwitchingProtocols:
 		lines, asks = bufio.NewScanner(received), conn
 	default:
-		return nil, nil, fmt.Errorf("answered %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+		return nil, nil, refusal(answer, token != "")
 	}
 	head.N = 1<<63 - 1
 	lines.Buffer(nil, maxLine)

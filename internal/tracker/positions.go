@@ -16,11 +16,13 @@ type Positions struct {
 	SystemID uint64
 	Timeline wal.Timeline
 
+	address  string      // of the tracker
 	database uint32      // for which the floor holds; 0 for all
 	asks     io.Writer   // nil if the tracker sends each change by itself
 	asked    atomic.Bool // whether an ask was sent after the last line
 
 	ended atomic.Bool
+	unfit atomic.Pointer[trouble] // why a read has found it to be of another history
 
 	decoded, floor atomic.Uint64
 	last           [Buckets]atomic.Uint64

@@ -162,6 +162,13 @@ func (s *Service) leave() {
 	s.leftAt = time.Now()
 }
 
+// Activity returns the number of drivers that listen, and whether they get the tables of commits.
+func (s *Service) Activity() (listeners int, ready bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.listeners, s.reading != nil && s.reading.tables.ready()
+}
+
 // awaitReading returns the reading once it can attribute commits to tables. It returns nil if that takes longer than a heartbeat.
 func (s *Service) awaitReading(ctx context.Context) *reading {
 	ctx, cancel := context.WithTimeout(ctx, heartbeat)

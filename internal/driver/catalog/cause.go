@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/router"
+	"github.com/heliosdb/helios/wal"
 )
 
 // This file tells a developer which object keeps a read on the primary. No route depends on it.
@@ -19,6 +20,7 @@ import (
 type notes struct {
 	class               offload.Cause     // why the class is not Read
 	readsAll, writesAll offload.Cause     // why the tables are not known
+	module              offload.Cause     // code in C that hides the tables of all statements
 	tables              map[uint32]string // names of the tables that are read, by OID
 }
 
@@ -142,23 +144,38 @@ func TableName(stmt *router.Statement, oid uint32) string {
 	return firstNote(stmt, func(n *notes) string { return n.tables[oid] })
 }
 
-// LastWritten returns the table of stmt that has the newest commit in a tracker. The name is "" if a commit that counts for
-// all tables is newer. known is false if the files of stmt are not known.
-func LastWritten(stmt *router.Statement, of *tracker.Positions) (table string, known bool) {
-	lacksFiles := func(source any) bool {
+// UnknownModule returns the code in C because of which each statement may use any table. The result is zero if none is known.
+func (c *Catalog) UnknownModule() (module offload.Cause) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.names[name{Reference: router.Reference{Name: router.Name{Kind: router.OperatorName, Text: builtInCasts}}}]; e != nil {
+		if n := e.notes.Load(); n != nil {
+			return n.module
+		}
+	}
+	return module
+}
+
+// HasUntrackedTable reports whether a look-up has found that stmt may depend on further files than it could list.
+func HasUntrackedTable(stmt *router.Statement) bool {
+	return slices.ContainsFunc(stmt.Sources(), func(source any) bool {
 		f := entryOf(source).files.Load()
-		return f == nil || f.all
-	}
-	if stmt.Footprint.Reads.Generation == 0 || slices.ContainsFunc(stmt.Sources(), lacksFiles) {
-		return "", false
-	}
-	last := of.Floor()
+		return f != nil && f.all
+	})
+}
+
+// LastWritten returns the table of stmt that has the newest commit in a tracker. The name is "" if none is known to be newer than
+// the floor.
+func LastWritten(stmt *router.Statement, of *tracker.Positions) (table string, at wal.LSN) {
+	at = of.Floor()
 	for _, source := range stmt.Sources() {
-		for bucket, name := range entryOf(source).files.Load().tables {
-			if at := of.Last(bucket); at > last {
-				table, last = name, at
+		if f := entryOf(source).files.Load(); f != nil {
+			for bucket, name := range f.tables {
+				if last := of.Last(bucket); last > at {
+					table, at = name, last
+				}
 			}
 		}
 	}
-	return table, true
+	return table, at
 }

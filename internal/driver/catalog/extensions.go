@@ -116,7 +116,8 @@ func (w *walk) database(l *links) {
 func (w *walk) unknownModule(kind, name string) {
 	if !slices.Contains(w.harmless, name) {
 		w.readsAll = true
-		w.notes.readsAll.Text = kind + " " + name + " has code in C that may keep rows in any table"
-		w.notes.readsAll.Remedy = "if it hides no table from a statement, add " + name + " to the key harmless_extensions"
+		w.notes.module.Text = kind + " " + name + " has code in C that may keep rows in any table"
+		w.notes.module.Remedy = "if it hides no table from a statement, add " + name + " to the key harmless_extensions"
+		w.notes.readsAll = w.notes.module
 	}
 }

@@ -9,12 +9,14 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -35,6 +37,8 @@ var errAnswerSize = fmt.Errorf("the definitions of functions and views have more
 // A link is the connection on which the catalog is read. It is not one of the pool, because the checks must
 // also be in time when statements wait for the pool.
 type link struct {
+	asked *offload.Questions // counts the queries to the primary; nil for a link to replicas only
+
 	node     *nodes.Node
 	primary  bool
 	conn     *pool.Conn // nil if there is none
@@ -59,6 +63,13 @@ func (l *link) open(ctx context.Context, n *nodes.Node, primary bool) (err error
 		l.borrowed = err == nil
 	}
 	return err
+}
+
+// count records a query that has ended.
+func (l *link) count(begun time.Time) {
+	if l.primary {
+		l.asked.Add(offload.CatalogCheck, begun)
+	}
 }
 
 // isOpen reports whether there is a usable connection to n.
@@ -135,6 +146,7 @@ func argument(keys []key, known map[key]*object, found []*object) string {
 
 // ask executes the query in one round trip, and stores its rows in found.
 func (l *link) ask(ctx context.Context, items string, found []*object) error {
+	defer l.count(time.Now())
 	if err := l.send(ctx, items); err != nil {
 		return err
 	}
@@ -188,6 +200,7 @@ func (l *link) send(ctx context.Context, items string) error {
 // askState asks the primary for its state, and sets l.at. This takes a small part of the time of objectsSQL. The state
 // is "" if the server refuses the query.
 func (l *link) askState(ctx context.Context) (state string, err error) {
+	defer l.count(time.Now())
 	l.at = wal.Position{}
 	prepared, err := l.conn.Prepare(ctx, stateSQL, false)
 	if fault.IsServerError(err) {

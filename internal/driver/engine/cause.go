@@ -28,24 +28,28 @@ const (
 	reasonReadCommitted = "consistency global, in a transaction with read committed"
 	reasonUnknown       = "the catalog does not know all its names yet"
 	reasonSpill         = "the replicas are busy"
+	reasonLacked        = "the replica of its transaction lacks a commit"
 	reasonHeld          = "the session keeps its connection"
 )
 
 // fixedCauses has the causes that do not depend on the statement, by place.reason. An empty text stands for the key.
 var fixedCauses = map[string]offload.Cause{
-	reasonNamed:         {Remedy: "leave out helios.Node or helios.OnNode"},
-	reasonTarget:        {Remedy: "remove target_session_attrs from the connection string"},
-	reasonHint:          {Text: "a hint asks for the primary", Remedy: "remove the hint; with consistency=global, a replica shows the same commits"},
-	reasonWritingTx:     {Text: "its transaction may write, or is serializable", Remedy: "read before the transaction, unless the read needs its changes or locks; if it only reads, begin it with " + readOnlyOptions},
-	reasonRefused:       {Text: "a replica has refused or cancelled it", Remedy: "see the error in the log of the replica"},
-	reasonRefusedOnce:   {Remedy: "see the error in the log of the replica"},
-	reasonMayWrite:      {Remedy: "run DDL and DO blocks less often, so that the driver can check the names again"},
-	reasonStrong:        {Text: "its consistency level is strong", Remedy: "use consistency=global, or set catch_up"},
-	reasonSpill:         {Text: "the replicas are busy, and primary_reads=spill lets the primary help", Remedy: "add a replica"},
-	reasonReadCommitted: {Remedy: "begin the transaction with " + readOnlyOptions},
+	reasonNamed:       {Remedy: "leave out helios.Node or helios.OnNode"},
+	reasonTarget:      {Remedy: "remove target_session_attrs from the connection string"},
+	reasonHint:        {Text: "a hint asks for the primary", Remedy: "remove the hint; with consistency=global, a replica shows the same commits"},
+	reasonRefused:     {Text: "a replica has refused or cancelled it", Remedy: "see the error in the log of the replica"},
+	reasonRefusedOnce: {Remedy: "see the error in the log of the replica"},
+	reasonMayWrite:    {Remedy: "run DDL and DO blocks less often, so that the driver can check the names again"},
+	reasonStrong:      {Text: "its consistency level is strong", Remedy: "use consistency=global: a read may then miss a commit that is not acknowledged yet"},
+	reasonSpill:       {Text: "the replicas are busy, and primary_reads=spill lets the primary help", Remedy: "add a replica"},
 }
 
-const readOnlyOptions = "sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead}"
+// An origin is the first statement on the connection that a Conn keeps, with the reason for its node.
+type origin struct {
+	stmt   *router.Statement
+	reason string
+	cause  offload.Reason // why it did not run on a replica
+}
 
 // primaryReason returns the reason under which q counts as a read on the primary at p. It is offload.None for a read on a
 // replica. isRead is false for other statements.
@@ -74,6 +78,10 @@ func (dc *Conn) causeOf(q *query, p *place, why offload.Reason) offload.Cause {
 		return offload.Cause{Text: q.stmt.Reason, Remedy: catalog.RemedyFor(q.stmt)}
 	case p.reason == reasonHeld:
 		return dc.whyHeld(q, why)
+	case p.reason == reasonWritingTx, p.reason == reasonReadCommitted:
+		return c.whyTransaction(q, p.reason)
+	case p.reason == reasonHint && dc.tx != nil && dc.tx.movedFor != "":
+		return c.whyMoved(q, dc.tx.movedFor)
 	case isFixed:
 		return offload.Cause{Text: cmp.Or(fixed.Text, p.reason), Remedy: fixed.Remedy}
 	case why == offload.Statement:
@@ -96,9 +104,13 @@ func (dc *Conn) causeOf(q *query, p *place, why offload.Reason) offload.Cause {
 func (dc *Conn) whyHeld(q *query, why offload.Reason) offload.Cause {
 	switch {
 	case q.writingTx:
-		return fixedCauses[reasonWritingTx]
+		return dc.cluster.chooser.whyTransaction(q, reasonWritingTx)
 	case why != offload.Transaction || (dc.tx != nil && !dc.pinned):
-		return offload.Cause{Text: "its transaction has begun on the primary", Remedy: "see the first statement of the transaction"}
+		first := *q
+		first.stmt = dc.heldBy.stmt
+		cause := dc.causeOf(&first, &place{reason: dc.heldBy.reason}, dc.heldBy.cause)
+		cause.Detail += "; its transaction has begun on the primary with " + cmp.Or(router.Summarize(first.stmt.SQL), "an earlier statement")
+		return cause
 	case dc.hasLocks:
 		return offload.Cause{Text: "its connection holds an advisory lock", Remedy: "read through another connection"}
 	default:
@@ -106,6 +118,33 @@ func (dc *Conn) whyHeld(q *query, why offload.Reason) offload.Cause {
 			Text:   "its connection has state on the server, from " + cmp.Or(dc.sessionStatement, "an earlier statement"),
 			Remedy: "put settings into the connection string, or read through another connection",
 		}
+	}
+}
+
+// whyTransaction explains reasonWritingTx and reasonReadCommitted.
+func (c *chooser) whyTransaction(q *query, reason string) offload.Cause {
+	begin := "begin it with sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead}"
+	if q.level.Kind == LevelGlobal && !c.asksToWait(q) { // it then needs all commits
+		begin += ", and " + c.waitRemedy(q)
+	}
+	if reason == reasonReadCommitted {
+		return offload.Cause{Text: "a global read in a transaction with read committed needs the primary", Remedy: "read without a transaction; or " + begin}
+	}
+	return offload.Cause{
+		Text:   "its transaction may write, or is serializable",
+		Remedy: "read before the transaction, unless the read needs its changes or locks; if the transaction only reads, " + begin,
+	}
+}
+
+// whyMoved explains why a read-only transaction has left its replica. reason is tx.movedFor.
+func (c *chooser) whyMoved(q *query, reason string) offload.Cause {
+	switch reason {
+	case reasonReadCommitted:
+		return c.whyTransaction(q, reason)
+	case reasonLacked:
+		return c.whyBehind(q)
+	default:
+		return offload.Cause{Text: "a replica cannot execute the first read of its transaction", Remedy: "execute that read outside the transaction"}
 	}
 }
 
@@ -117,55 +156,5 @@ func whyNoReplica(r *nodes.Routes, maxLag time.Duration) offload.Cause {
 		return offload.Cause{Text: fmt.Sprintf("no replica is within max_lag=%v", maxLag), Remedy: "raise max_lag, or find out why the replicas lag"}
 	default:
 		return offload.Cause{Text: "no replica is usable", Remedy: "see the reason of each node in Cluster.Status"}
-	}
-}
-
-// whyBehind names the commit that the replicas lack.
-func (c *chooser) whyBehind(q *query) (cause offload.Cause) {
-	r := c.nodes.Routes()
-	switch q.level.Kind {
-	case LevelGlobal:
-		cause = c.whyBehindAllCommits(r, q)
-	case LevelBounded:
-		cause = offload.Cause{Text: fmt.Sprintf("its data may be at most %v old", q.level.Bound), Remedy: "allow older data, or " + ledger.WaitForReplica}
-	case LevelEventual:
-		cause = offload.Cause{Text: "the definition of a view or a function has changed", Remedy: ledger.WaitForReplica}
-	case LevelSession, LevelStrong:
-		cause = c.ledger.WhyBehind(ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx})
-	}
-	if lag := c.waiters.UsualDelay(); lag >= time.Millisecond {
-		cause.Text += fmt.Sprintf("; the replicas need at least %v", lag.Round(time.Millisecond))
-	}
-	if asked := q.options.CatchUp != nil || !c.config.CatchUpByDefault; asked && q.catchUp > 0 {
-		cause.Text += fmt.Sprintf("; catch_up=%v was too short", q.catchUp)
-	}
-	return cause
-}
-
-// whyBehindAllCommits is whyBehind for a global read.
-func (c *chooser) whyBehindAllCommits(r *nodes.Routes, q *query) offload.Cause {
-	const committed = "some program has committed, and "
-	tables := c.trackers.Positions(r.View.SystemID, r.View.Timeline)
-	switch {
-	case q.readOnlyTx:
-		return offload.Cause{Text: committed + "a read-only transaction may read any table", Remedy: "read without a transaction, or " + ledger.WaitForReplica}
-	case c.trackers == nil:
-		return offload.Cause{
-			Text:   committed + "without a tracker each commit counts for all tables",
-			Remedy: "run helios wal track and set the key tracker, or set the key companion; or " + ledger.WaitForReplica,
-		}
-	case tables == nil:
-		return offload.Cause{Text: committed + "no tracker helps: " + c.trackers.Trouble(), Remedy: "check that the tracker runs, and the keys tracker, companion_token_file and companion_ssl…"}
-	}
-	lacksFloor := q.stmt.Footprint.Reads.Generation != 0 && !r.HasReached(tables.Floor()) // no replica can tell the files yet
-	switch table, known := catalog.LastWritten(q.stmt, tables); {
-	case !known && !lacksFloor:
-		cause := catalog.WhyReadsAll(q.stmt)
-		cause.Text = committed + cmp.Or(cause.Text, "the tables of the read are not known")
-		return cause.Or(ledger.WaitForReplica)
-	case table == "":
-		return offload.Cause{Text: "a commit counts for all tables: DDL, or one from before the start of the tracker", Remedy: "avoid frequent DDL, also of temporary tables"}
-	default:
-		return offload.Cause{Text: "some program has written table " + table, Remedy: ledger.WaitForReplica}
 	}
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
-	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/pool"
 )
 
@@ -35,13 +34,13 @@ type Conn struct {
 	rowsAlloc   allocator[rows]
 	handleAlloc allocator[txHandle]
 
-	tx       *tx            // the open transaction of database/sql; nil if there is none
-	held     *pool.Conn     // the physical connection that the Conn keeps between statements; nil if there is none
-	heldNode *nodes.Node    // the node of the held connection
-	heldFor  offload.Reason // why the first statement on it did not run on a replica
-	busy     bool           // whether a statement on the held connection is running, or its rows are still being read
-	ownBlock bool           // whether a transaction that is open on the held connection is left from the last call, and must be rolled back
-	alters   bool           // whether the schema was changed in a transaction that the application opened with BEGIN
+	tx       *tx         // the open transaction of database/sql; nil if there is none
+	held     *pool.Conn  // the physical connection that the Conn keeps between statements; nil if there is none
+	heldNode *nodes.Node // the node of the held connection
+	heldBy   origin
+	busy     bool // whether a statement on the held connection is running, or its rows are still being read
+	ownBlock bool // whether a transaction that is open on the held connection is left from the last call, and must be rolled back
+	alters   bool // whether the schema was changed in a transaction that the application opened with BEGIN
 
 	loan  loan            // the use of the held connection through pgx
 	taken context.Context //nolint:containedctx // the context with which the application has taken the Conn; nil if it is not known

@@ -48,6 +48,8 @@ type globalRead struct {
 	batchSize int      // of the reads that have shared the position query
 
 	asksDefaults bool // whether the primary must look up the defaults of synchronous_commit, because no replica can
+
+	unhelped trackerGap // only for the cause of a read on the primary
 }
 
 func (g *globalRead) inFlight() bool { return g.state == guessed || g.state == asked }
@@ -75,7 +77,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 		g.begunAt = c.nodes.Elapsed()
 		g.timeline = r.View.Timeline
 		g.databaseOID = c.nodes.DatabaseOID()
-		g.tracker = nil
+		g.tracker, g.unhelped = nil, noPositions
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
 			g.tracker = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 		}
@@ -86,8 +88,12 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 	}
 	if g.tracker != nil {
 		if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
-			g.guessLSN, g.guesses = last, &q.expected.costs.guesses
+			g.guessLSN, g.guesses, g.unhelped = last, &q.expected.costs.guesses, noGap
 			return r.HasReached(last)
+		}
+		g.unhelped = noFiles
+		if !r.HasReached(g.tracker.Floor()) {
+			g.unhelped = noFloor
 		}
 		g.tracker = nil
 	}
@@ -194,12 +200,16 @@ func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
 		g.tracker.Distrust()
 		return
 	}
-	g.tracker.Await(ctx, g.evidence.primary.LSN, c.trackerPatience(q))
+	if !g.tracker.Await(ctx, g.evidence.primary.LSN, c.trackerPatience(q)) {
+		g.unhelped = noPositions
+	}
 	decodedLSN := g.tracker.Decoded() // before LastCommit and Floor, which then cover at least that much
 	if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
 		g.evidence.decodedLSN = decodedLSN
 		g.evidence.lastCommitLSN = last
 		g.evidence.floorLSN = g.tracker.Floor()
+	} else {
+		g.unhelped = noFloor // it has risen since the estimate
 	}
 }
 

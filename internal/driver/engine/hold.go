@@ -136,7 +136,8 @@ func (dc *Conn) hold(r *run) {
 		return
 	}
 	if dc.held == nil {
-		dc.held, dc.heldNode, dc.heldFor, dc.busy = r.conn, r.place.node, r.place.cause, true
+		dc.held, dc.heldNode, dc.busy = r.conn, r.place.node, true
+		dc.heldBy = origin{r.q.stmt, r.place.reason, r.place.cause}
 		dc.ownBlock = dc.tx == nil && r.conn.Result().Begin != ""
 	}
 	dc.pinned = dc.pinned || forSequences
@@ -265,7 +266,7 @@ func (r *run) restartTxOnPrimary(ctx context.Context, err error) (bool, error) {
 	}
 	r.release()
 	r.released, r.q.onReplica = false, false
-	err = t.restartOnPrimary(ctx)
+	err = t.restartOnPrimary(ctx, reasonRefused)
 	t.reads = 1
 	return true, err
 }
@@ -273,8 +274,8 @@ func (r *run) restartTxOnPrimary(ctx context.Context, err error) (bool, error) {
 // heldCause returns why a read on the connection that dc keeps is not on a replica. The statements of a
 // read-only transaction share the cause of the first one.
 func (dc *Conn) heldCause() offload.Reason {
-	if dc.heldFor == offload.None || (dc.tx != nil && dc.tx.mayUseReplica && !dc.pinned) {
-		return dc.heldFor
+	if dc.heldBy.cause == offload.None || (dc.tx != nil && dc.tx.mayUseReplica && !dc.pinned) {
+		return dc.heldBy.cause
 	}
 	return offload.Transaction
 }

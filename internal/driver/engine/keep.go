@@ -224,7 +224,7 @@ func (dc *Conn) resumeKept(ctx context.Context) bool {
 		})
 	}
 	if !usable || err != nil {
-		config.Log.WarnContext(ctx, "locks and session state were lost with an idle connection", "node", dc.heldNode.Name())
+		config.Log.WarnContext(ctx, "locks and other state on the server were lost with an idle connection", "node", dc.heldNode.Name())
 		return false
 	}
 	return true
@@ -242,7 +242,7 @@ func (dc *Conn) warnOfLostState() {
 	if dc.cluster.warnedLostState.Load() || calledBy(connClose) || dc.cluster.warnedLostState.Swap(true) {
 		return
 	}
-	dc.cluster.config.Log.Warn("session state ended with its statement", "statement", dc.sessionStatement, "remedy", "execute it on a session of db.Conn")
+	dc.cluster.config.Log.Warn("state on the server ended with its statement", "statement", dc.sessionStatement, "remedy", "execute it on a session of db.Conn")
 }
 
 // Functions for calledBy.

@@ -77,15 +77,17 @@ func (t *tx) chooseNodeAgain(ctx context.Context, q *query) error {
 	switch config := t.dc.cluster.config; {
 	case t.dc.held.TxStatus() != 'T' || q.options.Node != "" || config.ReplicasOnly:
 		return nil
-	case t.reads == 0 && (!q.beginsOnReplica() || (global && q.snapshotPerStmt)):
-		return t.restartOnPrimary(ctx)
+	case t.reads == 0 && !q.beginsOnReplica():
+		return t.restartOnPrimary(ctx, reasonRefused)
+	case t.reads == 0 && global && q.snapshotPerStmt:
+		return t.restartOnPrimary(ctx, reasonReadCommitted)
 	case !global, q.stmt.Is(router.OnlySets|router.Savepoint) && q.stmt.Verb != "SELECT": // SELECT set_config(…) takes a snapshot
 		return nil
 	case t.reads == 0 && config.fallsBack():
 		if t.awaitCommits(ctx, q.catchUp) {
 			return nil
 		}
-		return t.restartOnPrimary(ctx)
+		return t.restartOnPrimary(ctx, reasonLacked)
 	case t.awaitCommits(ctx, config.FailoverWait):
 		return nil
 	default:
@@ -131,7 +133,7 @@ func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 
 // restartOnPrimary begins the transaction again on the primary, and repeats its settings there. The
 // transaction must not have read anything yet.
-func (t *tx) restartOnPrimary(ctx context.Context) error {
+func (t *tx) restartOnPrimary(ctx context.Context, reason string) error {
 	dc, settings := t.dc, t.settings
 	t.rollback()
 	var o Options
@@ -139,7 +141,7 @@ func (t *tx) restartOnPrimary(ctx context.Context) error {
 		o = *t.options
 	}
 	o.Hint = router.HintPrimary
-	*t = tx{dc: dc, ctx: t.ctx, begin: t.begin, declaredReadOnly: t.declaredReadOnly, mayUseReplica: t.mayUseReplica, options: &o}
+	*t = tx{dc: dc, ctx: t.ctx, begin: t.begin, declaredReadOnly: t.declaredReadOnly, mayUseReplica: t.mayUseReplica, options: &o, movedFor: reason}
 	for _, set := range settings {
 		r := run{dc: dc}
 		if err := dc.newQuery(ctx, &r.q, set.sql, nil); err != nil {

@@ -155,7 +155,7 @@ func TestStateThatIsLostAfterItsCallIsLogged(t *testing.T) {
 					synctest.Wait()
 				}
 			}, helios.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
-			told := strings.Count(log.String(), "session state ended with its statement")
+			told := strings.Count(log.String(), "state on the server ended with its statement")
 			switch {
 			case tt.want == "" && told != 0:
 				t.Errorf("the lost state is logged, want no entry:\n%s", &log)

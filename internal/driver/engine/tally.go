@@ -22,7 +22,7 @@ func (r *run) countRead() {
 	}
 	if r.trace != nil {
 		cause := r.dc.causeOf(&r.q, &r.place, why)
-		r.trace.PrimaryReason, r.trace.Cause, r.trace.Remedy = why.String(), cause.Text, cause.Remedy
+		r.trace.PrimaryReason, r.trace.Cause, r.trace.Remedy = why.String(), cause.String(), cause.Remedy
 	}
 }
 
@@ -51,6 +51,9 @@ func (c *Cluster) Reads() (onReplicas uint64, onPrimary map[string]uint64) { ret
 
 // CostliestReads returns the reads that have taken most of the primary's time.
 func (c *Cluster) CostliestReads() []offload.Cost { return c.costs.List() }
+
+// Load returns the primary's time for reads, by cause and by table.
+func (c *Cluster) Load() offload.Load { return c.costs.Load(c.nodes.Questions()) }
 
 // SharedReads returns the number of reads that were answered in a round trip with others.
 func (c *Cluster) SharedReads() uint64 { return c.sharing.Shared() }

@@ -44,6 +44,7 @@ type tx struct {
 	reads            int       // number of statements that are not settings
 	repeatableRead   bool      // whether its BEGIN names that level, and no statement has changed it
 	setsLevel        bool      // whether a statement may have changed its isolation level
+	movedFor         string    // why it has begun again on the primary; "" if it has not
 	replayed         wal.LSN   // position that its replica is known to have replayed
 
 	// What its statements may have done.

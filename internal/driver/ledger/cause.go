@@ -4,26 +4,22 @@ import (
 	"cmp"
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
+	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/router"
 )
 
 // This file tells a developer which write keeps a read on the primary. No route depends on it.
 
-// Remedies for a read that waits for a write.
-const (
-	// WaitForReplica helps every such read.
-	WaitForReplica = "let it wait for a replica: set catch_up above replay_lag in pg_stat_replication"
-	useSessions    = "give each user a session, or " + WaitForReplica
-)
+const useSessions = "give each user a session: its reads then may miss the writes of other users"
 
-// WhyBehind returns the write of this process that a read must see.
+// WhyBehind returns the write of this process that a read must see. Waiting for a replica is always a further remedy.
 func (l *Ledger) WhyBehind(read Reader) offload.Cause {
 	switch {
 	case read.OwnSession:
-		return offload.Cause{Text: "its session has written, or has read newer data", Remedy: WaitForReplica}
+		return offload.Cause{Text: "its session has written, or has read newer data"}
 	case !read.Alone:
-		return offload.Cause{Text: "this process has written, and a read-only transaction may read any table", Remedy: "read without a transaction, or " + useSessions}
+		return offload.Cause{Text: "this process has written, and a read-only transaction may read any table", Remedy: "read without a transaction; or " + useSessions}
 	case !l.cfg.Tables:
 		return offload.Cause{Text: "this process has written, and the connection string makes each write count for all tables", Remedy: useSessions}
 	case read.Stmt.Footprint.Reads.Generation == 0:
@@ -31,11 +27,22 @@ func (l *Ledger) WhyBehind(read Reader) offload.Cause {
 		c.Text = "this process has written, and " + cmp.Or(c.Text, "the read may use any table")
 		return c.Or(useSessions)
 	}
-	oid, culprit := l.shared.LastAffecting(read.Stmt.Footprint.Reads)
+	oid, _, culprit := l.shared.LastAffecting(read.Stmt.Footprint.Reads)
 	if name := catalog.TableName(read.Stmt, oid); name != "" {
-		return offload.Cause{Text: "this process has written table " + name, Remedy: useSessions}
+		return offload.Cause{Text: "this process has written table " + name, Remedy: useSessions, Table: name}
 	}
 	return whyAllTables(culprit)
+}
+
+// LackedTable returns a table of stmt that this process has written, if no replica is known to have that write; otherwise "".
+func (l *Ledger) LackedTable(r *nodes.Routes, stmt *router.Statement) string {
+	if !l.cfg.Tables {
+		return ""
+	}
+	if oid, at, _ := l.shared.LastAffecting(stmt.Footprint.Reads); oid != 0 && !r.HasReached(at) {
+		return catalog.TableName(stmt, oid)
+	}
+	return ""
 }
 
 // whyAllTables explains why a write counts for all tables. stmt is the result of Write.culprit.

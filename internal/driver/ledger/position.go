@@ -11,6 +11,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
@@ -75,7 +76,10 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		call := n.NewCall(conn)
 		call.Committed, call.CommitsNothing = true, true
 		call.Relaxed, call.OfOthers, call.FastPath = relaxed, ofOthers, fastPath
-		return call, nodes.Exchange(ctx, conn)
+		begun := time.Now()
+		err := nodes.Exchange(ctx, conn)
+		l.nodes.Questions().Add(questionOf(call, global), begun)
+		return call, err
 	}
 	call, err := ask(global)
 	if usable := conn.Idle() && !conn.Broken(); usable && call.FastPath && call.CommitLSN == 0 { // the fast path was refused, or the setting has changed
@@ -104,6 +108,20 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		l.nodes.ProbeAll()
 	}
 	return answer, nil
+}
+
+// questionOf returns the kind of a position query that was sent.
+func questionOf(call *pool.Call, global bool) offload.Question {
+	switch {
+	case !global:
+		return offload.PositionOfWrites
+	case call.OfOthers:
+		return offload.PositionWithDefaults
+	case call.FastPath:
+		return offload.PositionByCall
+	default:
+		return offload.PositionByStatement
+	}
 }
 
 // needsInsertLSN reports whether a commit may be after the flush position, and after all earlier answers.

@@ -94,6 +94,9 @@ func (c Companions) connect(ctx context.Context, addr string, ways []*tls.Config
 			return conn, nil
 		}
 		failures = append(failures, err)
+		if tracker.IsAboutCertificate(err) { // the peer has TLS, so plain text would only hide the cause
+			break
+		}
 	}
 	return nil, errors.Join(failures...)
 }

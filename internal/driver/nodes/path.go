@@ -186,7 +186,7 @@ func (n *Node) take(p *front.Path) {
 		s.cfg.Log.Info("pooler found", "node", n.name, "pooler", p.Pooler.String())
 	}
 	if p.Pooler.Splits {
-		s.cfg.Log.Warn("proxy sends reads to standbys by itself: reads may miss writes, also strong ones", "node", n.name, "pooler", p.Pooler.String())
+		s.cfg.Log.Warn("proxy sends reads to replicas by itself: reads may miss writes, also strong ones", "node", n.name, "pooler", p.Pooler.String())
 	}
 	s.refuseProof(n, p.Proof)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/internal/driver/snapshot"
 	"github.com/heliosdb/helios/topology"
 	"github.com/heliosdb/helios/topology/watch"
@@ -31,6 +32,7 @@ type Set struct {
 	made       time.Time
 
 	waits, primaryChanges atomic.Uint64
+	questions             offload.Questions
 
 	lockedReplicas  atomic.Int32 // number of nodes for which ReplayWaits returns true
 	defaultsRefused atomic.Bool  // whether a replica has refused the query for the defaults of synchronous_commit
@@ -267,3 +269,6 @@ func (s *Set) Trim(n int) bool {
 	}
 	return done
 }
+
+// Questions returns the totals of the driver's own queries for reads to the primary.
+func (s *Set) Questions() *offload.Questions { return &s.questions }

@@ -9,18 +9,8 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/sqlshape"
+	"github.com/heliosdb/helios/router"
 )
-
-// A Cause says what keeps one read on the primary, and what would move it. It has no data of the application.
-type Cause struct{ Text, Remedy string }
-
-// Or returns c with a further remedy after its own.
-func (c Cause) Or(remedy string) Cause {
-	if c.Remedy != "" {
-		remedy = c.Remedy + "; or " + remedy
-	}
-	return Cause{c.Text, remedy}
-}
 
 // A Cost converts to helios.PrimaryRead, which describes the fields.
 type Cost struct {
@@ -31,6 +21,9 @@ type Cost struct {
 	Calls  uint64        `json:"calls"`
 	Time   time.Duration `json:"time_ns"`
 	Last   time.Time     `json:"last"`
+
+	Summary string `json:"summary"`
+	Caller  string `json:"caller,omitempty"`
 }
 
 // Costs adds up the time of the reads on the primary, for each statement and reason. The zero value is ready for use, and it
@@ -42,6 +35,8 @@ type Costs struct {
 	mu     sync.Mutex
 	rows   map[rowKey]*row  // guarded by mu
 	byText map[textKey]*row // guarded by mu; saves the search for the shape
+
+	causes, tables sums // guarded by mu
 }
 
 const (
@@ -66,6 +61,9 @@ type row struct {
 	key         rowKey
 	weight      time.Duration // Time, and the weight of the row that it has replaced
 	explainedAt time.Time
+
+	ofCause, ofTable *Sum // nil until the row is explained
+	unsummed         Sum  // the calls that they lack
 }
 
 var seed = maphash.MakeSeed()
@@ -88,9 +86,31 @@ func (c *Costs) Add(sql string, why Reason, begun time.Time, explain func() Caus
 	r.Calls, r.Time, r.weight, r.Last = r.Calls+1, r.Time+took, r.weight+took, begun.Add(took)
 	if r.explainedAt.IsZero() || r.Last.Sub(r.explainedAt) >= explainEvery {
 		r.explainedAt = r.Last
-		var cause Cause
-		c.unlocked(func() { cause = explain() })
-		r.Cause, r.Remedy = cause.Text, cause.Remedy
+		c.explain(r, sql, explain)
+	}
+	r.unsummed.add(Sum{Calls: 1, Time: took})
+	if r.ofCause != nil {
+		r.ofCause.add(r.unsummed)
+		r.ofTable.add(r.unsummed)
+		r.unsummed = Sum{}
+	}
+}
+
+// explain renews the cause of a row, for which its next calls count. The caller holds c.mu.
+func (c *Costs) explain(r *row, sql string, find func() Cause) {
+	var cause Cause
+	var summary, calledBy string
+	c.unlocked(func() {
+		cause, calledBy = find(), caller()
+		summary = strings.ToValidUTF8(router.Summarize(sql), "\uFFFD")
+		if cause.Table == "" {
+			cause.Table = tablesIn(summary)
+		}
+	})
+	r.Cause, r.Remedy, r.Summary, r.Caller = cause.String(), cause.Remedy, summary, cmp.Or(calledBy, r.Caller)
+	r.ofCause, r.ofTable = c.causes.of(cause.Text), c.tables.of(cause.Table)
+	if r.ofCause.Name != others {
+		r.ofCause.Remedy = cause.Remedy
 	}
 }
 
@@ -112,7 +132,7 @@ func (c *Costs) rowOf(shape string, why Reason) *row {
 	}
 	r := &row{key: key, Cost: Cost{SQL: strings.Clone(strings.ToValidUTF8(shape, "\uFFFD")), Reason: why.String()}}
 	if c.rows == nil {
-		c.rows = map[rowKey]*row{}
+		c.rows, c.causes, c.tables = map[rowKey]*row{}, sums{}, sums{}
 	}
 	if len(c.rows) >= maxRows {
 		var cheapest *row

@@ -23,6 +23,7 @@ func TestAFrequentStatementStaysAmongManyOthers(t *testing.T) {
 		}
 		list := costs.List()
 		want := Cost{SQL: "SELECT v FROM t WHERE id = $1", Reason: "behind", Cause: "written", Calls: calls, Time: calls * time.Millisecond, Last: list[0].Last}
+		want.Summary, want.Caller = "SELECT t", list[0].Caller
 		if list[0] != want || len(list) != maxRows || len(costs.byText) > maxTexts || len(list[1].SQL) > maxLength+len(" …") {
 			t.Errorf("%d rows for %d texts, the first is %+v; want %d rows and %+v", len(list), len(costs.byText), list[0], maxRows, want)
 		}

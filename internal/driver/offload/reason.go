@@ -29,7 +29,7 @@ var reasons = [reasonCount]struct{ name, remedy string }{
 	Serializable: {"serializable", "standbys refuse serializable: lower default_transaction_isolation, or read in read-only transactions that ask for repeatable read"},
 	UnknownName:  {"unknown_name", "the driver has not found the names of these reads in the catalog: see the reason in Cluster.Explain, and check that the user may read pg_catalog"},
 	UnknownLSN:   {"unknown_position", "the positions of the last writes were not known: use lsn=eager and set catch_up; with consistency=global, check that the primary answers"},
-	Behind:       {"behind", "the replicas had not replayed what the reads must see: set catch_up above their lag, or add a tracker for consistency=global; package heliosdebug names the write for each read"},
+	Behind:       {"behind", "the replicas had not replayed what the reads must see: helios ping names the next step for this connection string, and package heliosdebug the write for each read"},
 	Timeline:     {"timeline", "the replicas are not known to follow the new primary: check that they do, and grant pg_monitor to the user"},
 	NoReplica:    {name: "no_replica"},
 	Function:     {"function", "these reads call functions that may write: declare those that only read as STABLE; package heliosdebug names them"},

@@ -145,9 +145,9 @@ func (s *State) CountFor(tables router.Tables) {
 // Blame notes the statement because of which a write was just recorded for all tables. The session must track tables.
 func (s *State) Blame(culprit *router.Statement) { s.byTable.culprit.Store(culprit) }
 
-// LastAffecting returns that of the tables which was written last. It returns 0 and the argument of Blame, if any, if a write
-// that counts for all tables came later. The session must track tables.
-func (s *State) LastAffecting(tables router.Tables) (table uint32, culprit *router.Statement) {
+// LastAffecting returns that of the tables which was written last, and a position after that write. It returns 0 and the argument
+// of Blame, if any, if a write that counts for all tables came later. The session must track tables.
+func (s *State) LastAffecting(tables router.Tables) (table uint32, written wal.LSN, culprit *router.Statement) {
 	b, located := s.byTable, s.locatedUpTo.Load()
 	at := func(of *bucket) uint64 {
 		if of.unlocated.Load() > located {
@@ -157,12 +157,12 @@ func (s *State) LastAffecting(tables router.Tables) (table uint32, culprit *rout
 	}
 	last := at(&b.all)
 	for _, oid := range tables.OIDs {
-		if written := at(&b.tables[oid%buckets]); written > last {
-			table, last = oid, written
+		if lsn := at(&b.tables[oid%buckets]); lsn > last {
+			table, last = oid, lsn
 		}
 	}
 	if table == 0 {
-		return 0, b.culprit.Load()
+		return 0, 0, b.culprit.Load()
 	}
-	return table, nil
+	return table, wal.LSN(last), nil
 }

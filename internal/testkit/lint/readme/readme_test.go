@@ -11,6 +11,9 @@ import (
 func TestConnectionStringPageListsEveryKey(t *testing.T) {
 	var keys []lint.Key
 	for _, k := range helios.Keys() {
+		if k.Name == "catch_up" { // writing its default changes global reads
+			k.Default = ""
+		}
 		keys = append(keys, lint.Key(k))
 	}
 	readme.Compare(t, "../../../../docs/reference/dsn.md", "keys", keys)

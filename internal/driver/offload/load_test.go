@@ -1,0 +1,62 @@
+package offload
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestTheLoadAddsUpAllReadsAndQuestions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var costs Costs
+		var questions Questions
+		ago := func(d time.Duration) time.Time { return time.Now().Add(-d) }
+		for i := range 3 * maxRows { // most of them leave the list
+			costs.Add(fmt.Sprintf("SELECT c%d FROM a_view", i), Behind, ago(time.Millisecond), func() Cause {
+				return Cause{Text: "written", Detail: fmt.Sprint(i), Table: "orders", Remedy: "wait"}
+			})
+		}
+		costs.Add("SELECT * FROM users", Requested, ago(100*time.Millisecond), func() Cause { return Cause{Text: "hint"} })
+		questions.Add(PositionByCall, ago(300*time.Millisecond))
+		const causes = "[{written wait 600 600ms} {" + asksForPosition + " " + askOnce + " 1 300ms} {hint  1 100ms}]"
+		const tables = "[{orders  600 600ms} {" + ownQuestions + "  1 300ms} {users  1 100ms}]"
+		if got := costs.Load(&questions); fmt.Sprint(got.Causes) != causes || fmt.Sprint(got.Tables) != tables {
+			t.Errorf("Load = %v\nwant %s %s", got, causes, tables)
+		}
+		if first := costs.List()[0]; first.Summary != "SELECT users" || !strings.Contains(first.Caller, "(") {
+			t.Errorf("the costliest read is %+v, want its summary and a caller", first)
+		}
+	})
+}
+
+func TestTheLoadHasALimit(t *testing.T) {
+	var costs Costs
+	for i := range 2 * maxRows {
+		costs.Add(fmt.Sprintf("SELECT * FROM t%c%c", 'a'+i/26, 'a'+i%26), Behind, time.Now(), func() Cause { return Cause{Text: fmt.Sprint(i)} })
+	}
+	load := costs.Load(new(Questions))
+	for _, list := range [][]Sum{load.Causes, load.Tables} {
+		var all Sum
+		for _, sum := range list {
+			all.add(sum)
+		}
+		if len(list) != maxRows+1 || all.Calls != 2*maxRows {
+			t.Errorf("%d sums have %d calls, want %d with %d", len(list), all.Calls, maxRows+1, 2*maxRows)
+		}
+	}
+}
+
+func TestTheTablesOfASummary(t *testing.T) {
+	for summary, want := range map[string]string{
+		`SELECT Users select public.orders users`: "orders, users",
+		`SELECT "a.b"."My table" "select"`:        "My table, select",
+		`SELECT`:                                  noTable,
+		``:                                        noTable,
+	} {
+		if got := tablesIn(summary); got != want {
+			t.Errorf("tablesIn(%q) = %q, want %q", summary, got, want)
+		}
+	}
+}
