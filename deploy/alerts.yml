@@ -83,6 +83,16 @@ groups:
           summary: Automatic failover of cluster {{ $labels.cluster }} has been paused for a day
           runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliospaused
 
+  - name: helios-tracker # from /metrics of helios wal track
+    rules:
+      - alert: HeliosTrackerDown
+        expr: up{job="helios-tracker"} == 0 or helios_tracker_source_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The tracker at {{ $labels.instance }} does not answer, or gets no WAL
+          runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliostrackerdown
+
   - name: helios-driver # from applications with package heliosprom
     rules:
       - alert: HeliosDriverNoPrimary
@@ -125,3 +135,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gets no reports of a companion"
           runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosdrivernocompanion
+      - alert: HeliosDriverNoTracker
+        expr: max without (state) (helios_driver_tracker_state{state!~"ok|idle"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No tracker helps the global reads of {{ $labels.instance }}
+          runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosdrivernotracker

@@ -223,3 +223,30 @@ tests:
             exp_annotations:
               summary: "shop:8080 gets no reports of a companion"
               runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosdrivernocompanion
+  - name: HeliosDriverNoTracker
+    interval: 1m
+    input_series: # the cause changes, and the alert goes on
+      - {series: 'helios_driver_tracker_state{instance="shop:8080", database="shop", state="unreachable"}', values: 1+0x6 stale}
+      - {series: 'helios_driver_tracker_state{instance="shop:8080", database="shop", state="token"}', values: _x7 1+0x100}
+      - {series: 'helios_driver_tracker_state{instance="jobs:8080", database="shop", state="idle"}', values: 1+0x100}
+    alert_rule_test:
+      - alertname: HeliosDriverNoTracker
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "shop:8080", database: shop}
+            exp_annotations:
+              summary: No tracker helps the global reads of shop:8080
+              runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliosdrivernotracker
+  - name: HeliosTrackerDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="helios-tracker", instance="db1:7102"}', values: 1+0x100}
+      - {series: 'helios_tracker_source_up{job="helios-tracker", instance="db1:7102"}', values: 0+0x100}
+    alert_rule_test:
+      - alertname: HeliosTrackerDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: helios-tracker, instance: "db1:7102"}
+            exp_annotations:
+              summary: The tracker at db1:7102 does not answer, or gets no WAL
+              runbook_url: https://github.com/heliosdb/helios/blob/main/docs/runbook.md#heliostrackerdown

@@ -11,13 +11,16 @@ description: |-
   automatic failover for PostgreSQL clusters
   A companion runs beside each PostgreSQL server. The companions elect the
   primary, carry the WAL, and replace a primary that fails. The package has
-  the command helios, a systemd unit, and the manual.
+  the command helios, systemd units, and the manual.
 umask: 0o022
 contents:
   - {src: root/helios, dst: /usr/bin/helios}
   - {src: root/helios.conf, dst: /etc/helios/helios.conf, type: config|noreplace}
   - {src: root/deploy/helios.service, dst: /lib/systemd/system/helios.service, packager: deb}
   - {src: root/deploy/helios.service, dst: /usr/lib/systemd/system/helios.service, packager: rpm}
+  - {src: root/deploy/tracker.env, dst: /etc/helios/tracker.env, type: config|noreplace}
+  - {src: root/deploy/helios-tracker.service, dst: /lib/systemd/system/helios-tracker.service, packager: deb}
+  - {src: root/deploy/helios-tracker.service, dst: /usr/lib/systemd/system/helios-tracker.service, packager: rpm}
   - {src: root/man/*, dst: /usr/share/man/man1/}
   - {src: root/completion/helios.bash, dst: /usr/share/bash-completion/completions/helios}
   - {src: root/completion/helios.fish, dst: /usr/share/fish/vendor_completions.d/helios.fish}

@@ -69,7 +69,7 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 	runbook := must.ReadFile(t, "../../docs/runbook.md")
 	for _, alert := range p.alerts() {
 		for _, name := range regexp.MustCompile(`\b(helios_\w+|up)\b`).FindAllString(alert.Query, -1) {
-			if name != "helios_member_apply_delay_seconds" { // the cluster has no delayed member
+			if name != "helios_member_apply_delay_seconds" && name != "helios_tracker_source_up" { // there is no delayed member, and no separate tracker
 				p.awaitValue("count(" + name + ")")
 			}
 		}

@@ -47,6 +47,9 @@ var (
 	leaseFigure     = gauge("helios_lease_remaining_seconds", "How long this node may still confirm commits.")
 	listenersFigure = gauge("helios_watch_listeners", "Number of open watch streams of this companion.")
 
+	trackerReadyFigure     = gauge("helios_tracker_ready", "1 if drivers get the tables of commits. It rests while none listens.")
+	trackerListenersFigure = gauge("helios_tracker_listeners", "Number of drivers that listen to the tracker.")
+
 	outageFigure  = gauge("helios_outage", "1 if no write is acknowledged, or if this companion cannot know that.")
 	findingFigure = gauge("helios_finding", "Number of findings of helios doctor that follow from no other. The level is outage, risk or note.", "code", "level", "member")
 
@@ -147,6 +150,11 @@ func (g gauges) node(put put) {
 	put(streamingFigure, boolValue(local.Streaming))
 	put(leaseFigure, max(0, node.lease.Seconds()))
 	put(listenersFigure, float64(g.listeners.now.Load()))
+	if t, ok := g.cfg.Tables.(activeStreamer); ok {
+		listeners, ready := t.Activity()
+		put(trackerListenersFigure, float64(listeners))
+		put(trackerReadyFigure, boolValue(ready))
+	}
 
 	log := c.Consensus()
 	put(termFigure, float64(log.Term))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/testkit/released"
+	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/apifake"
 	"github.com/heliosdb/helios/server/internal/openapi"
@@ -61,7 +62,7 @@ func TestReleasedRoutesStay(t *testing.T) {
 
 func TestReleasedMetricsStay(t *testing.T) {
 	c, m := apifake.New("n1"), api.NewMetrics()
-	h := api.New(api.Config{Cluster: c, Metrics: m})
+	h := api.New(api.Config{Cluster: c, Metrics: m, Tables: tracker.NewService(nil, nil)})
 	m.Rejoined("rewind", time.Second)
 	ask(h, "POST", "/v1/pause", "{}")
 	c.SetState(func(s *failover.State) {

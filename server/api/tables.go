@@ -16,6 +16,11 @@ type headerStreamer interface {
 	StreamFor(ctx context.Context, w http.ResponseWriter, header http.Header) error
 }
 
+// An activeStreamer is a Streamer that has metrics.
+type activeStreamer interface {
+	Activity() (listeners int, ready bool)
+}
+
 // tables answers GET /v1/tables with the stream of the tracker, until the client disconnects.
 func (h *Handler) tables(w http.ResponseWriter, r *http.Request) error {
 	switch {
