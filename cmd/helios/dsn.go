@@ -26,8 +26,9 @@ func dsnCommand() cli.Command {
 		Name:    "dsn",
 		Args:    "[go|libpq|jdbc]",
 		Summary: "print the connection string for Go, libpq and JDBC",
-		About: `Without an argument it prints all three. They name every node except delayed replicas. With libpq and
-JDBC, all statements run on the primary, and a program must connect again after a failover.
+		About: `Without an argument it prints all three. They name every node except delayed replicas. That for Go has the
+recommended level, and uses the companions' trackers. With libpq and JDBC, all
+statements run on the primary, and a program must connect again after a failover.
 
   psql "$(helios dsn libpq --user app --dbname shop)"
 
@@ -131,7 +132,7 @@ func (d *dsnRun) texts(nodes, companions string) map[string]string {
 		user = percentEncoded(d.user) + "@"
 	}
 	return map[string]string{
-		"go":    "helios://" + user + place + "?companion=" + companions + urlParameters(tls...) + urlParameters(companionTLS...),
+		"go":    "helios://" + user + place + "?consistency=global&companion=" + companions + urlParameters(tls...) + urlParameters(companionTLS...),
 		"libpq": "postgresql://" + user + place + "?target_session_attrs=read-write&connect_timeout=3" + urlParameters(tls...),
 		"jdbc":  "jdbc:postgresql://" + place + "?targetServerType=primary&connectTimeout=3" + urlParameters(dsn.Pair{Key: "user", Value: d.user}) + urlParameters(tls...),
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
@@ -11,7 +12,7 @@ func TestDSNForEachClient(t *testing.T) {
 	tier.Quick(t)
 	const (
 		nodes      = "db1:5432,[2001:db8::2]:5433"
-		companions = "companion=companion-of-n1,companion-of-n2,companion-of-w1"
+		companions = "consistency=global&companion=companion-of-n1,companion-of-n2,companion-of-w1"
 	)
 	for name, tt := range map[string]struct {
 		args  []string
@@ -30,7 +31,7 @@ func TestDSNForEachClient(t *testing.T) {
 		"a delayed replica": {
 			args: []string{"go"}, spoil: func(f *fakeCompanion) { f.overview.Bulletin.Nodes[1].ApplyDelay = "1h" }, want: "helios://db1:5432/?" + companions + "\n",
 		},
-		"JSON":                {args: []string{"go", "--json"}, want: "{\n  \"go\": \"helios://" + nodes + "/?" + companions + "\"\n}\n"},
+		"JSON":                {args: []string{"go", "--json"}, want: "{\n  \"go\": \"helios://" + nodes + "/?" + strings.ReplaceAll(companions, "&", `\u0026`) + "\"\n}\n"},
 		"an unknown client":   {args: []string{"odbc"}, code: cli.ExitUsage},
 		"an unknown mode":     {args: []string{"--sslmode=on"}, code: cli.ExitUsage},
 		"no members":          {spoil: func(f *fakeCompanion) { f.overview.Members = nil }, code: cli.ExitFailed},

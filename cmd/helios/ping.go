@@ -23,13 +23,17 @@ func pingCommand() cli.Command {
 	return cli.Command{
 		Name:    "ping",
 		Args:    "DSN",
-		Summary: "show the role and state of every node of a cluster",
+		Summary: "check a connection string: the state of each node, and what global reads cost",
 		About: `DSN is the same as in sql.Open("helios", …), such as
-helios://app@db1,db2,db3/shop. Do not put a password into it: PGPASSWORD and the
-password file are read as usual.
+helios://app@db1,db2,db3/shop?consistency=global. Put it in quotes, and without a
+password: PGPASSWORD and the password file are read as usual.
 
 Below the table, ping names each address with a pooler, several servers, or a server
 that refuses the WAL functions, and says what that means for a program.
+
+It then tries some global reads, which use no table. It says what such a read costs the
+primary, whether a tracker helps, and the next step towards the recommended set-up.
+Run it on the program's machine, with the program's role, while the cluster is in use.
 
 The exit code is 1 if no node takes writes.`,
 		Flags: func(fs *flag.FlagSet) cli.Action {
@@ -51,7 +55,7 @@ type ping struct {
 func (p *ping) run(ctx context.Context, s cli.Streams, args []string) error {
 	switch {
 	case len(args) != 1:
-		return cli.UsageError("ping: want one DSN", "helios ping helios://app@db1,db2,db3/shop")
+		return cli.UsageError("ping: want one DSN", "helios ping 'helios://app@db1,db2,db3/shop?consistency=global'")
 	case p.timeout <= 0:
 		return cli.UsageError("ping: --timeout must be more than 0", "helios help ping")
 	}
@@ -59,45 +63,53 @@ func (p *ping) run(ctx context.Context, s cli.Streams, args []string) error {
 	if err != nil {
 		return &cli.ExitError{Code: cli.ExitUsage, Err: fmt.Errorf("ping: %w", cli.Unprefixed(err)), Hint: "helios help ping"}
 	}
-	status, err := p.ask(ctx, cfg)
+	status, tried, err := p.ask(ctx, cfg)
 	if err != nil {
 		return cli.Failed(fmt.Errorf("ping: %w", cli.Unprefixed(err)), "")
 	}
 	answer := answerOf(status, cfg.Password)
+	if tried != nil {
+		answer.Global = tried.answer()
+	}
 	if err := answer.write(s.Out, p.asJSON); err != nil {
 		return err
 	}
 	return answer.verdict()
 }
 
-// ask returns the answers of the nodes within the timeout.
-func (p *ping) ask(ctx context.Context, cfg *helios.Config) (helios.Status, error) {
+// ask returns the answers of the nodes within the timeout. If there is a primary, it tries global reads for as long again.
+func (p *ping) ask(parent context.Context, cfg *helios.Config) (status helios.Status, tried *setUp, err error) {
 	cfg.ProbeTimeout = min(cfg.ProbeTimeout, p.timeout)
 	connector, err := helios.NewConnector(cfg)
 	if err != nil {
-		return helios.Status{}, err
+		return status, nil, err
 	}
 	db := sql.OpenDB(connector)
 	defer db.Close() //nolint:errcheck // nothing was written
 	cluster, err := helios.ClusterOf(db)
 	if err != nil {
-		return helios.Status{}, err
+		return status, nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, p.timeout)
+	ctx, cancel := context.WithTimeout(parent, p.timeout)
 	defer cancel()
 	// This call waits until every node has answered or failed. ErrNoReplica is no error
 	// here.
 	_, err = cluster.ReplicaForRead(ctx, cfg.Balance)
 	if err != nil && !errors.Is(err, helios.ErrNoReplica) {
-		return helios.Status{}, err
+		return status, nil, err
 	}
-	status := awaitReports(ctx, cluster)
+	status = awaitReports(ctx, cluster)
 	for i := range status.Nodes {
 		if n := &status.Nodes[i]; n.State == "unknown" {
 			n.Reason = cmp.Or(n.Reason, fmt.Sprintf("no answer within %v", p.timeout))
 		}
 	}
-	return status, nil
+	if status.Primary != "" {
+		trying, cancel := context.WithTimeout(parent, p.timeout)
+		defer cancel()
+		tried = trySetUp(trying, db, cluster, cfg)
+	}
+	return status, tried, nil
 }
 
 // awaitReports returns the status of the cluster. It first waits until a companion, Patroni or
@@ -129,8 +141,9 @@ type answer struct {
 
 	Addresses []addressAnswer `json:"addresses"`
 
-	Companion *helios.CompanionStatus `json:"companion,omitempty"` // omitted if the DSN has no companion
-	Members   *helios.MembersStatus   `json:"members,omitempty"`   // omitted unless Patroni or Aurora lists them
+	Companion *helios.CompanionStatus `json:"companion,omitempty"`    // omitted if the DSN has no companion
+	Members   *helios.MembersStatus   `json:"members,omitempty"`      // omitted unless Patroni or Aurora lists them
+	Global    *globalAnswer           `json:"global_reads,omitempty"` // omitted without a primary
 
 	refusal error // of the first node that has refused the login
 }
@@ -253,6 +266,9 @@ func (a *answer) write(w io.Writer, asJSON bool) error {
 	}
 	for i := range a.Addresses {
 		text.WriteString(a.Addresses[i].text())
+	}
+	if a.Global != nil {
+		text.WriteString(a.Global.text())
 	}
 	_, err := io.WriteString(w, text.String())
 	return err

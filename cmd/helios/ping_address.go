@@ -55,14 +55,14 @@ func (a *addressAnswer) findings() (found, notes []string) {
 		found = append(found, a.Pooler)
 	}
 	if a.Pooler == front.SplittingPooler {
-		return found, append(notes, "It sends reads to standbys by itself, so reads may miss writes, also with consistency=strong.",
+		return found, append(notes, "It sends reads to replicas by itself, so reads may miss writes, also with consistency=strong.",
 			"Set load_balance_mode = off, or name the servers in the connection string.")
 	}
 	switch a.PoolerMode {
 	case "session":
 		notes = append(notes, "All statements work. Each open connection of the driver keeps one of the pooler's connections.")
 	case "unknown":
-		notes = append(notes, "The pooler must not send reads to standbys by itself, or they may miss writes.",
+		notes = append(notes, "The pooler must not send reads to replicas by itself, or they may miss writes.",
 			"The driver assumes transaction mode. If the pooler is in session mode, add pooler=session.")
 		fallthrough
 	case "transaction":

@@ -21,7 +21,7 @@ func TestPingShowsEveryNode(t *testing.T) {
 	ctx := pgtest.Context(t)
 	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN())
 	lines := strings.Split(out, "\n")
-	if code != cli.ExitOK || len(lines) != 4 {
+	if code != cli.ExitOK || len(lines) < 4 || !strings.Contains(out, "a little less than a read of one row") || !strings.Contains(out, "add consistency=global") {
 		t.Fatalf("ping = %d, %q:\n%s", code, stderr, out)
 	}
 	for i, role := range []string{"primary", "replica"} {

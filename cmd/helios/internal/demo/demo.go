@@ -275,7 +275,7 @@ func (d *demo) introduce(dsn, story string) {
 		nodes = append(nodes, n.name+" "+n.addr)
 	}
 	d.screen.say("nodes    %s", strings.Join(nodes, ", "))
-	d.screen.say(`driver   sql.Open("helios", %q)`, dsn)
+	d.screen.say(`driver   sql.Open("helios", %q)`, dsn+"&consistency=global")
 	d.screen.say("load     %d sessions that read their own writes, %d readers of the rows of one more writer", d.writers, d.readers)
 	d.screen.say("story    %v of load; after a third of it %s", d.duration, story)
 }

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/heliosdb/helios"
+	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/internal/tracker"
+)
+
+// This file judges a set-up. It does no I/O.
+
+// answer returns the output.
+func (s *setUp) answer() *globalAnswer {
+	a := &globalAnswer{Level: s.cfg.Consistency.String(), Cost: s.cost(), Tracker: s.tracker, Next: s.next()}
+	if s.asked.Calls > 0 {
+		a.QuestionMS = new(cli.Milliseconds(s.asked.Time) / float64(s.asked.Calls))
+	}
+	if s.replicas > 0 && !s.excludesNodes() {
+		a.trackerText = s.trackerText()
+	}
+	return a
+}
+
+// questionCosts compare each question with a read. "The primary's load" in docs/internals/benchmarks.md has the figures.
+var questionCosts = map[offload.Question]string{
+	offload.PositionByCall:       "one question, a little less than a read of one row",
+	offload.PositionByStatement:  "one question as a statement, more than a read of one row",
+	offload.PositionWithDefaults: "one question that also reads the catalog, more than a read of one row",
+}
+
+// cost says what a global read costs the primary.
+func (s *setUp) cost() string {
+	switch {
+	case s.excludesNodes():
+		return "target_session_attrs=" + s.cfg.TargetSessionAttrs.String() + " excludes the primary or the replicas, and a global read on a replica needs both"
+	case s.replicas == 0:
+		return "the primary answers every read, because no replica is usable"
+	case s.failure != nil:
+		return "not known, because a read has failed: " + cli.Unprefixed(s.failure).Error()
+	case s.asked.Calls == 0:
+		return "the primary answers every read, because no replica can prove that it is fresh"
+	}
+	text := "a read on a replica costs the primary " + questionCosts[s.question]
+	switch {
+	case s.waitsEnough():
+		return text + ". After a commit, reads wait for a replica"
+	case s.isTracked():
+		return text + ". The primary still answers reads of a table that was just written"
+	default:
+		return text + ". But while programs keep writing, the primary answers most reads"
+	}
+}
+
+func (s *setUp) isTracked() bool { return s.tracker != nil && s.tracker.State == tracker.StateOK }
+
+func (s *setUp) waitsEnough() bool { return s.cfg.CatchUp > s.lag && s.lag < offload.LongLag }
+
+// trackerText says whether a tracker is there and usable, or could be.
+func (s *setUp) trackerText() string {
+	switch t := s.tracker; {
+	case s.isTracked():
+		return "the tracker at " + t.Address + " helps"
+	case t != nil && t.Reason != "":
+		return t.State + ": " + t.Reason
+	case !s.hasWAL:
+		return "none is possible, because the servers refuse the WAL functions"
+	case t != nil:
+		return "none has answered in time"
+	case s.cloud != "":
+		return "none is possible, because " + s.cloud + " offers no physical replication"
+	case s.mayStream:
+		return "the connection string names none"
+	default:
+		return "the connection string names none. If you run these servers yourself, prefer one to catch_up: see helios help wal track"
+	}
+}
+
+// next returns the one step that helps most, and is certain to be possible; "" if none is left.
+func (s *setUp) next() string {
+	t, mayTrack := s.tracker, s.hasWAL && s.cloud == ""
+	switch {
+	case s.excludesNodes():
+		return "remove target_session_attrs from the connection string"
+	case s.replicas == 0:
+		return "add a replica to the connection string, or repair one: see the table"
+	case s.cfg.Consistency != helios.Global:
+		return "add consistency=global, unless the program uses helios-pq, which has it by default. This connection string has " + s.cfg.Consistency.String()
+	case s.failure != nil:
+		return "remove the cause of that failure"
+	case s.lag >= offload.LongLag:
+		return fmt.Sprintf("find out why the replicas are %v or more behind", s.lag.Truncate(time.Second))
+	case s.asked.Calls == 0:
+		return "grant EXECUTE on the WAL functions or on pg_current_snapshot, and see the reasons in the table"
+	case t != nil && t.Remedy != "" && mayTrack:
+		return t.Remedy
+	case s.isTracked() || s.waitsEnough():
+		return ""
+	case t == nil && s.mayStream && mayTrack:
+		return "run a tracker, and add tracker=HOST:7102: see helios help wal track"
+	default:
+		return fmt.Sprintf("set catch_up=%v: after a commit, a read then waits for a replica, for up to that time", offload.CatchUpFor(s.lag))
+	}
+}
