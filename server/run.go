@@ -268,7 +268,7 @@ func (w *wiring) agentConfig(l net.Listener, state func() *failover.State) (agen
 	}
 	wal.TrustAll = w.cfg.Insecure
 	if wal.TrustAll {
-		w.log.Warn("insecure is on: every client that can reach this port can read all data and order a failover", "listen", w.cfg.Listen)
+		w.log.Warn("insecure is on: every client that can reach this port can read all data and start a failover", "listen", w.cfg.Listen)
 	}
 	var role string
 	var loads func() int
@@ -337,7 +337,7 @@ func (w *wiring) guard(cfg guard.Config) func(guard.Orders) {
 	return func(o guard.Orders) {
 		err := g.Tell(o)
 		if err != nil && !failing {
-			w.log.Warn("the guard of PostgreSQL takes no orders: starting another one", "error", err)
+			w.log.Warn("the guard of PostgreSQL takes no commands: starting another one", "error", err)
 		}
 		failing = err != nil
 	}

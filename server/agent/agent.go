@@ -292,7 +292,7 @@ func (a *Agent) removeGate(ctx context.Context) {
 		a.log.ErrorContext(ctx, "could not remove the commit gate: commits wait until the companion is back", "error", err)
 		return
 	}
-	a.log.InfoContext(ctx, "removed the commit gate: commits wait for no standby until the companion is back")
+	a.log.InfoContext(ctx, "removed the commit gate: commits wait for no replica until the companion is back")
 }
 
 // lockServer waits until no other action changes the server.

@@ -113,7 +113,7 @@ func (a *Agent) restoreUpstream(ctx context.Context) {
 	long := a.upstream.observe(astray, now)
 	a.mu.Unlock()
 	if long {
-		a.log.InfoContext(ctx, "the standby streams from another upstream: reconnecting it to its own relay")
+		a.log.InfoContext(ctx, "the replica streams from another upstream: reconnecting it to its own relay")
 	}
 }
 
@@ -165,7 +165,7 @@ func (a *Agent) noteDiverged(ctx context.Context, as failover.Assignment) {
 	}
 	a.process.diverged, a.state = true, failover.ServerDiverged
 	a.reason = fmt.Sprintf("it is at %s, but timeline %s began at %s", at, as.Timeline, as.SwitchLSN)
-	a.log.WarnContext(ctx, "the standby has WAL past the fork and must be rewound", "at", at, "timeline", as.Timeline, "fork", as.SwitchLSN)
+	a.log.WarnContext(ctx, "the replica has WAL past the fork and must be rewound", "at", at, "timeline", as.Timeline, "fork", as.SwitchLSN)
 	a.notifyLeaderLocked()
 }
 

@@ -118,7 +118,7 @@ func (a *Agent) salvage(ctx context.Context) {
 	defer cancel()
 	end, err := a.relay.Salvage(ctx)
 	if err != nil {
-		a.log.WarnContext(ctx, "could not read the last WAL of the crashed server: the standbys may lack it", "error", err)
+		a.log.WarnContext(ctx, "could not read the last WAL of the crashed server: the replicas may lack it", "error", err)
 		return
 	}
 	a.mu.Lock()

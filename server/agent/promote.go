@@ -157,7 +157,7 @@ func (a *Agent) prepareStandbyStart(ctx context.Context, p failover.Promote) err
 	if err != nil || c.Reached() > p.Timeline { // if err is nil, the server has already begun its new timeline
 		return err
 	}
-	a.log.InfoContext(ctx, "the server crashed during its promotion: starting it as a standby first", "timeline", p.Timeline)
+	a.log.InfoContext(ctx, "the server crashed during its promotion: starting it as a replica first", "timeline", p.Timeline)
 	return a.forgetPrimary(ctx)
 }
 

@@ -82,7 +82,7 @@ func (cp *copier) reinit(ctx context.Context, as failover.Assignment) error {
 		if !cp.status.mayRepeat(cp.clock()) {
 			return nil
 		}
-		cp.log.WarnContext(ctx, "the WAL that the standby needs was removed: cloning it again", "from", at, "after", long.Round(time.Second))
+		cp.log.WarnContext(ctx, "the WAL that the replica needs was removed: cloning it again", "from", at, "after", long.Round(time.Second))
 	}
 	err := cp.promises.duringEpoch(ctx, order.newest(), func(ctx context.Context) error { return cp.checkClone(ctx, as.Primary) })
 	if err == nil && order.CloneWanted && !cp.promises.get().CloneWanted {

@@ -60,7 +60,7 @@ func (cp *copier) becomeStandby(ctx context.Context, as failover.Assignment, fro
 	cp.mu.Lock()
 	cp.rejoining = rejoining{string(done.Rung), began}
 	cp.mu.Unlock()
-	cp.log.InfoContext(ctx, "the server is now a standby", "of", as.Primary.Name, "by", string(done.Rung), "was", done.Was.Position,
+	cp.log.InfoContext(ctx, "the server is now a replica", "of", as.Primary.Name, "by", string(done.Rung), "was", done.Was.Position,
 		"fork", done.Fork, "diverged", done.Diverged, "kept", cmp.Or(done.Archived, done.Kept), "took", (cp.clock() - began).Round(time.Millisecond))
 	return cp.host.noteStartResult(nil)
 }
@@ -129,7 +129,7 @@ func (cp *copier) planRejoin(ctx context.Context, as failover.Assignment, from p
 	opt.DropOld = !known.Foreign && !known.Differs // data of another origin is kept, because WAL that exists only there cannot be saved separately
 	plan := failover.Rejoin(known, opt.History, opt.Target, opt.SystemID)
 	if plan != cp.loggedPlan {
-		cp.log.InfoContext(ctx, "chose how the server becomes a standby", "step", string(plan.Step), "reason", plan.Reason)
+		cp.log.InfoContext(ctx, "chose how the server becomes a replica", "step", string(plan.Step), "reason", plan.Reason)
 		cp.loggedPlan = plan
 	}
 	otherHistory := known.Foreign || known.Differs || known.Position.Timeline >= opt.Target

@@ -61,7 +61,7 @@ func (ck *checks) endBlockers(ctx context.Context, spared uint32) {
 	var ended int
 	err := ck.probeConn.do(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, endBlockersSQL, spared).Scan(&ended) })
 	if ended > 0 || err != nil {
-		ck.log.WarnContext(ctx, "ending the transactions on the standby: one blocks the replay, and commits wait for it", "sessions", ended, "error", err)
+		ck.log.WarnContext(ctx, "ending the transactions on the replica: one blocks the replay, and commits wait for it", "sessions", ended, "error", err)
 	}
 }
 

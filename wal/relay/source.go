@@ -148,7 +148,7 @@ func (r *Relay) adopt(ctx context.Context, c *candidate) (wal.LSN, wal.Timeline,
 	case ok && theirs.timeline() == ours.timeline() && fork != noEnd:
 		return 0, 0, fmt.Errorf("relay: the source is on timeline %s, but its history forked at %s: a different branch of the same number", theirs.timeline(), fork)
 	case ok && fork == last.end && r.removed == head && theirs.start() > head:
-		r.log.WarnContext(ctx, "the source has removed the next WAL: leaving a gap, and standbys before it need another source",
+		r.log.WarnContext(ctx, "the source has removed the next WAL: leaving a gap, and replicas before it need another source",
 			"at", head, "next", theirs.start(), "timeline", theirs.timeline())
 		theirs.generation = ours.generation
 		return r.beginHere(ctx, theirs)
@@ -244,7 +244,7 @@ func (r *Relay) fetchHistories(ctx context.Context, client *replication.Client, 
 		}
 		file, err := client.History(ctx, s.timeline)
 		if err != nil {
-			r.log.WarnContext(ctx, "the source has no history file for a timeline: standbys on older timelines cannot follow", "timeline", s.timeline, "error", err)
+			r.log.WarnContext(ctx, "the source has no history file for a timeline: replicas on older timelines cannot follow", "timeline", s.timeline, "error", err)
 			continue
 		}
 		b.files[s.timeline] = file

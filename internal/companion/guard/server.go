@@ -165,7 +165,7 @@ func (s *server) setUpstream(ctx context.Context, conninfo string) error {
 		return err
 	}
 	s.done = taskUpstream
-	s.log.WarnContext(ctx, "the companion is frozen: the standby takes its WAL from the primary itself")
+	s.log.WarnContext(ctx, "the companion is frozen: the replica takes its WAL from the primary itself")
 	return nil
 }
 
