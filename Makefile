@@ -113,15 +113,15 @@ bench: ## compare the driver with pgx: Go benchmarks, in memory, on PostgreSQL, 
 	@scripts/bench
 
 .PHONY: picture
-picture: ## measure concurrent reads beside pgxpool, and draw docs/internals/speed.svg from the figures
+picture: ## measure three times what global reads cost the primary, and draw docs/internals/load.svg from the medians
 	@scripts/setup
 	@go build -o bin/ ./cmd/helios
-	@export HELIOS_PG_BIN="$$(scripts/postgres-bin)" HELIOS_DRIVER_DEFAULTS=consistency=global; \
-		bench='bin/helios bench driver --local --json --concurrency 512 --duration 15s'; \
-		{ $$bench --workload share --one-server && $$bench --workload global && $$bench --workload global --link 1ms; } >bin/speed.json
-	@go run ./internal/bench/picture <bin/speed.json >bin/speed.svg 'One server' \
-		'Primary and replica; each read sees the writes of another program' 'The same, over a network with a round trip of 1 ms'
-	@mv bin/speed.svg docs/internals/speed.svg
+	@export HELIOS_PG_BIN="$$(scripts/postgres-bin)"; bench='bin/helios bench fleet --json --concurrency 32 --duration 3s'; \
+		for run in 1 2 3; do \
+			$$bench --workload row,rows --setups tracker,catch_up && $$bench --workload saturated --setups tracker+spill,spill || exit; \
+		done >bin/load.json
+	@go run ./internal/bench/picture <bin/load.json >bin/load.svg
+	@mv bin/load.svg docs/internals/load.svg
 
 .PHONY: bench-zones
 bench-zones: ## run twenty replicas in two zones, and print the bytes between the zones; needs root on Linux; the log is zones.out

@@ -1,3 +1,3 @@
-// Command picture draws the speed of helios beside that of pgxpool. It reads the reports of helios bench driver --json from
-// the standard input, and writes an SVG file to the standard output. Each argument is the title of one report. See make picture.
+// Command picture draws what global reads cost the primary, beside pgx. It reads reports of helios bench fleet --json from the
+// standard input, and writes an SVG file to the standard output. Each bar is the median of the reports. See make picture.
 package main

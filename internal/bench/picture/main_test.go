@@ -1,19 +1,28 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
 
-func TestBarsAreAsLongAsTheirRatios(t *testing.T) {
-	const report = `{"results": [{"driver": "pgxpool", "ops_per_second": {"ratio": 1}}, {"driver": "helios", "clients": 512, "ops_per_second": {"ratio": 4}}]}`
-	svg, err := draw(strings.NewReader(report), []string{"a <b>"})
-	for _, want := range []string{`width="135"`, `width="540"`, "×4.0", "512 goroutines", "a &lt;b&gt;"} {
+func TestEachBarIsTheMedianOfItsRuns(t *testing.T) {
+	var reports strings.Builder
+	for _, ratio := range []float64{0.9, 0.25, 0.5} {
+		for _, g := range groups {
+			for _, setup := range g.setups {
+				fmt.Fprintf(&reports, `{"server": "a <b>", "results": [{"workload": %q, "setup": %q, "instances": 32,
+					"primary_cpu_ns_per_read": {"ratio": %v}, "reads_per_second": {"ratio": %v}}]}`, g.workload, setup, ratio, 3*ratio)
+			}
+		}
+	}
+	svg, err := draw(strings.NewReader(reports.String()))
+	for _, want := range []string{`width="110"`, "×0.50 (0.25 to 0.90)", `width="330"`, "×1.50", "32 instances", "of 3 runs", "a &lt;b&gt;"} {
 		if err != nil || !strings.Contains(svg, want) {
 			t.Errorf("the picture lacks %s (%v):\n%s", want, err, svg)
 		}
 	}
-	if _, err := draw(strings.NewReader(report), []string{"first", "second"}); err == nil || !strings.Contains(err.Error(), "second") {
-		t.Errorf("with a report too few: %v, want an error that names its title", err)
+	if _, err := draw(strings.NewReader(`{"results": []}`)); err == nil || !strings.Contains(err.Error(), "workload rows") {
+		t.Errorf("without results: %v, want an error that names the workload", err)
 	}
 }
