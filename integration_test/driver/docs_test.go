@@ -274,12 +274,13 @@ func TestDocsProgramsRun(t *testing.T) {
 			case b.language == "sh" && strings.Contains(b.text, documentedDSN):
 				t.Run(b.at, func(t *testing.T) {
 					needDSN(t, b.text)
-					t.Logf("%s", harness.Succeed(t, "sh", "-euc", strings.ReplaceAll(b.text, documentedDSN, "$DSN")))
+					t.Logf("%s", harness.Succeed(t, "sh", "-euc", strings.NewReplacer(documentedDSN+"?", "$DSN&", documentedDSN, "$DSN").Replace(b.text)))
 				})
 			case b.language == "console" && strings.HasPrefix(b.text, "$ helios route "): // needs no server
 				t.Run(b.at, func(t *testing.T) {
 					command, want, _ := strings.Cut(strings.TrimPrefix(b.text, "$ "), "\n")
-					if got := harness.Succeed(t, "sh", "-euc", "cd testdata/logs; "+command); got != want {
+					start, isCut := strings.CutSuffix(want, "…\n")
+					if got := harness.Succeed(t, "sh", "-euc", "cd testdata/logs; "+command); got != want && (!isCut || !strings.HasPrefix(got, start)) {
 						t.Errorf("%s prints\n%s", command, got)
 					}
 				})
