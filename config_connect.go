@@ -315,7 +315,7 @@ func (c *Config) companionTLS(addr string) ([]*tls.Config, error) {
 // trackerTLS is like companionTLS. A tracker on this machine needs no TLS, unless a key for companions asks for it.
 func (c *Config) trackerTLS(addr string) ([]*tls.Config, error) {
 	ways, err := c.companionTLS(addr)
-	host, _, _ := net.SplitHostPort(addr) //nolint:errcheck // companionTLS has returned that error
+	host, _, _ := net.SplitHostPort(addr)
 	asksForTLS := cmp.Or(c.CompanionSSLMode, c.CompanionSSLRootCert, c.CompanionSSLCert) != ""
 	if err == nil && len(c.Tracker) > 0 && isLoopback(host) && !asksForTLS && !slices.Contains(ways, nil) {
 		ways = append(ways, nil)

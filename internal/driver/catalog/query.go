@@ -223,7 +223,7 @@ func (l *link) askState(ctx context.Context) (state string, err error) {
 			l.path = string(l.conn.Row()[0])
 		case event != pool.EventEnd:
 		case call.Err != nil:
-			return "", nil //nolint:nilerr // the query for objects does without the state
+			return "", nil // the query for objects does without the state
 		default:
 			l.at = wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
 			return state, nil
