@@ -32,6 +32,7 @@ type Follower struct {
 
 	current atomic.Pointer[Positions] // nil without a stream
 	failure atomic.Pointer[failure]   // why the last attempt has not helped; nil if there was a stream since
+	warned  string                    // the state in the last warning, until a tracker helps; only run uses it
 	running atomic.Bool
 	asked   atomic.Bool // whether Positions was called since the last check
 	useful  atomic.Bool // whether it has returned positions since then
@@ -125,7 +126,8 @@ func (f *Follower) run(ctx context.Context) {
 		if helped {
 			failures = 0
 		}
-		if failures == 3*len(f.Trackers) {
+		if failures >= 3*len(f.Trackers) && failures%len(f.Trackers) == 0 && status.State != f.warned {
+			f.warned = status.State
 			f.Log.WarnContext(ctx, "no tracker of tables: global reads need all commits", "tracker", tracker, "state", status.State, "error", status.Reason, "remedy", status.Remedy)
 		}
 		if failures > 0 && failures%len(f.Trackers) == 0 {
@@ -181,7 +183,10 @@ func (f *Follower) listen(ctx context.Context, tracker string) (helped bool, err
 		case c.wasOftenLate() && len(f.Trackers) > 1:
 			return false, errLate
 		case useful:
-			helped = true
+			if f.warned != "" {
+				f.Log.InfoContext(ctx, "a tracker of tables helps again", "tracker", tracker)
+			}
+			helped, f.warned = true, ""
 			askedAt = now
 		case asked:
 			return false, cmp.Or(c.unfit.Load(), c.misfit(c.SystemID, c.Timeline), errLate)

@@ -51,7 +51,7 @@ func (t *trouble) at(address string) Status {
 }
 
 const (
-	checkAddress = "start it, or correct the key tracker: helios wal track listens on port 7102, a companion on 7101"
+	checkAddress = "start it, or correct its address in the connection string"
 	checkSource  = "list all servers of this cluster in its --source"
 )
 
@@ -80,12 +80,11 @@ func (c *Positions) misfit(system uint64, timeline wal.Timeline) *trouble {
 
 // refusal returns the trouble of an answer that is no stream.
 func refusal(answer *http.Response, hasToken bool) *trouble {
-	const copyToken = "set companion_token_file to a copy of its token file"
 	switch code := answer.StatusCode; {
 	case code == http.StatusUnauthorized && !hasToken:
-		return &trouble{StateToken, "needs a token", copyToken}
+		return &trouble{StateToken, "needs a token", "set companion_token_file to a copy of its token file"}
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
-		return &trouble{StateToken, "refuses the token", copyToken}
+		return &trouble{StateToken, "refuses the token", "copy its token into the file that companion_token_file names"}
 	case code == http.StatusBadRequest: // how net/http answers plain text on a port with TLS (conn.serve in server.go)
 		return &trouble{StateTLS, "needs TLS", "set companion_sslrootcert to the certificate of its authority, and leave out companion_sslmode"}
 	case code == http.StatusServiceUnavailable && answer.Header.Get(NoSourceHeader) != "":
