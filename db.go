@@ -78,7 +78,7 @@ func Fresh(ctx context.Context, db *sql.DB) (context.Context, error) {
 // readOnPrimary gives the session of ctx the position of the primary. The level Strong excludes a
 // primary that accepts no writes, because it may have a successor.
 func readOnPrimary(ctx context.Context, db *sql.DB, set *nodes.Set) error {
-	ctx = Primary(WithConsistency(ctx, Strong))
+	ctx = engine.With(Primary(WithConsistency(ctx, Strong)), func(o *engine.Options) { o.ForFresh = true })
 	var waited nodes.WaitState
 	for {
 		var standby bool

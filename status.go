@@ -200,7 +200,7 @@ type PrimaryRead struct {
 	Time   time.Duration `json:"time_ns"`          // of these calls, each from sending until its last row was read
 	Last   time.Time     `json:"last"`             // end of the last call
 
-	Summary string `json:"summary"`          // the commands and tables, such as "SELECT users"
+	Summary string `json:"summary"`          // the command and its tables, such as "SELECT orders, users"
 	Caller  string `json:"caller,omitempty"` // function, file and line in the program that has made a recent call
 }
 

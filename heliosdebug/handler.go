@@ -16,7 +16,7 @@ import (
 
 // Handler returns a handler for any path. It answers with a plain page, and with JSON for the query ?format=json.
 // The JSON object has replica_reads and primary_reads as in [helios.Stats], and a list of [helios.PrimaryRead] in statements.
-// causes and tables divide the primary's time, each part with name, calls and time_ns. tracker is a [helios.TrackerStatus].
+// causes and tables divide the primary's time, each part with name, calls, time_ns and last. tracker is a [helios.TrackerStatus].
 //
 // For a heliospgx.Pool, pass the result of its method DB.
 func Handler(db *sql.DB) http.Handler {
@@ -85,5 +85,6 @@ var pageText string
 
 var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"milliseconds": func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()*1000) },
+	"recent":       func(at time.Time) bool { return time.Since(at) < time.Minute }, // an older cause may be gone
 	"age":          func(at time.Time) time.Duration { return time.Since(at).Round(time.Second) },
 }).Parse(pageText))

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/heliosdebug"
@@ -32,6 +33,14 @@ func TestThePageShowsStatementsAsTextWithoutTheirData(t *testing.T) {
 			if !strings.Contains(page, want) {
 				s.Errorf("the page lacks %q:\n%s", want, page)
 			}
+		}
+		_, err := helios.Fresh(s.Context(), s.DB)
+		if page := get(s, "/").Body.String(); err != nil || !strings.Contains(page, "1 of 4 reads") || !strings.Contains(page, "for helios.Fresh") {
+			s.Errorf("Fresh (%v) must count as a question, and as no read:\n%s", err, page)
+		}
+		s.Pass(2 * time.Minute)
+		if sums, _, _ := strings.Cut(get(s, "/").Body.String(), "By table"); strings.Contains(sums, "remedy") {
+			s.Errorf("an old cause still has a remedy:\n%s", sums)
 		}
 		text := get(s, "/?format=json").Body.String()
 		if strings.Contains(page+text, "secret") || strings.Contains(page, "<script>") {

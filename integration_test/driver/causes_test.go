@@ -99,7 +99,7 @@ func causeCases(tracker, closed string) map[string]causeCase {
 		"a tracker at a wrong address": {
 			habit{other: update, params: []string{"consistency=global", "companion_sslmode=disable", "tracker=" + closed}},
 			habit{other: update, params: tracked},
-			"behind", "connection refused", "correct the key tracker",
+			"behind", "connection refused", "correct its address",
 		},
 		"a transaction": {
 			habit{tx: &sql.TxOptions{}},

@@ -116,8 +116,8 @@ func (w *walk) database(l *links) {
 func (w *walk) unknownModule(kind, name string) {
 	if !slices.Contains(w.harmless, name) {
 		w.readsAll = true
-		w.notes.module.Text = kind + " " + name + " has code in C that may keep rows in any table"
-		w.notes.module.Remedy = "if it hides no table from a statement, add " + name + " to the key harmless_extensions"
+		w.notes.module.Text = kind + " " + name + " has code in C, which may use tables that a statement does not name"
+		w.notes.module.Remedy = "if it never does, add " + name + " to the key harmless_extensions; a mistake there causes stale reads"
 		w.notes.readsAll = w.notes.module
 	}
 }

@@ -27,6 +27,9 @@ const (
 
 // whyBehind names the commit that the replicas lack.
 func (c *chooser) whyBehind(q *query) offload.Cause {
+	if q.level.Kind != LevelBounded && c.nodes.Routes().Unproven() {
+		return offload.Cause{Text: offload.Unproven}
+	}
 	var cause offload.Cause
 	switch q.level.Kind {
 	case LevelGlobal:
@@ -80,7 +83,7 @@ func (c *chooser) whyBehindAllCommits(q *query) offload.Cause {
 	case tables == nil || q.global.unhelped == noPositions:
 		return offload.Cause{Text: committed + "the tracker was not connected yet, or was late for a moment"}
 	case q.global.unhelped == noFiles:
-		return offload.Cause{Text: committed + "the driver is still looking up the files of the read's tables on a replica"}
+		return offload.Cause{Text: committed + "the driver has not looked up the read's tables on a replica yet, as just after its start"}
 	}
 	r := c.nodes.Routes()
 	switch table, at := catalog.LastWritten(q.stmt, tables); {
@@ -99,22 +102,20 @@ func (c *chooser) asksToWait(q *query) bool {
 	return q.catchUp > 0 && !byDefault
 }
 
-// waitRemedy returns the catch_up that would move q to a replica, and its price.
+// waitRemedy returns the catch_up that would move q to a replica, and its price. It returns "" if the read's own is long enough
+// for the usual lag.
 func (c *chooser) waitRemedy(q *query) string {
-	lag, verb := c.replicaLag(), "set catch_up="
-	enough := offload.CatchUpFor(lag)
-	if c.asksToWait(q) {
-		enough, verb = offload.CatchUpFor(max(lag, q.catchUp)), "raise catch_up to "
-	}
-	switch {
-	case lag >= offload.LongLag:
+	lag := c.replicaLag()
+	if lag >= offload.LongLag {
 		return fmt.Sprintf("find out why the replicas are %v behind", lag.Round(time.Second))
-	case enough <= q.catchUp:
-		return "find out why the replicas are late at times"
-	case lag < time.Millisecond:
-		return fmt.Sprintf("%s%v: the read then waits for a replica, for up to that time", verb, enough)
+	}
+	switch enough := offload.CatchUpFor(c.longestLag.With(lag)); {
+	case !c.asksToWait(q):
+		return fmt.Sprintf("set catch_up=%v: each such read then waits for a replica, for up to that time", enough)
+	case enough > q.catchUp:
+		return fmt.Sprintf("raise catch_up to %v: each such read then waits for up to that time", enough)
 	default:
-		return fmt.Sprintf("%s%v: the read then waits for a replica, which takes about %v", verb, enough, lag.Round(time.Millisecond))
+		return ""
 	}
 }
 

@@ -42,6 +42,8 @@ type Options struct {
 	CatchUp *time.Duration // nil means catch_up of the DSN
 	Session *session.State
 	ID      string // name of the session; "" if it has none
+
+	ForFresh bool // whether the statement is the question of helios.Fresh, which counts as no read
 }
 
 // follow replaces options of a statement by those of its transaction, which are in tx. tx is

@@ -29,6 +29,8 @@ type chooser struct {
 	costs    costModel
 	guesses  guesses // of the reads that need all commits
 
+	longestLag offload.Peak // of the replicas; only for remedies
+
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
 }
 

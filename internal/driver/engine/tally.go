@@ -13,6 +13,12 @@ func (r *run) countRead() {
 	if !isRead || (why == offload.Function && r.hasWritten()) {
 		return
 	}
+	if r.q.options.ForFresh {
+		if !r.listedFrom.IsZero() {
+			c.nodes.Questions().Add(offload.PositionForFresh, r.listedFrom)
+		}
+		return
+	}
 	c.tally.Count(r.dc.number, why)
 	if why == offload.None {
 		return

@@ -182,3 +182,6 @@ func (r *Routes) Describe() string {
 func (r *Routes) HasReached(lsn wal.LSN) bool {
 	return slices.ContainsFunc(r.Current, func(n *Node) bool { return n.Reached() >= lsn })
 }
+
+// Unproven reports whether there are replicas on the cluster's timeline, but none has proved any position, see pool.HelperPosition.
+func (r *Routes) Unproven() bool { return len(r.Current) > 0 && !r.HasReached(1) }

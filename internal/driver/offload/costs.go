@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/sqlshape"
-	"github.com/heliosdb/helios/router"
 )
 
 // A Cost converts to helios.PrimaryRead, which describes the fields.
@@ -62,8 +61,9 @@ type row struct {
 	weight      time.Duration // Time, and the weight of the row that it has replaced
 	explainedAt time.Time
 
-	ofCause, ofTable *Sum // nil until the row is explained
-	unsummed         Sum  // the calls that they lack
+	tables           string // in the text
+	ofCause, ofTable *Sum   // nil until the row is explained
+	unsummed         Sum    // the calls that they lack
 }
 
 var seed = maphash.MakeSeed()
@@ -88,7 +88,7 @@ func (c *Costs) Add(sql string, why Reason, begun time.Time, explain func() Caus
 		r.explainedAt = r.Last
 		c.explain(r, sql, explain)
 	}
-	r.unsummed.add(Sum{Calls: 1, Time: took})
+	r.unsummed.add(Sum{Calls: 1, Time: took, Last: r.Last})
 	if r.ofCause != nil {
 		r.ofCause.add(r.unsummed)
 		r.ofTable.add(r.unsummed)
@@ -99,16 +99,16 @@ func (c *Costs) Add(sql string, why Reason, begun time.Time, explain func() Caus
 // explain renews the cause of a row, for which its next calls count. The caller holds c.mu.
 func (c *Costs) explain(r *row, sql string, find func() Cause) {
 	var cause Cause
-	var summary, calledBy string
+	summary, tables, calledBy := r.Summary, r.tables, ""
 	c.unlocked(func() {
 		cause, calledBy = find(), caller()
-		summary = strings.ToValidUTF8(router.Summarize(sql), "\uFFFD")
-		if cause.Table == "" {
-			cause.Table = tablesIn(summary)
+		if tables == "" {
+			summary, tables = summarize(sql)
 		}
 	})
-	r.Cause, r.Remedy, r.Summary, r.Caller = cause.String(), cause.Remedy, summary, cmp.Or(calledBy, r.Caller)
-	r.ofCause, r.ofTable = c.causes.of(cause.Text), c.tables.of(cause.Table)
+	r.Cause, r.Remedy, r.Caller = cause.String(), cause.Remedy, cmp.Or(calledBy, r.Caller)
+	r.Summary, r.tables = summary, tables
+	r.ofCause, r.ofTable = c.causes.of(cause.Text), c.tables.of(cmp.Or(cause.Table, tables))
 	if r.ofCause.Name != others {
 		r.ofCause.Remedy = cause.Remedy
 	}

@@ -2,9 +2,7 @@ package offload
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -20,6 +18,7 @@ type Sum struct {
 	Remedy string        `json:"remedy,omitempty"`
 	Calls  uint64        `json:"calls"`
 	Time   time.Duration `json:"time_ns"`
+	Last   time.Time     `json:"last"` // of the last call
 }
 
 // Names of sums that are no cause or table.
@@ -46,6 +45,9 @@ func (s sums) of(name string) *Sum {
 func (s *Sum) add(other Sum) {
 	s.Calls += other.Calls
 	s.Time += other.Time
+	if other.Last.After(s.Last) {
+		s.Last = other.Last
+	}
 }
 
 // list returns the sums that have calls, with further ones.
@@ -70,23 +72,4 @@ func (c *Costs) Load(qs *Questions) Load {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return Load{Causes: c.causes.list(each...), Tables: c.tables.list(all)}
-}
-
-// summaryWord matches a command or a name in a result of router.Summarize. Its group is the part after the schema.
-var summaryWord = regexp.MustCompile(`(?:(?:"[^"]*"|[^\s".]+)\.)*((?:"[^"]*")+|[^\s".]+)`)
-
-// tablesIn returns the tables in the summary of a read, as one name.
-func tablesIn(summary string) string {
-	var names []string
-	for i, word := range summaryWord.FindAllStringSubmatch(summary, -1) {
-		name := word[1]
-		if !strings.HasPrefix(name, `"`) {
-			name = strings.ToLower(name)
-		}
-		if i > 0 && name != "select" && name != "table" {
-			names = append(names, strings.Trim(name, `"`))
-		}
-	}
-	slices.Sort(names)
-	return cmp.Or(strings.Join(slices.Compact(names), ", "), noTable)
 }

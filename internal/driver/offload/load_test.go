@@ -20,9 +20,15 @@ func TestTheLoadAddsUpAllReadsAndQuestions(t *testing.T) {
 		}
 		costs.Add("SELECT * FROM users", Requested, ago(100*time.Millisecond), func() Cause { return Cause{Text: "hint"} })
 		questions.Add(PositionByCall, ago(300*time.Millisecond))
-		const causes = "[{written wait 600 600ms} {" + asksForPosition + " " + askOnce + " 1 300ms} {hint  1 100ms}]"
-		const tables = "[{orders  600 600ms} {" + ownQuestions + "  1 300ms} {users  1 100ms}]"
-		if got := costs.Load(&questions); fmt.Sprint(got.Causes) != causes || fmt.Sprint(got.Tables) != tables {
+		text := func(sums []Sum) (text string) {
+			for _, s := range sums {
+				text += fmt.Sprintf("{%s %s %d %v}", s.Name, s.Remedy, s.Calls, s.Time)
+			}
+			return text
+		}
+		const causes = "{written wait 600 600ms}{" + asksForPosition + " " + askOnce + " 1 300ms}{hint  1 100ms}"
+		const tables = "{orders  600 600ms}{" + ownQuestions + "  1 300ms}{users  1 100ms}"
+		if got := costs.Load(&questions); text(got.Causes) != causes || text(got.Tables) != tables {
 			t.Errorf("Load = %v\nwant %s %s", got, causes, tables)
 		}
 		if first := costs.List()[0]; first.Summary != "SELECT users" || !strings.Contains(first.Caller, "(") {
@@ -48,15 +54,16 @@ func TestTheLoadHasALimit(t *testing.T) {
 	}
 }
 
-func TestTheTablesOfASummary(t *testing.T) {
-	for summary, want := range map[string]string{
-		`SELECT Users select public.orders users`: "orders, users",
-		`SELECT "a.b"."My table" "select"`:        "My table, select",
-		`SELECT`:                                  noTable,
-		``:                                        noTable,
+func TestASummaryHasEachTableOnce(t *testing.T) {
+	for sql, want := range map[string]string{
+		`select * FROM Users WHERE id IN (select 1 FROM public.orders, users)`:                      "SELECT orders, users",
+		`SELECT * FROM "a.b"."My table", "select"`:                                                  "SELECT My table, select",
+		`WITH a AS (SELECT * FROM kine), b(x) AS MATERIALIZED (SELECT 1 FROM a) SELECT * FROM a, b`: "SELECT kine",
+		`SELECT 'FROM secret'`: "SELECT",
+		``:                     "",
 	} {
-		if got := tablesIn(summary); got != want {
-			t.Errorf("tablesIn(%q) = %q, want %q", summary, got, want)
+		if got, _ := summarize(sql); got != want {
+			t.Errorf("summarize(%q) = %q, want %q", sql, got, want)
 		}
 	}
 }

@@ -13,6 +13,7 @@ const (
 	PositionByCall Question = iota
 	PositionByStatement
 	PositionWithDefaults
+	PositionForFresh
 	PositionOfWrites
 	CatalogCheck
 
@@ -21,35 +22,36 @@ const (
 
 const (
 	asksForPosition = "the driver asks for the primary's position, for global reads"
-	askOnce         = "call helios.Fresh once for each request: its reads then need one question, and may miss what others commit later"
+	askOnce         = "if a request has many reads, give them the context of helios.Fresh: they then share one question, and miss what others commit during the request"
 )
 
 var questions = [questionCount]Cause{
-	PositionByCall:      {Text: asksForPosition, Remedy: askOnce},
-	PositionByStatement: {Text: asksForPosition + ", in a statement: on a new connection, behind a pooler, or without the WAL functions", Remedy: askOnce},
-	PositionWithDefaults: {
-		Text:   asksForPosition + ", and reads the catalog: for a transaction, or with synchronous_commit = off or repeatable read as a default",
-		Remedy: askOnce,
-	},
-	PositionOfWrites: {Text: "the driver asks for the position of this program's writes"},
-	CatalogCheck:     {Text: "the driver checks the definitions of tables, views and functions"},
+	PositionByCall:       {Text: asksForPosition, Remedy: askOnce},
+	PositionByStatement:  {Text: asksForPosition + ", in a statement: once on each new connection, and always behind a pooler or without the WAL functions"},
+	PositionWithDefaults: {Text: asksForPosition + ", and reads the catalog: for a transaction, or with synchronous_commit = off or repeatable read as a default"},
+	PositionForFresh:     {Text: "the driver asks for the primary's position, for helios.Fresh"},
+	PositionOfWrites:     {Text: "the driver asks for the position of this program's writes"},
+	CatalogCheck:         {Text: "the driver checks the definitions of tables, views and functions, which it must do about once a second"},
 }
 
 // Questions adds up the questions of one cluster. The zero value is ready for use, and it is safe for concurrent use.
 type Questions struct {
-	of [questionCount]struct{ calls, nanoseconds atomic.Uint64 }
+	of [questionCount]struct{ calls, nanoseconds, lastUnix atomic.Int64 }
 }
 
 // Add records a question that was sent at begun, and has just been answered.
 func (qs *Questions) Add(q Question, begun time.Time) {
-	qs.of[q].calls.Add(1)
-	qs.of[q].nanoseconds.Add(uint64(time.Since(begun))) //nolint:gosec // it is not negative
+	now, totals := time.Now(), &qs.of[q]
+	totals.calls.Add(1)
+	totals.nanoseconds.Add(int64(now.Sub(begun)))
+	totals.lastUnix.Store(now.Unix())
 }
 
 // Sum returns the totals of one kind.
 func (qs *Questions) Sum(q Question) Sum {
+	totals := &qs.of[q]
 	return Sum{
-		Name: questions[q].Text, Remedy: questions[q].Remedy, Calls: qs.of[q].calls.Load(),
-		Time: time.Duration(qs.of[q].nanoseconds.Load()), //nolint:gosec // 292 years fit
+		Name: questions[q].Text, Remedy: questions[q].Remedy, Time: time.Duration(totals.nanoseconds.Load()), Last: time.Unix(totals.lastUnix.Load(), 0),
+		Calls: uint64(totals.calls.Load()), //nolint:gosec // it is not negative
 	}
 }
