@@ -31,7 +31,7 @@ password: PGPASSWORD and the password file are read as usual.
 Below the table, ping names each address with a pooler, several servers, or a server
 that refuses the WAL functions, and says what that means for a program.
 
-It then tries some global reads, which use no table. It says what such a read costs the
+It then tries some global reads, which use none of your tables. It says what such a read costs the
 primary, whether a tracker helps, and the next step towards the recommended set-up.
 Run it on the program's machine, with the program's role, while the cluster is in use.
 

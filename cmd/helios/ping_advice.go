@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/heliosdb/helios"
@@ -17,6 +18,18 @@ func (s *setUp) answer() *globalAnswer {
 	a := &globalAnswer{Level: s.cfg.Consistency.String(), Cost: s.cost(), Tracker: s.tracker, Next: s.next()}
 	if s.asked.Calls > 0 {
 		a.QuestionMS = new(cli.Milliseconds(s.asked.Time) / float64(s.asked.Calls))
+	}
+	if s.asked.Calls > 0 && !s.unproven {
+		a.LagMS = new(cli.Milliseconds(s.lag))
+	}
+	if a.Next == "" && !s.waitsEnough() {
+		a.options = append(a.options, "if the program reads tables that are written all the time, "+s.setCatchUp())
+	}
+	if a.Next == "" && s.cfg.PrimaryReads != helios.PrimaryReadsSpill {
+		a.options = append(a.options, "if the primary should help busy replicas, add primary_reads=spill")
+	}
+	if s.cfg.Consistency != helios.Global && s.replicas > 0 && !s.excludesNodes() {
+		a.Next = strings.TrimSuffix("add consistency=global, which only helios-pq has by default. Then "+a.Next, ". Then ")
 	}
 	if s.replicas > 0 && !s.excludesNodes() {
 		a.trackerText = s.trackerText()
@@ -42,6 +55,8 @@ func (s *setUp) cost() string {
 		return "not known, because a read has failed: " + cli.Unprefixed(s.failure).Error()
 	case s.asked.Calls == 0:
 		return "the primary answers every read, because no replica can prove that it is fresh"
+	case s.unproven:
+		return "the primary answers every read, because " + offload.Unproven
 	}
 	text := "a read on a replica costs the primary " + questionCosts[s.question]
 	switch {
@@ -74,11 +89,11 @@ func (s *setUp) trackerText() string {
 	case s.mayStream:
 		return "the connection string names none"
 	default:
-		return "the connection string names none. If you run these servers yourself, prefer one to catch_up: see helios help wal track"
+		return "the connection string names none. On servers of your own, helios wal track spares the wait for tables that are seldom written"
 	}
 }
 
-// next returns the one step that helps most, and is certain to be possible; "" if none is left.
+// next returns the one step that helps global reads most, and is certain to be possible; "" if none is left.
 func (s *setUp) next() string {
 	t, mayTrack := s.tracker, s.hasWAL && s.cloud == ""
 	switch {
@@ -86,10 +101,10 @@ func (s *setUp) next() string {
 		return "remove target_session_attrs from the connection string"
 	case s.replicas == 0:
 		return "add a replica to the connection string, or repair one: see the table"
-	case s.cfg.Consistency != helios.Global:
-		return "add consistency=global, unless the program uses helios-pq, which has it by default. This connection string has " + s.cfg.Consistency.String()
 	case s.failure != nil:
 		return "remove the cause of that failure"
+	case s.unproven && s.asked.Calls > 0:
+		return "commit a write, and run helios ping again"
 	case s.lag >= offload.LongLag:
 		return fmt.Sprintf("find out why the replicas are %v or more behind", s.lag.Truncate(time.Second))
 	case s.asked.Calls == 0:
@@ -101,6 +116,10 @@ func (s *setUp) next() string {
 	case t == nil && s.mayStream && mayTrack:
 		return "run a tracker, and add tracker=HOST:7102: see helios help wal track"
 	default:
-		return fmt.Sprintf("set catch_up=%v: after a commit, a read then waits for a replica, for up to that time", offload.CatchUpFor(s.lag))
+		return s.setCatchUp()
 	}
+}
+
+func (s *setUp) setCatchUp() string {
+	return fmt.Sprintf("set catch_up=%v: after a commit, each read then waits for a replica, for up to that time", offload.CatchUpFor(s.lag))
 }

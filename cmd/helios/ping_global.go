@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -26,17 +26,22 @@ type setUp struct {
 	asked    offload.Sum      // its totals; zero if no read has asked
 	lag      time.Duration    // the longest wait of a read for a replica
 	failure  error            // of a read
+	unproven bool             // whether the replicas have answered no read, and proved no position
 
 	mayStream bool   // whether the role has REPLICATION, or is a superuser
 	cloud     string // the service, if it is known to be one
 }
 
-// The trial has at least trialReads reads. It goes on while the tracker has not answered.
+// The trial ends when replicas have answered trialReads reads, and the tracker has answered, or else after trialLimit.
 const (
-	trialReads, warmUpReads = 10, 3
-	trialPause              = 25 * time.Millisecond
-	trackerPatience         = 2500 * time.Millisecond
+	trialReads, warmUpReads = 16, 4
+	trialPause              = 15 * time.Millisecond
+	trialLimit              = 2500 * time.Millisecond
 )
+
+// trialTexts use no table of the application. A tracker can help the first, and its operator makes the driver look for unknown
+// code. The second needs all commits, so it shows the lag.
+var trialTexts = []string{"SELECT 1 + 1", "SELECT count(*) FROM pg_catalog.pg_am"}
 
 // cloudRoles are the administrators' roles of services that stream no physical WAL to customers, by the page on roles in each
 // vendor's manual.
@@ -48,7 +53,7 @@ var cloudRoles = [][2]string{
 	{"neon_superuser", "Neon"},
 }
 
-// trySetUp makes some global reads. They use no table.
+// trySetUp makes some global reads.
 func trySetUp(ctx context.Context, db *sql.DB, cluster *helios.Cluster, cfg *helios.Config) *setUp {
 	s := &setUp{cfg: cfg, hasWAL: true}
 	for _, n := range cluster.Status().Nodes {
@@ -62,9 +67,10 @@ func trySetUp(ctx context.Context, db *sql.DB, cluster *helios.Cluster, cfg *hel
 	}
 	s.askAboutRoles(ctx, db)
 	s.read(ctx, db, cluster)
-	questions := (*engine.Cluster)(cluster).Nodes().Questions()
+	nodes := (*engine.Cluster)(cluster).Nodes()
+	s.unproven = cluster.Stats().ReplicaReads == 0 && nodes.Routes().Unproven()
 	for _, q := range []offload.Question{offload.PositionByCall, offload.PositionByStatement, offload.PositionWithDefaults} {
-		if sum := questions.Sum(q); sum.Calls > s.asked.Calls {
+		if sum := nodes.Questions().Sum(q); sum.Calls > s.asked.Calls {
 			s.question, s.asked = q, sum
 		}
 	}
@@ -87,24 +93,24 @@ func (s *setUp) askAboutRoles(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// read makes reads that wait for a replica.
+// read makes reads that wait for a replica. The first ones use the primary, until the driver has checked the catalog.
 func (s *setUp) read(ctx context.Context, db *sql.DB, cluster *helios.Cluster) {
 	waiting := helios.WithCatchUp(helios.WithConsistency(ctx, helios.Global), offload.LongLag)
-	begun, settled := time.Now(), false
-	for i := 0; (i < trialReads && s.lag < offload.LongLag/4) || (!settled && time.Since(begun) < trackerPatience); i++ {
-		sent := time.Now()
-		if _, err := db.ExecContext(waiting, "SELECT 1 + 1"); err != nil { // the operator makes the driver look at the catalog
+	begun := time.Now()
+	for i := 0; time.Since(begun) < trialLimit; i++ {
+		sent, answered := time.Now(), cluster.Stats().ReplicaReads
+		if _, err := db.ExecContext(waiting, trialTexts[i%len(trialTexts)]); err != nil {
 			if i == 0 || ctx.Err() == nil {
 				s.failure = err
 			}
 			break
 		}
-		if i >= warmUpReads {
+		if answered >= warmUpReads || sent.Sub(begun) > trialLimit/2 {
 			s.lag = max(s.lag, time.Since(sent))
 		}
 		s.tracker = cluster.Status().Tracker
-		settled = s.tracker == nil || !slices.Contains([]string{tracker.StateIdle, tracker.StateNotReady, tracker.StateLate}, s.tracker.State)
-		if wait.For(ctx, trialPause) != nil {
+		settled := s.tracker == nil || !slices.Contains([]string{tracker.StateIdle, tracker.StateNotReady, tracker.StateLate}, s.tracker.State)
+		if (settled && answered >= trialReads) || wait.For(ctx, trialPause) != nil {
 			break
 		}
 	}
@@ -133,18 +139,24 @@ type globalAnswer struct {
 	Tracker    *helios.TrackerStatus `json:"tracker,omitempty"`     // omitted if the connection string names none
 	Next       string                `json:"next,omitempty"`        // for people: the next step; omitted if the set-up is complete
 
+	LagMS *float64 `json:"lag_ms,omitempty"` // the longest time of a read that waited for a replica
+
 	trackerText string
+	options     []string // further steps that only some programs need
 }
 
 // text returns the paragraph.
 func (a *globalAnswer) text() string {
-	next := a.Next
-	if next == "" {
-		next = "none: this is the recommended set-up. If the primary should help busy replicas, add primary_reads=spill"
-	}
 	lines := []string{"\nglobal reads", "cost     " + a.Cost}
+	if a.LagMS != nil {
+		lines = append(lines, "lag      reads that wait for a replica have taken up to "+inMS(a.LagMS))
+	}
 	if a.trackerText != "" {
 		lines = append(lines, "tracker  "+a.trackerText)
 	}
-	return fmt.Sprintf("%s\n  next     %s\n", strings.Join(lines, "\n  "), next)
+	lines = append(lines, "next     "+cmp.Or(a.Next, "nothing that every program needs"))
+	for _, option := range a.options {
+		lines = append(lines, "option   "+option)
+	}
+	return strings.Join(lines, "\n  ") + "\n"
 }

@@ -19,7 +19,9 @@ func TestPingShowsEveryNode(t *testing.T) {
 	tier.CI(t)
 	cluster := pgtest.New(t, pgtest.Options{Replicas: 1})
 	ctx := pgtest.Context(t)
-	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN())
+	pgtest.OK(t, cluster.Primary().Exec(ctx, "SELECT txid_current()")) // the replica must replay a commit after its start
+	pgtest.OK(t, cluster.WaitCaughtUp(ctx))
+	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN(), "--timeout", "1m")
 	lines := strings.Split(out, "\n")
 	if code != cli.ExitOK || len(lines) < 4 || !strings.Contains(out, "a little less than a read of one row") || !strings.Contains(out, "add consistency=global") {
 		t.Fatalf("ping = %d, %q:\n%s", code, stderr, out)
