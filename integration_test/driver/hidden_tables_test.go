@@ -145,7 +145,13 @@ var hiddenTables = map[string]hiddenTable{
 		withChild + `CREATE FUNCTION hidden.locker() RETURNS xid LANGUAGE sql STABLE AS 'SELECT (r)."xmax" FROM hidden.rows r'`, lockHidden, "hidden.locker()", "column xmax",
 	},
 	"age of a transaction": {"", "INSERT INTO busy VALUES (1)", "SELECT age(xmin) FROM hidden.rows", "function age"},
-	"a catalog after VACUUM FULL": {
+	"a rewritten catalog": { // no cache has the rows of pg_trigger, so their change has no invalidation message
+		"CREATE TRIGGER t BEFORE UPDATE ON hidden.rows FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();" +
+			"UPDATE pg_trigger SET oid = 99999 WHERE tgrelid = 'hidden.rows'::regclass; CLUSTER pg_trigger USING pg_trigger_oid_index;" +
+			"UPDATE pg_depend SET objid = 99999 WHERE classid = 'pg_trigger'::regclass AND refobjid = 'hidden.rows'::regclass",
+		"UPDATE pg_trigger SET tgname = 't$n' WHERE oid = 99999", "pg_get_triggerdef(99999)", "",
+	},
+	"large objects after VACUUM FULL": {
 		"VACUUM FULL pg_largeobject_metadata", "SELECT lo_create(100000 + $n)",
 		"SELECT count(pg_describe_object(2613, 100000 + i, 0)) FROM generate_series(1, 2000) i", "",
 	},
