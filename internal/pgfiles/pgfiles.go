@@ -39,8 +39,16 @@ func ParseForReplication(conninfo string) (config *pgconn.Config, password func(
 		find := func(database string) string {
 			return findPassword(string(f.texts["passfile"]), &pgconn.Config{Host: host.Host, Port: host.Port, User: host.User, Database: database})
 		}
-		return cmp.Or(find(cmp.Or(host.Database, "replication")), find("replication"), find(host.User), config.Password)
+		return cmp.Or(find(ReplicationDatabase(host.Database)), find("replication"), find(host.User), config.Password)
 	}, err
+}
+
+// ReplicationDatabase returns the database under which pg_receivewal looks for a password. It ignores PGDATABASE.
+func ReplicationDatabase(configured string) string {
+	if configured == "" || configured == os.Getenv("PGDATABASE") {
+		return "replication"
+	}
+	return configured
 }
 
 // parseFiles does the work of Parse. f is nil after an error.

@@ -26,3 +26,13 @@ func TestParseSourceFindsPasswordsLikePgReceivewal(t *testing.T) {
 		}
 	}
 }
+
+func TestParseSourceIgnoresPGDATABASELikePgReceivewal(t *testing.T) {
+	t.Setenv("PGPASSWORD", "")
+	t.Setenv("PGDATABASE", "shop")
+	source, err := ParseSource("host=db1 user=repl passfile=" + must.TempFile(t, "pgpass", []byte("*:*:shop:repl:b\n*:*:replication:repl:a")))
+	must.OK(t, err)
+	if got := source[0].Password; got != "a" {
+		t.Errorf("the password is %q, want that for replication", got)
+	}
+}

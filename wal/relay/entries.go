@@ -11,7 +11,7 @@ import (
 // ErrTruncated reports that the buffer dropped WAL while a caller was reading records. For example,
 // the source has changed to a timeline without this WAL. Records that the caller has already
 // received may therefore be missing from the source's history.
-var ErrTruncated = errors.New("relay: WAL was removed from the buffer after a change of timeline")
+var ErrTruncated = errors.New("relay: WAL was removed from the buffer after a new connection or a change of timeline")
 
 // EntriesFrom returns up to limit records, beginning with the first one at or after the given
 // position. The caller may keep the entries. EntriesFrom does not wait for new WAL, so it may

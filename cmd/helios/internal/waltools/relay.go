@@ -2,7 +2,6 @@ package waltools
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/pgfiles"
 	"github.com/heliosdb/helios/internal/textfile"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/zstd"
@@ -240,7 +240,7 @@ func walSource(dsn string) ([]*pgconn.Config, error) {
 // replicationConfig returns the configuration for a replication connection to a host. It finds the password as relay.ParseSource does.
 func replicationConfig(cfg *helios.Config, host helios.Host) (*pgconn.Config, error) {
 	var conf *pgx.ConnConfig
-	for _, database := range []string{cmp.Or(cfg.Database, "replication"), "replication", cfg.Database} {
+	for _, database := range []string{pgfiles.ReplicationDatabase(cfg.Database), "replication", cfg.Database} {
 		own := cfg.Clone()
 		own.Database = database
 		var err error
