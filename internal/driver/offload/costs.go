@@ -62,7 +62,7 @@ type row struct {
 	explainedAt time.Time
 
 	tables           string // in the text
-	ofCause, ofTable *Sum   // nil until the row is explained
+	ofCause, ofTable string // names of its sums; "" until the row is explained
 	unsummed         Sum    // the calls that they lack
 }
 
@@ -89,9 +89,11 @@ func (c *Costs) Add(sql string, why Reason, begun time.Time, explain func() Caus
 		c.explain(r, sql, explain)
 	}
 	r.unsummed.add(Sum{Calls: 1, Time: took, Last: r.Last})
-	if r.ofCause != nil {
-		r.ofCause.add(r.unsummed)
-		r.ofTable.add(r.unsummed)
+	if r.ofTable != "" {
+		r.unsummed.Name = r.ofTable
+		c.tables.add(r.unsummed)
+		r.unsummed.Name, r.unsummed.Remedy = r.ofCause, r.Remedy
+		c.causes.add(r.unsummed)
 		r.unsummed = Sum{}
 	}
 }
@@ -108,10 +110,7 @@ func (c *Costs) explain(r *row, sql string, find func() Cause) {
 	})
 	r.Cause, r.Remedy, r.Caller = cause.String(), cause.Remedy, cmp.Or(calledBy, r.Caller)
 	r.Summary, r.tables = summary, tables
-	r.ofCause, r.ofTable = c.causes.of(cause.Text), c.tables.of(cmp.Or(cause.Table, tables))
-	if r.ofCause.Name != others {
-		r.ofCause.Remedy = cause.Remedy
-	}
+	r.ofCause, r.ofTable = cause.Text, cmp.Or(cause.Table, tables)
 }
 
 // unlocked calls f without c.mu, which the caller holds.
@@ -132,7 +131,7 @@ func (c *Costs) rowOf(shape string, why Reason) *row {
 	}
 	r := &row{key: key, Cost: Cost{SQL: strings.Clone(strings.ToValidUTF8(shape, "\uFFFD")), Reason: why.String()}}
 	if c.rows == nil {
-		c.rows, c.causes, c.tables = map[rowKey]*row{}, sums{}, sums{}
+		c.rows = map[rowKey]*row{}
 	}
 	if len(c.rows) >= maxRows {
 		var cheapest *row

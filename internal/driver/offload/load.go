@@ -2,6 +2,7 @@ package offload
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 )
@@ -28,18 +29,40 @@ const (
 	ownQuestions = "(the driver's questions)"
 )
 
-// sums has at most maxRows names, and others.
-type sums map[string]*Sum
+// sums has at most maxRows names. Like [Costs], it gives a new name the place and the weight of the cheapest one.
+type sums struct {
+	named map[string]*weighted
+	rest  Sum // of the names that have lost their place
+}
 
-// of finds or adds a sum.
-func (s sums) of(name string) *Sum {
-	if s[name] == nil && len(s) >= maxRows {
-		name = others
+type weighted struct {
+	Sum
+	weight time.Duration
+}
+
+// add adds part to the sum with its name, which also takes its remedy.
+func (s *sums) add(part Sum) {
+	sum := s.named[part.Name]
+	if sum == nil {
+		sum = &weighted{Sum: Sum{Name: part.Name}, weight: s.makeRoom()}
+		s.named[part.Name] = sum
 	}
-	if s[name] == nil {
-		s[name] = &Sum{Name: name}
+	sum.add(part)
+	sum.Remedy, sum.weight = part.Remedy, sum.weight+part.Time
+}
+
+// makeRoom returns the weight of the name that it has removed; 0 if there was room.
+func (s *sums) makeRoom() time.Duration {
+	if s.named == nil {
+		s.named, s.rest.Name = map[string]*weighted{}, others
 	}
-	return s[name]
+	if len(s.named) < maxRows {
+		return 0
+	}
+	cheapest := slices.MinFunc(slices.Collect(maps.Values(s.named)), func(a, b *weighted) int { return cmp.Compare(a.weight, b.weight) })
+	delete(s.named, cheapest.Name)
+	s.rest.add(cheapest.Sum)
+	return cheapest.weight
 }
 
 func (s *Sum) add(other Sum) {
@@ -51,10 +74,10 @@ func (s *Sum) add(other Sum) {
 }
 
 // list returns the sums that have calls, with further ones.
-func (s sums) list(further ...Sum) []Sum {
-	list := append([]Sum{}, further...)
-	for _, sum := range s {
-		list = append(list, *sum)
+func (s *sums) list(further ...Sum) []Sum {
+	list := append([]Sum{s.rest}, further...)
+	for _, sum := range s.named {
+		list = append(list, sum.Sum)
 	}
 	list = slices.DeleteFunc(list, func(sum Sum) bool { return sum.Calls == 0 })
 	slices.SortFunc(list, func(a, b Sum) int { return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(a.Name, b.Name)) })

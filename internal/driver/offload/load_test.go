@@ -42,14 +42,15 @@ func TestTheLoadHasALimit(t *testing.T) {
 	for i := range 2 * maxRows {
 		costs.Add(fmt.Sprintf("SELECT * FROM t%c%c", 'a'+i/26, 'a'+i%26), Behind, time.Now(), func() Cause { return Cause{Text: fmt.Sprint(i)} })
 	}
+	costs.Add("SELECT * FROM late", Behind, time.Now().Add(-time.Hour), func() Cause { return Cause{Text: "late"} })
 	load := costs.Load(new(Questions))
 	for _, list := range [][]Sum{load.Causes, load.Tables} {
 		var all Sum
 		for _, sum := range list {
 			all.add(sum)
 		}
-		if len(list) != maxRows+1 || all.Calls != 2*maxRows {
-			t.Errorf("%d sums have %d calls, want %d with %d", len(list), all.Calls, maxRows+1, 2*maxRows)
+		if len(list) != maxRows+1 || all.Calls != 2*maxRows+1 || list[0].Name != "late" {
+			t.Errorf("%d sums have %d calls, and begin with %q; want %d with %d, and late", len(list), all.Calls, list[0].Name, maxRows+1, 2*maxRows+1)
 		}
 	}
 }
