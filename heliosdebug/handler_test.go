@@ -55,3 +55,17 @@ func TestThePageShowsStatementsAsTextWithoutTheirData(t *testing.T) {
 		}
 	})
 }
+
+func TestThePageNamesMaxLag(t *testing.T) {
+	stage.Play(t, 2, "consistency=global&catch_up=1s&max_lag=100ms&probe_interval=100ms", func(s *stage.Stage) {
+		s.Node(2).FollowAfter(500 * time.Millisecond)
+		for range 40 {
+			s.Exec(s.Context(), s.DB, stage.Insert)
+			s.Pass(100 * time.Millisecond)
+			s.ReadNode(s.Context(), s.DB)
+		}
+		if page := get(s, "/").Body.String(); !strings.Contains(page, "no replica is within max_lag=100ms") {
+			s.Errorf("the page does not name max_lag:\n%s", page)
+		}
+	})
+}

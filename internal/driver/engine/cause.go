@@ -91,7 +91,7 @@ func (dc *Conn) causeOf(q *query, p *place, why offload.Reason) offload.Cause {
 			Text:   "the replay of a replica waits for a lock, because a long query there has read a table that the primary has locked",
 			Remedy: "end that query, or lower max_standby_streaming_delay",
 		}
-	case why == offload.NoReplica:
+	case why == offload.NoReplica, why == offload.Behind && c.nodes.Routes().Healthy(c.config.MaxLag) == 0:
 		return whyNoReplica(c.nodes.Routes(), c.config.MaxLag)
 	case why == offload.Behind, why == offload.UnknownLSN && p.reason == ledger.ErrUnknownPosition.Error():
 		return c.whyBehind(q)

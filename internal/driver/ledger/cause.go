@@ -17,7 +17,7 @@ const useSessions = "give each user a session: its reads then may miss the write
 func (l *Ledger) WhyBehind(read Reader) offload.Cause {
 	switch {
 	case read.OwnSession:
-		return offload.Cause{Text: "its session has written, or has read newer data"}
+		return offload.Cause{Text: "its session has written, has read newer data, or comes from helios.Fresh"}
 	case !read.Alone:
 		return offload.Cause{Text: "this process has written, and a read-only transaction may read any table", Remedy: "read without a transaction; or " + useSessions}
 	case !l.cfg.Tables:

@@ -22,12 +22,12 @@ const (
 
 const (
 	asksForPosition = "the driver asks for the primary's position, for global reads"
-	askOnce         = "if a request has many reads, give them the context of helios.Fresh: they then share one question, and miss what others commit during the request"
+	askOnce         = "if a request has many reads, set catch_up and use helios.Fresh: they then share one question, but get no help from a tracker, and miss what others commit during the request"
 )
 
 var questions = [questionCount]Cause{
 	PositionByCall:       {Text: asksForPosition, Remedy: askOnce},
-	PositionByStatement:  {Text: asksForPosition + ", in a statement: once on each new connection, and always behind a pooler or without the WAL functions"},
+	PositionByStatement:  {Text: asksForPosition + ", in a statement: on a new connection, behind a pooler, without the WAL functions, or for commits that may not be flushed"},
 	PositionWithDefaults: {Text: asksForPosition + ", and reads the catalog: for a transaction, or with synchronous_commit = off or repeatable read as a default"},
 	PositionForFresh:     {Text: "the driver asks for the primary's position, for helios.Fresh"},
 	PositionOfWrites:     {Text: "the driver asks for the position of this program's writes"},
