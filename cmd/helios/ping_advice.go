@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
@@ -19,7 +19,7 @@ func (s *setUp) answer() *globalAnswer {
 	if s.asked.Calls > 0 {
 		a.QuestionMS = new(cli.Milliseconds(s.asked.Time) / float64(s.asked.Calls))
 	}
-	if s.asked.Calls > 0 && !s.unproven {
+	if s.isMeasured() {
 		a.LagMS = new(cli.Milliseconds(s.lag))
 	}
 	if a.Next == "" && !s.waitsEnough() {
@@ -53,10 +53,14 @@ func (s *setUp) cost() string {
 		return "the primary answers every read, because no replica is usable"
 	case s.failure != nil:
 		return "not known, because a read has failed: " + cli.Unprefixed(s.failure).Error()
-	case s.asked.Calls == 0:
-		return "the primary answers every read, because no replica can prove that it is fresh"
 	case s.unproven:
 		return "the primary answers every read, because " + offload.Unproven
+	case s.isBehind():
+		return "the primary answers the reads that need the last commit, because the replicas are too far behind"
+	case s.kept != nil:
+		return "the primary answers the reads, because " + s.kept.Cause
+	case !s.isMeasured():
+		return "not known, because the time was too short"
 	}
 	text := "a read on a replica costs the primary " + questionCosts[s.question]
 	switch {
@@ -69,9 +73,16 @@ func (s *setUp) cost() string {
 	}
 }
 
+// isMeasured reports whether replicas answer reads, so that the lag and the question are known.
+func (s *setUp) isMeasured() bool { return s.lag > 0 && s.kept == nil && s.failure == nil }
+
+func (s *setUp) isBehind() bool {
+	return s.kept != nil && s.kept.Reason == offload.Behind.String()
+}
+
 func (s *setUp) isTracked() bool { return s.tracker != nil && s.tracker.State == tracker.StateOK }
 
-func (s *setUp) waitsEnough() bool { return s.cfg.CatchUp > s.lag && s.lag < offload.LongLag }
+func (s *setUp) waitsEnough() bool { return s.cfg.CatchUp > s.lag }
 
 // trackerText says whether a tracker is there and usable, or could be.
 func (s *setUp) trackerText() string {
@@ -80,6 +91,8 @@ func (s *setUp) trackerText() string {
 		return "the tracker at " + t.Address + " helps"
 	case t != nil && t.Reason != "":
 		return t.State + ": " + t.Reason
+	case t != nil && !s.isMeasured():
+		return "not tried, because no read has got so far"
 	case !s.hasWAL:
 		return "none is possible, because the servers refuse the WAL functions"
 	case t != nil:
@@ -103,12 +116,16 @@ func (s *setUp) next() string {
 		return "add a replica to the connection string, or repair one: see the table"
 	case s.failure != nil:
 		return "remove the cause of that failure"
-	case s.unproven && s.asked.Calls > 0:
+	case s.unproven:
 		return "commit a write, and run helios ping again"
-	case s.lag >= offload.LongLag:
-		return fmt.Sprintf("find out why the replicas are %v or more behind", s.lag.Truncate(time.Second))
-	case s.asked.Calls == 0:
-		return "grant EXECUTE on the WAL functions or on pg_current_snapshot, and see the reasons in the table"
+	case s.cfg.MaxLag > 0 && (s.lag > s.cfg.MaxLag || s.isBehind()):
+		return fmt.Sprintf("raise max_lag=%v, or find out why the replicas lag", s.cfg.MaxLag)
+	case s.isBehind():
+		return fmt.Sprintf("find out why the replicas are %v or more behind", offload.LongLag)
+	case s.kept != nil:
+		return cmp.Or(s.kept.Remedy, "remove that cause")
+	case !s.isMeasured():
+		return "run helios ping with a longer --timeout"
 	case t != nil && t.Remedy != "" && mayTrack:
 		return t.Remedy
 	case s.isTracked() || s.waitsEnough():

@@ -7,6 +7,7 @@ import (
 
 	"github.com/heliosdb/helios"
 	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/tier"
 )
@@ -16,6 +17,7 @@ func TestPingNamesOneStepThatCanWork(t *testing.T) {
 	const global = "consistency=global"
 	helps := &helios.TrackerStatus{State: "ok", Address: "db1:7102"}
 	refuses := &helios.TrackerStatus{State: "token", Reason: "it refuses the token", Remedy: "copy its token"}
+	behind := &helios.PrimaryRead{Reason: "behind"}
 	for name, tt := range map[string]struct {
 		keys       string
 		change     func(*setUp)
@@ -30,8 +32,10 @@ func TestPingNamesOneStepThatCanWork(t *testing.T) {
 		"no WAL functions":     {global, func(s *setUp) { s.hasWAL, s.tracker = false, refuses }, "set catch_up=20ms", "refuses"},
 		"a short catch_up":     {global + "&catch_up=5ms", func(s *setUp) { s.lag = 20 * time.Millisecond }, "set catch_up=50ms", "most reads"},
 		"enough catch_up":      {global + "&catch_up=50ms", func(s *setUp) { s.lag = 20 * time.Millisecond }, "", "reads wait for a replica"},
-		"a replica far behind": {global, func(s *setUp) { s.lag = time.Minute }, "why the replicas are 1m0s", ""},
-		"just started":         {global, func(s *setUp) { s.lag, s.unproven = time.Second, true }, "commit a write", "after its start"},
+		"a replica far behind": {global, func(s *setUp) { s.kept = behind }, "why the replicas are 1s or more", "too far behind"},
+		"just started":         {global, func(s *setUp) { s.kept, s.unproven = behind, true }, "commit a write", "after its start"},
+		"max_lag":              {global + "&catch_up=1s&max_lag=5ms", func(s *setUp) { s.lag = time.Second / 2 }, "raise max_lag=5ms", ""},
+		"no time":              {global + "&catch_up=1s", func(s *setUp) { s.lag = 0 }, "a longer --timeout", "not known"},
 		"a tracker":            {global, func(s *setUp) { s.tracker = helps }, "", "the tracker at db1:7102 helps"},
 		"a hot table":          {global, func(s *setUp) { s.tracker, s.lag = helps, 20*time.Millisecond }, "", "all the time, set catch_up=50ms"},
 		"a wrong token":        {global + "&catch_up=1s", func(s *setUp) { s.tracker = refuses }, "copy its token", "token: it refuses the token"},
@@ -39,10 +43,26 @@ func TestPingNamesOneStepThatCanWork(t *testing.T) {
 	} {
 		cfg, err := helios.ParseDSN("helios://app@db1,db2/shop?" + tt.keys)
 		must.OK(t, err)
-		s := &setUp{cfg: cfg, replicas: 1, hasWAL: true, asked: offload.Sum{Calls: 1}}
+		s := &setUp{cfg: cfg, replicas: 1, hasWAL: true, lag: time.Millisecond, asked: offload.Sum{Calls: 1}}
 		tt.change(s)
 		if a := s.answer(); !strings.Contains(a.Next, tt.next) || (a.Next == "") != (tt.next == "") || !strings.Contains(a.text(), tt.says) {
 			t.Errorf("%s: want the step %q, and %q in:%s", name, tt.next, tt.says, a.text())
 		}
 	}
+}
+
+func TestPingApprovesNoSetUpWhoseReadsUseThePrimary(t *testing.T) {
+	tier.Nightly(t)
+	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1}), pgtest.Context(t)
+	want := func(text string, keys ...string) {
+		t.Helper()
+		pgtest.OK(t, c.Primary().Exec(ctx, "SELECT txid_current()"))
+		dsn := c.DSN(append(keys, "consistency=global", "catch_up=1s")...)
+		awaitText(t, text, func() string { _, out, _ := runHelios(ctx, "", "ping", dsn, "--timeout", "1m"); return out })
+	}
+	want("nothing that every program needs")
+	want("because sessions are serializable", "default_transaction_isolation=serializable")
+	pgtest.OK(t, c.Replicas()[0].Exec(ctx, "SELECT pg_wal_replay_pause()"))
+	want("find out why the replicas are 1s or more behind")
+	want("raise max_lag", "max_lag=100ms")
 }

@@ -24,24 +24,29 @@ type setUp struct {
 
 	question offload.Question // that most reads have sent to the primary
 	asked    offload.Sum      // its totals; zero if no read has asked
-	lag      time.Duration    // the longest wait of a read for a replica
 	failure  error            // of a read
-	unproven bool             // whether the replicas have answered no read, and proved no position
+
+	// These are about the reads that need all commits.
+	lag      time.Duration       // their longest time on a replica; 0 if that was not measured
+	kept     *helios.PrimaryRead // why the primary has answered the last one; nil if it has not
+	unproven bool                // with kept: whether the replicas have proved no position
 
 	mayStream bool   // whether the role has REPLICATION, or is a superuser
 	cloud     string // the service, if it is known to be one
 }
 
-// The trial ends when replicas have answered trialReads reads, and the tracker has answered, or else after trialLimit.
+// The trial ends when replicas have answered trialRounds rounds, and the tracker has answered. After trialLimit, any result will do.
 const (
-	trialReads, warmUpReads = 16, 4
-	trialPause              = 15 * time.Millisecond
-	trialLimit              = 2500 * time.Millisecond
+	trialRounds, warmUpRounds = 8, 2
+	trialPause                = 25 * time.Millisecond
+	trialLimit                = 2500 * time.Millisecond
 )
 
-// trialTexts use no table of the application. A tracker can help the first, and its operator makes the driver look for unknown
-// code. The second needs all commits, so it shows the lag.
-var trialTexts = []string{"SELECT 1 + 1", "SELECT count(*) FROM pg_catalog.pg_am"}
+// The reads of a round use no table of the application.
+const (
+	trackedRead = "SELECT 1 + 1"                          // its operator makes the driver look for unknown code
+	waitingRead = "SELECT count(*) FROM pg_catalog.pg_am" // it needs all commits, also with a tracker
+)
 
 // cloudRoles are the administrators' roles of services that stream no physical WAL to customers, by the page on roles in each
 // vendor's manual.
@@ -68,7 +73,7 @@ func trySetUp(ctx context.Context, db *sql.DB, cluster *helios.Cluster, cfg *hel
 	s.askAboutRoles(ctx, db)
 	s.read(ctx, db, cluster)
 	nodes := (*engine.Cluster)(cluster).Nodes()
-	s.unproven = cluster.Stats().ReplicaReads == 0 && nodes.Routes().Unproven()
+	s.unproven = s.kept != nil && s.kept.Reason == offload.Behind.String() && nodes.Routes().Unproven()
 	for _, q := range []offload.Question{offload.PositionByCall, offload.PositionByStatement, offload.PositionWithDefaults} {
 		if sum := nodes.Questions().Sum(q); sum.Calls > s.asked.Calls {
 			s.question, s.asked = q, sum
@@ -95,40 +100,56 @@ func (s *setUp) askAboutRoles(ctx context.Context, db *sql.DB) {
 
 // read makes reads that wait for a replica. The first ones use the primary, until the driver has checked the catalog.
 func (s *setUp) read(ctx context.Context, db *sql.DB, cluster *helios.Cluster) {
-	waiting := helios.WithCatchUp(helios.WithConsistency(ctx, helios.Global), offload.LongLag)
-	begun := time.Now()
-	for i := 0; time.Since(begun) < trialLimit; i++ {
-		sent, answered := time.Now(), cluster.Stats().ReplicaReads
-		if _, err := db.ExecContext(waiting, trialTexts[i%len(trialTexts)]); err != nil {
-			if i == 0 || ctx.Err() == nil {
+	waiting, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a deadline would shorten the wait
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	waiting = helios.WithCatchUp(helios.WithConsistency(waiting, helios.Global), offload.LongLag)
+	for begun, answered := time.Now(), 0; ; {
+		took, onReplica, err := round(waiting, db, cluster)
+		s.tracker = cluster.Status().Tracker
+		if err != nil {
+			if ctx.Err() == nil {
 				s.failure = err
 			}
-			break
+			return
 		}
-		if answered >= warmUpReads || sent.Sub(begun) > trialLimit/2 {
-			s.lag = max(s.lag, time.Since(sent))
+		late := time.Since(begun) > trialLimit
+		s.kept = nil
+		switch {
+		case !onReplica && (late || took >= offload.LongLag):
+			s.kept = whyKept(cluster)
+		case onReplica && (answered >= warmUpRounds || late):
+			s.lag = max(s.lag, took)
 		}
-		s.tracker = cluster.Status().Tracker
+		if onReplica {
+			answered++
+		}
 		settled := s.tracker == nil || !slices.Contains([]string{tracker.StateIdle, tracker.StateNotReady, tracker.StateLate}, s.tracker.State)
-		if (settled && answered >= trialReads) || wait.For(ctx, trialPause) != nil {
-			break
+		if late || (settled && answered >= trialRounds) || wait.For(ctx, trialPause) != nil {
+			return
 		}
 	}
-	s.lag = max(s.lag, longLagOf(cluster.Status().Nodes))
 }
 
-// longLagOf returns the lag of the fastest replica, if that is too long for reads to wait; otherwise 0.
-func longLagOf(nodes []helios.NodeStatus) (lag time.Duration) {
-	for i := range nodes {
-		switch n := &nodes[i]; {
-		case n.Role != "replica" || !n.Healthy:
-		case n.Lag < offload.LongLag:
-			return 0
-		case lag == 0 || n.Lag < lag:
-			lag = n.Lag
+// round makes both reads. Its results are about the second one.
+func round(ctx context.Context, db *sql.DB, cluster *helios.Cluster) (took time.Duration, onReplica bool, err error) {
+	if _, err := db.ExecContext(ctx, trackedRead); err != nil {
+		return 0, false, err
+	}
+	sent, before := time.Now(), cluster.Stats().ReplicaReads
+	_, err = db.ExecContext(ctx, waitingRead)
+	return time.Since(sent), cluster.Stats().ReplicaReads > before, err
+}
+
+// whyKept returns the driver's entry for the last read on the primary.
+func whyKept(cluster *helios.Cluster) *helios.PrimaryRead {
+	last := new(helios.PrimaryRead)
+	for _, read := range cluster.CostliestReads() {
+		if read.Last.After(last.Last) {
+			*last = read
 		}
 	}
-	return lag
+	return last
 }
 
 // globalAnswer is the output about global reads.

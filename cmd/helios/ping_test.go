@@ -21,9 +21,10 @@ func TestPingShowsEveryNode(t *testing.T) {
 	ctx := pgtest.Context(t)
 	pgtest.OK(t, cluster.Primary().Exec(ctx, "SELECT txid_current()")) // the replica must replay a commit after its start
 	pgtest.OK(t, cluster.WaitCaughtUp(ctx))
-	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN(), "--timeout", "1m")
+	awaitText(t, "a little less than a read of one row", func() string { _, out, _ := runHelios(ctx, "", "ping", cluster.DSN()); return out })
+	code, out, stderr := runHelios(ctx, "", "ping", cluster.DSN())
 	lines := strings.Split(out, "\n")
-	if code != cli.ExitOK || len(lines) < 4 || !strings.Contains(out, "a little less than a read of one row") || !strings.Contains(out, "add consistency=global") {
+	if code != cli.ExitOK || len(lines) < 4 || !strings.Contains(out, "add consistency=global") {
 		t.Fatalf("ping = %d, %q:\n%s", code, stderr, out)
 	}
 	for i, role := range []string{"primary", "replica"} {
