@@ -26,8 +26,10 @@ func summarize(sql string) (summary, tables string) {
 		return "", noTable
 	}
 	noTables := []string{"select", "table"}
-	for _, query := range withQuery.FindAllStringSubmatch(sql[:min(len(sql), searchedForWith)], -1) {
-		noTables = append(noTables, folded(query[1]))
+	if head := sql[:min(len(sql), searchedForWith)]; strings.Contains(strings.ToLower(head), "with") { // the pattern is slow
+		for _, query := range withQuery.FindAllStringSubmatch(head, -1) {
+			noTables = append(noTables, folded(query[1]))
+		}
 	}
 	var names []string
 	for _, word := range words[1:] {
