@@ -164,3 +164,13 @@ func (l *life) upgradeAll() {
 	l.awaitHealthy()
 	l.upgrade(primary)
 }
+
+// reinitAndWait clones a node again, and returns when the cluster is healthy.
+func reinitAndWait(t testing.TB, c *companions.Cluster, n *companions.Node) {
+	t.Helper()
+	mark := markData(t, n)
+	_, err := operator(t, c.Nodes...).Reinit(pgtest.Context(t), n.Name)
+	pgtest.OK(t, err)
+	harness.Await(t, "the old data to be replaced", func() bool { return !harness.FileExists(mark) })
+	awaitBulletin(t, c, n.Name+" streams", companions.Healthy(len(c.Nodes)))
+}

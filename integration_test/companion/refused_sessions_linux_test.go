@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,19 +15,9 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/must"
 	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/topology"
 )
-
-// postmasterOf returns the process ID of a node's postmaster.
-func postmasterOf(t *testing.T, n *companions.Node) (pid int) {
-	t.Helper()
-	lock := must.ReadFile(t, filepath.Join(n.Dir, "postmaster.pid"))
-	_, err := fmt.Sscan(string(lock), &pid)
-	pgtest.OK(t, err)
-	return pid
-}
 
 // startupOf returns the process ID of the startup process of a postmaster; 0 if it has none.
 func startupOf(postmaster int) int {

@@ -16,6 +16,15 @@ import (
 	"github.com/heliosdb/helios/server/api"
 )
 
+// postmasterOf returns the process ID of a node's postmaster.
+func postmasterOf(t *testing.T, n *companions.Node) (pid int) {
+	t.Helper()
+	lock := must.ReadFile(t, filepath.Join(n.Dir, "postmaster.pid"))
+	_, err := fmt.Sscan(string(lock), &pid)
+	pgtest.OK(t, err)
+	return pid
+}
+
 // After a reboot, another process of the server's user may have the ID in postmaster.pid. A server in single-user mode,
 // which recovers the data for a rewind, writes its ID with a minus sign.
 func TestAnOldPrimaryIsRewoundAlthoughItsProcessIDIsTaken(t *testing.T) {

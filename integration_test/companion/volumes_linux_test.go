@@ -40,16 +40,6 @@ func giveToPostgres(t testing.TB, dir, like string) {
 	pgtest.OK(t, os.Chown(dir, int(info.Sys().(*syscall.Stat_t).Uid), -1))
 }
 
-// reinitAndWait clones a node again, and returns when the cluster is healthy.
-func reinitAndWait(t testing.TB, c *companions.Cluster, n *companions.Node) {
-	t.Helper()
-	mark := markData(t, n)
-	_, err := operator(t, c.Nodes...).Reinit(pgtest.Context(t), n.Name)
-	pgtest.OK(t, err)
-	harness.Await(t, "the old data to be replaced", func() bool { return !harness.FileExists(mark) })
-	awaitBulletin(t, c, n.Name+" streams", companions.Healthy(len(c.Nodes)))
-}
-
 // awaitNoLeftovers waits until the directories contain no copy and no old files.
 func awaitNoLeftovers(t testing.TB, dirs ...string) {
 	t.Helper()
