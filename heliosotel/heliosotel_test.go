@@ -113,7 +113,7 @@ func TestASpanFollowsTheConventions(t *testing.T) {
 		"db.query.summary": "SELECT users", "db.query.text": "SELECT name FROM users WHERE id = $1",
 		"server.address": "n1", "server.port": "5432", "helios.node": "n1:5432", "helios.attempts": "1",
 		"helios.role": "primary", "helios.primary_reason": "requested",
-		"helios.cause": "its consistency level is strong", "helios.remedy": "use consistency=global, or set catch_up",
+		"helios.cause": "its consistency level is strong", "helios.remedy": "use consistency=global: a read may then miss a commit that is not acknowledged yet",
 	}
 	if !maps.Equal(got, want) || waited == "" || reason == "" {
 		t.Errorf("attributes = %v with waited %q and reason %q, want %v and both", got, waited, reason, want)
