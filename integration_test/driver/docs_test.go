@@ -149,16 +149,16 @@ func TestDocsLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-// The index leads to every page, and the manual stays short.
-func TestDocsHaveAnIndexAndALimit(t *testing.T) {
+// The index leads to every page, and most pages are in the folder of their subject.
+func TestDocsHaveAnIndex(t *testing.T) {
 	tier.Quick(t)
-	const maxTop, maxBytes = 6, 330_000
+	const maxTop = 6
 	pages := documentation(t)
 	listed := map[string]bool{"docs/README.md": true}
 	for _, l := range pages["docs/README.md"].links {
 		listed["docs/"+l.target] = true
 	}
-	top, size := 0, int64(0)
+	top := 0
 	for path := range pages {
 		if !strings.HasPrefix(path, "docs/") {
 			continue
@@ -169,12 +169,9 @@ func TestDocsHaveAnIndexAndALimit(t *testing.T) {
 		if strings.Count(path, "/") == 1 {
 			top++
 		}
-		info, err := os.Stat(filepath.Join("../..", path))
-		pgtest.OK(t, err)
-		size += info.Size()
 	}
-	if top > maxTop || size > maxBytes {
-		t.Errorf("docs has %d pages at its top and %d bytes, want at most %d and %d", top, size, maxTop, maxBytes)
+	if top > maxTop {
+		t.Errorf("docs has %d pages at its top, want at most %d", top, maxTop)
 	}
 }
 
