@@ -54,6 +54,7 @@
 // It needs answers from at least half of the other nodes, and elects the one with the most WAL. A
 // node without WAL of the last primary's timeline is not elected. Nor is a node that is known to
 // lack more than [Settings.LagLimit], or that may lack anything after a planned stop ([Watermark]).
+// Each election checks that anew, also for a node that was elected before and did not become ready.
 //
 // With semi-synchronous commits the election has no time limit. It waits for N - k + 1 of the
 // standbys, or for a node that has every acknowledged commit. That is the last ready primary, or a

@@ -364,12 +364,18 @@ func (e *Engine) remedy() string {
 	return text.String() + "; to accept the loss of commits, run helios failover --force"
 }
 
-// lastCanContinue reports whether the last primary can be the primary again.
+// lastCanContinue reports whether the last primary can be the primary again, whatever WAL the other nodes have.
+//
+// A node that was elected and did not become ready is no last primary: the WAL that it was elected for may have been in
+// the memory of a relay. It needs a new election with the other nodes, unless an operator has chosen it.
 func (e *Engine) lastCanContinue() bool {
 	s := e.state
+	if s.Primary != s.Ruler() && !s.forcedSinceReady(s.Primary) {
+		return false
+	}
 	p := e.peer(s.Primary)
 	a, promised := e.election.sealed[s.Primary]
-	current := p.Epoch == s.Epoch && p.Timeline >= s.Timeline
+	current := p.Epoch == s.Epoch && p.Timeline >= s.Timeline && (s.Primary != s.Ruler() || p.LSN >= e.leastOwnWAL())
 	runs := p.Postgres == ServerUp && p.Primary && current
 	sealed := promised && a.Err == ""
 	otherOrdered := s.last().Forced && s.Switchover != nil && s.Switchover.To != s.Primary

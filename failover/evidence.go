@@ -110,6 +110,8 @@ func (e *Engine) doubt(a Sealed) string {
 		}
 	case s.Foreign(a.Reign, a.Position.Timeline, a.Began):
 		return fmt.Sprintf("it is on a timeline %s that the cluster never began", a.Position.Timeline)
+	case e.forksTooEarly(a):
+		return fmt.Sprintf("it has begun timeline %s at %s, and lacks more WAL than max_failover_lag allows", a.Position.Timeline, a.Began)
 	case p.Primary && p.Timeline == s.Timeline && a.Position.Timeline == s.Timeline && !s.electedSinceReady(a.Node):
 		return "it was started as a primary without an election"
 	}
@@ -122,7 +124,7 @@ func (e *Engine) doubt(a Sealed) string {
 // incomplete record, which crash recovery drops.
 func (e *Engine) requiredOfLastReady(a Sealed) wal.Position {
 	s := e.state
-	need := wal.Position{Timeline: s.Timeline, LSN: s.SwitchLSN}
+	need := wal.Position{Timeline: s.Timeline, LSN: max(s.SwitchLSN, e.leastOwnWAL())}
 	if a.ReplayLSN == 0 {
 		for _, p := range e.peers {
 			need.LSN = max(need.LSN, p.shown.replayed)
@@ -138,9 +140,18 @@ func (e *Engine) vouching(answers []Sealed) []Sealed {
 	return slices.DeleteFunc(slices.Clone(answers), func(a Sealed) bool { return e.lostWAL(a.Node, far) })
 }
 
-// lostWAL reports whether the node, before the election, had replayed WAL that lies after p.
+// lostWAL reports whether the node, before the election, had replayed WAL that lies after p. The log has its answers in
+// the elections since the last ready primary, so a new leader knows those too.
 func (e *Engine) lostWAL(node string, p wal.Position) bool {
-	had := wal.Position{Timeline: e.state.Timeline, LSN: e.election.replayed[node]}
+	s := e.state
+	had := wal.Position{Timeline: s.Timeline, LSN: e.election.replayed[node]}
+	for _, t := range s.sinceReady() {
+		for _, a := range t.Sealed {
+			if a.Node == node && a.Position.Timeline == s.Timeline && !s.Astray(a.Reign, a.Position) {
+				had.LSN = max(had.LSN, a.ReplayLSN)
+			}
+		}
+	}
 	return had.LSN != 0 && p.Compare(had) < 0
 }
 
@@ -179,6 +190,21 @@ func (s *State) readyOnTimeline(epoch Epoch) bool {
 
 // electedSinceReady reports whether the node was elected after the last ready primary.
 func (s *State) electedSinceReady(node string) bool { return s.failures()[node] > 0 }
+
+// forcedSinceReady reports whether the node was elected by force after the last ready primary. An operator has then
+// accepted the loss of the commits that it lacks.
+func (s *State) forcedSinceReady(node string) bool {
+	return slices.ContainsFunc(s.sinceReady(), func(t Transition) bool { return t.To == node && t.Forced })
+}
+
+// sinceReady returns the transitions after that of the last ready primary, oldest first. Do not change them.
+func (s *State) sinceReady() []Transition {
+	first := len(s.History)
+	for first > 0 && s.History[first-1].Timeline == 0 {
+		first--
+	}
+	return s.History[first:]
+}
 
 // major returns the major version of the cluster's PostgreSQL; 0 if no node has reported it.
 func (e *Engine) major() int {

@@ -29,7 +29,7 @@ import (
 //	n1 primary|standby|down|hung|starting key=value …   one report; later reports of n1 keep its values
 //	late n1 …                 the same report from an older run or with an older number: run=, seq=
 //	lost n1 / observed n1 by n2 refused refused
-//	sealed n2 1:5000 key=value / sealed n2 err why …    keys: epoch, replay, reign, relayed, buffered; another word is the reason why it is no candidate
+//	sealed n2 1:5000 key=value / sealed n2 err why …    keys: epoch, replay, reign, relayed, buffered, began; another word is the reason why it is no candidate
 //	stopped 1:5000 / stopped err why
 //	prepared / prepared one / prepared err why    the answers of all nodes that are asked, or of the next one
 //	promoted 2 5000 / promoted err why
@@ -403,6 +403,8 @@ func (s *stage) seal(line string, words []string) {
 			a.Epoch = Epoch(s.number(line, value))
 		case "buffered":
 			a.Sealed.Buffered = s.position(line, value)
+		case "began":
+			a.Sealed.Began = wal.LSN(s.number(line, value))
 		case "relayed":
 			a.Sealed.Relayed = true
 		case "reign":

@@ -183,7 +183,7 @@ func (e *Engine) standbyExceedsLimit() bool {
 // shortfall returns why only an operator may elect a node whose WAL will end at p, or "" if the engine may.
 func (e *Engine) shortfall(p wal.Position) string {
 	s := e.state
-	if !s.isUnforcedAsync() || p.Timeline != s.Timeline { // a newer timeline was begun by a node that has passed this test
+	if !s.isUnforcedAsync() || p.Timeline != s.Timeline { // forksTooEarly judges a newer timeline
 		return ""
 	}
 	lastReady, end, shutdown := s.Ruler(), e.written().committed, e.watermark().Shutdown
@@ -194,11 +194,35 @@ func (e *Engine) shortfall(p wal.Position) string {
 		}
 		end = max(end, a.Position.LSN)
 	}
-	switch lacks, limit := p.LSN.Behind(end), s.Settings.LagLimit(); {
+	switch lacks := p.LSN.Behind(end); {
 	case shutdown != "" && lacks > 0:
 		return fmt.Sprintf("%s was shut down with %d bytes of WAL that no standby has", lastReady, lacks)
-	case limit > 0 && lacks > limit:
-		return fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d", p, lacks, lastReady, limit)
+	case p.LSN < e.leastWAL():
+		return fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d", p, lacks, lastReady, s.Settings.LagLimit())
 	}
 	return ""
+}
+
+// forksTooEarly reports whether the node is on a new timeline that leaves out more WAL than an election may lose. A
+// companion begins a timeline only with the WAL that its node was elected for, but pg_ctl promote does not.
+func (e *Engine) forksTooEarly(a Sealed) bool {
+	s := e.state
+	forked := a.Position.Timeline > s.Timeline && a.Began != 0
+	accepted := slices.ContainsFunc(s.sinceReady(), func(t Transition) bool { return t.Forced && t.To != "" })
+	return forked && a.Began < e.leastWAL() && s.isUnforcedAsync() && !accepted
+}
+
+// leastWAL returns how far a node must have the WAL of the last ready primary to stay within [Settings.LagLimit].
+func (e *Engine) leastWAL() wal.LSN {
+	limit := e.state.Settings.LagLimit()
+	if limit == 0 {
+		return 0
+	}
+	return wal.LSN(wal.LSN(limit).Behind(e.written().committed))
+}
+
+// leastOwnWAL is leastWAL for the last ready primary itself, whose data may have been put back to a snapshot. A smaller limit
+// than the default does not count: its flushed WAL may end in an incomplete record, which crash recovery drops.
+func (e *Engine) leastOwnWAL() wal.LSN {
+	return min(e.leastWAL(), wal.LSN(wal.LSN(defaultMaxLag).Behind(e.written().committed)))
 }

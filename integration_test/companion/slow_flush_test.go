@@ -2,15 +2,20 @@ package companion_test
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
+	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -78,4 +83,45 @@ func wantBulkRows(t *testing.T, n *companions.Node, want int) {
 	if rows := queryOn[int](t, n, "SELECT count(*) FROM bulk"); rows != want {
 		t.Errorf("%s has %d rows, want %d", n.Name, rows, want)
 	}
+}
+
+// The replicas cannot start, and only their relays have the last commits when the primary's machine dies. A replica is
+// elected for that WAL, which vanishes with the restart of its companion.
+func TestANodeThatFailedToTakeOverNeedsTheWALThatItWasElectedFor(t *testing.T) {
+	tier.Nightly(t)
+	const rows = 4000 // more than max_failover_lag
+	c := startBulkCluster(t, companions.Options{Nodes: 3})
+	primary, replicas := c.Nodes[0], c.Nodes[1:]
+	var repairs []func()
+	for _, n := range replicas {
+		repairs = append(repairs, breakStart(t, n))
+		pgtest.OK(t, n.StopPostgres(pgtest.Context(t), pgctl.Fast))
+	}
+	commitIntoRelays(t, c, rows, primary, replicas...)
+	pgtest.OK(t, primary.Kill())
+	harness.Await(t, "a promotion to fail", func() bool {
+		history, err := operator(t, replicas[0]).History(pgtest.Context(t), 10)
+		return err == nil && slices.ContainsFunc(history.Transitions, func(t api.Transition) bool { return t.To != "" && t.Aborted != "" })
+	})
+	onEach(t, replicas, (*companions.Node).KillCompanion)
+	for _, repair := range repairs {
+		repair()
+	}
+	onEach(t, replicas, (*companions.Node).Start)
+	if successor := awaitVerdict(t, c, primary); successor != "" {
+		t.Fatalf("%s was promoted with %d of %d rows", successor, queryOn[int](t, c.Node(successor), "SELECT count(*) FROM bulk"), rows)
+	}
+	pgtest.OK(t, primary.Start())
+	b := awaitBulletin(t, c, "all nodes are healthy", companions.Healthy(3))
+	wantBulkRows(t, c.Node(b.Primary), rows)
+}
+
+// breakStart makes the next starts of the node's server fail.
+func breakStart(t *testing.T, n *companions.Node) (repair func()) {
+	t.Helper()
+	rules := filepath.Join(n.Dir, "pg_hba.conf")
+	good, err := os.ReadFile(rules)
+	pgtest.OK(t, err)
+	pgtest.OK(t, os.WriteFile(rules, append(slices.Clip(good), "no rule\n"...), 0o600))
+	return func() { pgtest.OK(t, os.WriteFile(rules, good, 0o600)) }
 }
