@@ -104,6 +104,7 @@ type simNode struct {
 	run       uint64   // number of the companion's run; timers of older runs do nothing
 
 	disk
+	relayNode
 
 	// In the companion's memory.
 	seq           uint64
@@ -154,7 +155,7 @@ func (n *simNode) start() {
 	n.seq, n.term, n.number, n.assignment = 0, 0, 0, Assignment{}
 	n.leaseUntil, n.leaseEpoch, n.gate, n.confirmed = 0, 0, GateState{}, map[string]wal.LSN{}
 	n.promoting, n.acked, n.relayed, n.missing, n.served = false, 0, false, "", false
-	n.engine = New(n.name)
+	n.engine, n.buffer = New(n.name), place{}
 	for _, s := range n.w.states {
 		n.w.stepFollower(n, Applied{State: s})
 	}
@@ -196,6 +197,9 @@ func (n *simNode) report() {
 		r.Reign, r.Began, r.Lacks = n.walEpoch, n.at.branch.switchPoint(), n.missing
 		r.Mark = Mark{Position: n.at.position(), Sum: n.at.branch.sum}
 		r.Primary = !n.standby
+	}
+	if n.w.relays && r.Primary {
+		r.CommitLSN = min(n.commitLSN, n.at.lsn)
 	}
 	switch {
 	case n.w.witness(n.name):
@@ -296,7 +300,7 @@ func (n *simNode) followAssignment() {
 	}
 }
 
-func (n *simNode) startPostgres(after time.Duration) { n.postgres, n.busy = true, n.w.now+after }
+func (n *simNode) startPostgres(after time.Duration) { n.postgres, n.busy = !n.broken, n.w.now+after }
 
 // rejoin makes the node a standby.
 func (n *simNode) rejoin() {
@@ -325,6 +329,9 @@ func (n *simNode) seal(e Epoch) SealAnswer {
 	}
 	if n.w.flaw == flawNoReign {
 		a.Sealed.Reign = 0
+	}
+	if n.buffered() {
+		a.Sealed.Buffered = n.buffer.position()
 	}
 	if n.empty() {
 		a.Sealed.Err = "has no data"
@@ -399,6 +406,7 @@ func (n *simNode) finish(p Promote, done func(Promoted)) {
 		fail("promised a newer epoch meanwhile")
 		return
 	case !n.postgres:
+		n.w.counts["did not start"]++
 		fail("PostgreSQL is down")
 		return
 	case n.lacks(p):
@@ -415,6 +423,12 @@ func (n *simNode) finish(p Promote, done func(Promoted)) {
 }
 
 func (n *simNode) fetch(p Promote) bool {
+	if n.stuck {
+		return false
+	}
+	if n.takeBuffered(p) {
+		return true
+	}
 	for _, m := range p.Fetch {
 		o := n.w.node(m.Name)
 		if at := o.at.position(); at.Timeline != p.Until.Timeline || at.LSN < p.Until.LSN {
@@ -496,6 +510,9 @@ func (n *simNode) advance() {
 		n.at.lsn += wal.LSN(8 * (1 + n.w.rng.IntN(4)))
 		n.at.branch.ended = n.at.lsn
 	}
+	if n.w.relays {
+		n.advanceRelay()
+	}
 	if n.alive() && n.serves() && !n.standby && n.isAssignedPrimary() {
 		n.relayed = true
 		n.confirm()
@@ -503,7 +520,7 @@ func (n *simNode) advance() {
 	if n.slow > 0 && n.w.chaos && n.w.rng.IntN(n.slow) > 0 {
 		return
 	}
-	runsAsStandby := n.alive() && n.serves() && n.standby
+	runsAsStandby := n.alive() && n.serves() && n.standby && !n.stuck
 	if runsAsStandby && n.assignment.Epoch == n.promised && n.assignment.Primary.Name != "" && !n.isAssignedPrimary() {
 		n.pull()
 	}
@@ -547,6 +564,9 @@ func (n *simNode) confirm() {
 		at = n.flushedBy(g)
 	}
 	n.gate.Settled = n.gate.Set.K == 0 || (at >= n.gate.Changed && at > 0)
+	if n.w.relays {
+		at = min(at, n.commitLSN)
+	}
 	if (n.leased() || n.w.flaw == flawNoLease) && n.gate.Changed > 0 && at > n.acked {
 		n.acked = at
 		n.w.acknowledge(n, place{n.at.branch, at})

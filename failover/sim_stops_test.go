@@ -209,6 +209,8 @@ func (w *world) checkLoss(primary *simNode) {
 		w.fail("%s lacks %d acknowledged bytes, beyond the limit of %d", primary.name, lacks(known), settings.MaxLag)
 	case lacks(last) > 0:
 		w.counts["replaced with a loss"]++
+	case primary.at.limitOn(last.place.branch).Behind(last.place.branch.ended) > settings.MaxLag:
+		w.counts["open transaction given up"]++
 	case s.clean != "" && s.clean != primary.name:
 		w.counts["replaced after a clean stop"]++
 	}

@@ -42,6 +42,9 @@ const (
 	flawTrustsNumbers  flaw = "the highest timeline wins, whichever server began it"
 	flawNoPosition     flaw = "only the leader's memory has the primary's position"
 	flawNoShutdown     flaw = "the log does not show a shutdown"
+	flawElectedIsLast  flaw = "a node that was only elected counts as the last primary"
+	flawNoFetch        flaw = "a node is promoted without the WAL of the relays"
+	flawEarlyCommit    flaw = "the primary reports too early a commit"
 )
 
 // TestSim puts random faults into random clusters. -seeds sets their number, -seed selects one.

@@ -36,6 +36,7 @@ type world struct {
 	acked    []place // the last acknowledged place on each branch
 	ready    Epoch   // the newest ready epoch
 	stops    *stops  // nil unless machines are stopped and started
+	relays   bool    // standbys get WAL through the memory of their relays, and not all WAL has commits
 	trace    []string
 	failed   error
 	counts   map[string]int
@@ -324,7 +325,7 @@ func (w *world) stepSent(n *simNode, in Input, sent time.Duration) {
 	if a, ok := in.(Applied); ok && w.flaw == flawNoQuorum {
 		in = Applied{State: withoutSyncSet(a.State)}
 	}
-	actions := n.engine.Step(n.wall(), in)
+	actions := n.engine.Step(n.wall(), w.withFlawOfRelays(in))
 	for _, a := range actions {
 		w.do(n, a, in, sent)
 	}
@@ -400,6 +401,9 @@ func (w *world) do(n *simNode, action Action, in Input, sent time.Duration) {
 		w.call(n, to, func(answer func(Input)) { to.stop(a.Epoch, func(s Stopped) { answer(s) }) }, nil)
 	case Promote:
 		to := w.node(a.Node)
+		if w.flaw == flawNoFetch {
+			a.Until = w.state().Until
+		}
 		w.call(n, to, func(answer func(Input)) { to.promote(a, func(p Promoted) { answer(p) }) }, Promoted{Epoch: a.Epoch, Err: "no answer"})
 	case Transfer:
 		if to := w.node(a.To); w.leader == n && w.quorum(to) && w.linked(n, to) {
