@@ -32,6 +32,7 @@ type Engine struct {
 	conflict         string    // why the last elected node has refused its marks; "" if it has not
 	conflictAt       time.Time // when it refused them
 	reported         extent    // the WAL that the last ready primary has reported to this leader
+	commitTimes      commitTimes
 
 	gate           SyncSet // the standbys whose flushes the primary's commits must wait for
 	gateNumber     uint64  // number of the first assignment with this gate
@@ -204,7 +205,7 @@ func (e *Engine) setState(s *State) {
 		e.pending = nil
 	}
 	if s.SystemID != before.SystemID || s.Timeline != before.Timeline || s.SwitchLSN != before.SwitchLSN {
-		e.reported = extent{}
+		e.reported, e.commitTimes = extent{}, nil
 		for _, p := range e.peers {
 			p.shown = evidence{}
 		}

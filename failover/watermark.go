@@ -20,6 +20,8 @@ type Watermark struct {
 	Shutdown Shutdown     `json:"shutdown,omitempty"`
 	// CommitLSN is the [Report].CommitLSN of the WAL up to Written.
 	CommitLSN wal.LSN `json:"commit_lsn,omitempty"`
+	// Complete is when the standby with the most WAL last had all commits.
+	Complete CommitTime `json:"complete,omitzero"`
 }
 
 // An extent describes the WAL of a primary on its timeline.
@@ -71,7 +73,7 @@ func (e *Engine) recordedShutdown(node string) Shutdown {
 // engine ends a shutdown.
 func (s *State) resetWatermark(newTimeline bool) {
 	if newTimeline {
-		s.Watermark.Written, s.Watermark.CommitLSN = wal.Position{}, 0
+		s.Watermark = Watermark{Shutdown: s.Watermark.Shutdown}
 	}
 	if s.Watermark.Shutdown == ShutdownDone {
 		s.Watermark.Shutdown = ShutdownBegun
@@ -90,6 +92,7 @@ func (e *Engine) noteWritten(r Report) {
 		r.CommitLSN = 0
 	}
 	e.reported = e.reported.with(newExtent(r.LSN, r.CommitLSN))
+	e.commitTimes = e.commitTimes.with(e.reported.committed, e.now)
 }
 
 // written returns what is known about the WAL of the last ready primary.
@@ -136,6 +139,9 @@ func (e *Engine) watermark() Watermark {
 	if w.Shutdown == ShutdownDone || e.standbyExceedsLimit() {
 		written := e.written()
 		w.Written, w.CommitLSN = wal.Position{Timeline: s.Timeline, LSN: written.flushed}, written.committed
+		if _, most := e.standbyRange(); most < written.committed { // otherwise the time would change with each report
+			w.Complete = cmp.Or(e.completeAt(most), w.Complete)
+		}
 	}
 	return w
 }
@@ -171,13 +177,28 @@ func (e *Engine) standbyExceedsLimit() bool {
 	if s.SyncSet.Need() > 0 {
 		return false
 	}
-	return slices.ContainsFunc(s.Members, func(m Member) bool {
+	least, _ := e.standbyRange()
+	return least.Behind(e.reported.flushed) > limit
+}
+
+// standbyRange returns the least and the most WAL of the current timeline that a standby is known to have. Without
+// standbys, both are the end of the reported WAL.
+func (e *Engine) standbyRange() (least, most wal.LSN) {
+	s := e.state
+	var all []wal.LSN
+	for _, m := range s.Members {
 		has := e.peer(s.Primary).Confirmed[m.Name]
 		if p := e.peer(m.Name); p.Timeline == s.Timeline {
 			has = max(has, p.LSN)
 		}
-		return !m.Witness && m.Name != s.Primary && has.Behind(e.reported.flushed) > limit
-	})
+		if !m.Witness && m.Name != s.Primary {
+			all = append(all, has)
+		}
+	}
+	if len(all) == 0 {
+		return e.reported.flushed, e.reported.flushed
+	}
+	return slices.Min(all), slices.Max(all)
 }
 
 // shortfall returns why only an operator may elect a node whose WAL will end at p, or "" if the engine may.
@@ -198,7 +219,8 @@ func (e *Engine) shortfall(p wal.Position) string {
 	case shutdown != "" && lacks > 0:
 		return fmt.Sprintf("%s was shut down with %d bytes of WAL that no standby has", lastReady, lacks)
 	case p.LSN < e.leastWAL():
-		return fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d", p, lacks, lastReady, s.Settings.LagLimit())
+		return fmt.Sprintf("the newest WAL ends at %s, %d bytes behind %s: max_failover_lag is %d%s",
+			p, lacks, lastReady, s.Settings.LagLimit(), e.oldestMissing(p.LSN))
 	}
 	return ""
 }
