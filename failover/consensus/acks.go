@@ -25,6 +25,7 @@ type transport struct {
 	closing           <-chan struct{}           // closed when the node is closed
 
 	transferring func() bool // reports whether leadership is being transferred
+	hasResigned  func(term uint64) bool
 
 	self    *identity
 	relayed chan raft.RPC // requests that relayRequests passes to raft; nil if the node was no newcomer at its start
@@ -50,7 +51,7 @@ type ack struct {
 // address.
 func newTransport(inner raft.Transport, named bool, n *Node) *transport {
 	t := &transport{
-		Transport: inner, heartbeatInterval: n.timings.heartbeatInterval(), closing: n.closing, transferring: n.transferring,
+		Transport: inner, heartbeatInterval: n.timings.heartbeatInterval(), closing: n.closing, transferring: n.transferring, hasResigned: n.hasResigned,
 		self: n.identity, log: newRaftLog(n.log),
 		acks: map[raft.ServerID]ack{}, acked: make(chan struct{}),
 		silent: map[raft.ServerID]uint64{}, incomplete: map[raft.ServerID]bool{},
@@ -102,6 +103,9 @@ func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, arg
 const firstRetryPause = 10 * time.Millisecond
 
 func (t *transport) append(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if t.hasResigned(args.Term) {
+		return errResigned
+	}
 	sent := time.Now()
 	err := t.Transport.AppendEntries(id, t.target(id, addr), args, resp)
 	if err == nil && resp.Success && resp.Term == args.Term {

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
+
+	"github.com/heliosdb/helios/internal/durable"
 )
 
 // Buckets of the database.
@@ -21,7 +24,12 @@ var (
 //
 // The file has the format of github.com/hashicorp/raft-boltdb/v2, which the first release used.
 // Both can open each other's files.
-type boltStore struct{ db *bbolt.DB }
+type boltStore struct {
+	db     *bbolt.DB
+	writes durable.Calls
+
+	beforeWrite atomic.Pointer[func()] // set only by tests, which have no disk that hangs
+}
 
 var (
 	_ raft.LogStore    = (*boltStore)(nil)
@@ -46,7 +54,17 @@ func openBolt(path string) (*boltStore, error) {
 		db.Close() //nolint:errcheck // the first error says more
 		return nil, err
 	}
-	return &boltStore{db}, nil
+	return &boltStore{db: db}, nil
+}
+
+// update makes a change.
+func (b *boltStore) update(change func(*bbolt.Tx) error) error {
+	return b.writes.Do(func() error {
+		if hook := b.beforeWrite.Load(); hook != nil {
+			(*hook)()
+		}
+		return b.db.Update(change)
+	})
 }
 
 // Close waits for pending calls and closes the file.
@@ -91,7 +109,7 @@ func (b *boltStore) StoreLog(entry *raft.Log) error { return b.StoreLogs([]*raft
 
 // StoreLogs stores all entries, or none if it returns an error.
 func (b *boltStore) StoreLogs(entries []*raft.Log) error {
-	return b.db.Update(func(tx *bbolt.Tx) error {
+	return b.update(func(tx *bbolt.Tx) error {
 		bucket := tx.Bucket(entriesBucket)
 		for _, entry := range entries {
 			value, err := encodeEntry(entry)
@@ -108,7 +126,7 @@ func (b *boltStore) StoreLogs(entries []*raft.Log) error {
 
 // DeleteRange deletes the entries from index first to index last, both included.
 func (b *boltStore) DeleteRange(first, last uint64) error {
-	return b.db.Update(func(tx *bbolt.Tx) error {
+	return b.update(func(tx *bbolt.Tx) error {
 		cursor := tx.Bucket(entriesBucket).Cursor()
 		from, to := number(first), number(last)
 		// Do not call Next here: after a deletion it may skip an entry.
@@ -123,7 +141,7 @@ func (b *boltStore) DeleteRange(first, last uint64) error {
 
 // Set stores a value outside the log.
 func (b *boltStore) Set(key, value []byte) error {
-	return b.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(valuesBucket).Put(key, value) })
+	return b.update(func(tx *bbolt.Tx) error { return tx.Bucket(valuesBucket).Put(key, value) })
 }
 
 // Get returns a value that Set stored; nil if there is none.

@@ -22,6 +22,7 @@
 //     that got the address of another node could vote for both, and there could be two leaders.
 //   - A node that has lost its log cannot help to elect a leader while a voter is missing or has a
 //     better log. A log that was put back to an older copy cannot be told from a log that is behind.
+//   - A leader whose disk hangs lets the other voters elect another one (resign.go).
 //   - When Close returns, no goroutine of the node is running.
 //
 // # Callers

@@ -73,3 +73,11 @@ func Reencode(path string) (entries int, err error) {
 func (n *Node) Reach(ctx context.Context, name, addr string) error {
 	return n.checkReachable(ctx, name, addr)
 }
+
+// HangDisk makes the writes of the store wait until resume is called.
+func (n *Node) HangDisk() (resume func()) {
+	resumed := make(chan struct{})
+	hang := func() { <-resumed }
+	n.store.bolt.beforeWrite.Store(&hang)
+	return func() { close(resumed) }
+}

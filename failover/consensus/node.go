@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -70,6 +71,9 @@ type Node struct {
 	closing    chan struct{} // closed by Close
 	running    sync.WaitGroup
 
+	resignedTerm atomic.Uint64 // see resign.go
+	resignation  chan struct{} // an element tells watchLeadership that resignedTerm was set
+
 	timingLock  sync.Mutex
 	timingState timingState // guarded by timingLock
 
@@ -113,7 +117,7 @@ func start(c Config, store *store, log hclog.Logger) (*Node, error) {
 	n := &Node{
 		name: c.Name, timings: c.Timings, log: c.Log, machine: newMachine(), stream: c.Stream, store: store,
 		identity:   self,
-		leadership: make(chan bool, 1), closing: make(chan struct{}),
+		leadership: make(chan bool, 1), closing: make(chan struct{}), resignation: make(chan struct{}, 1),
 	}
 	inner := c.Transport
 	if c.Stream != nil {
@@ -171,6 +175,9 @@ func (n *Node) Watch() (*failover.State, <-chan struct{}) {
 // knows; "" if there is none.
 func (n *Node) Leader() (name, addr string) {
 	a, id := n.raft.LeaderWithID()
+	if string(id) == n.name && n.hasResigned(n.Term()) {
+		return "", ""
+	}
 	return string(id), string(a)
 }
 
@@ -224,6 +231,11 @@ func (n *Node) watchLeadership() {
 		select {
 		case <-n.closing:
 			return
+		case <-n.resignation:
+			if leads && n.hasResigned(n.Term()) {
+				leads = false
+				n.publish(leads)
+			}
 		case won := <-n.raft.LeaderCh():
 			stop()
 			n.updateTimings(func(t *timingState) { t.leads = won })
@@ -295,21 +307,32 @@ func (n *Node) publish(leads bool) {
 // call runs a call to raft, and waits for its result or the end of ctx. After the end of ctx the
 // call continues in the background.
 func (n *Node) call(ctx context.Context, do func() error) error {
-	if ctx.Err() != nil {
-		return fmt.Errorf("consensus: %w", context.Cause(ctx))
+	answer, err := n.begin(ctx, do)
+	if err != nil {
+		return err
 	}
-	answer := make(chan error, 1)
-	n.mu.Lock()
-	if n.closed {
-		n.mu.Unlock()
-		return fmt.Errorf("consensus: %w", ErrClosed)
-	}
-	n.calls.Go(func() { answer <- do() })
-	n.mu.Unlock()
 	select {
 	case err := <-answer:
 		return n.explain(err)
 	case <-ctx.Done():
 		return fmt.Errorf("consensus: %w", context.Cause(ctx))
 	}
+}
+
+// begin starts a call to raft in the background.
+func (n *Node) begin(ctx context.Context, do func() error) (<-chan error, error) {
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("consensus: %w", context.Cause(ctx))
+	}
+	if n.hasResigned(n.Term()) { // raft would carry out the call when the disk is back, however late that is
+		return nil, n.explain(raft.ErrNotLeader)
+	}
+	answer := make(chan error, 1)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed {
+		return nil, fmt.Errorf("consensus: %w", ErrClosed)
+	}
+	n.calls.Go(func() { answer <- do() })
+	return answer, nil
 }

@@ -46,8 +46,9 @@ func timeLeft(ctx context.Context) time.Duration {
 // first, the error wraps the cause of ctx.
 func (n *Node) Verify(ctx context.Context) error {
 	term, since := n.raft.CurrentTerm(), time.Now()
-	// Raft's own verification sends heartbeats at once. The answers of the voters are counted below.
-	if err := n.call(ctx, func() error { return n.raft.VerifyLeader().Error() }); err != nil {
+	// Raft's own verification only sends heartbeats at once. The answers of the voters are counted below, so a leader that
+	// waits for its disk is still verified by its regular heartbeats.
+	if _, err := n.begin(ctx, n.sendHeartbeats); err != nil {
 		return err
 	}
 	for n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term {

@@ -73,9 +73,12 @@ func (p *pulse) tick(now time.Time) {
 	if !others {
 		return
 	}
+	n.resignIfDiskHangs(voters)
 	if every := n.timings.heartbeatInterval(); !now.Before(p.nextBeat) {
 		p.nextBeat = now.Add(every - n.timings.tickInterval()/2)
-		n.raft.VerifyLeader() // sends heartbeats at once; Verify counts the answers
+		if !n.waitsForDisk() {
+			n.raft.VerifyLeader() // sends heartbeats at once; Verify counts the answers
+		}
 	}
 	if !n.transferring() {
 		p.repair(now)

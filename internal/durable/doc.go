@@ -1,2 +1,2 @@
-// Package durable replaces files atomically and durably, and locks files for one process.
+// Package durable replaces files atomically and durably, locks files for one process, and tells when a disk hangs.
 package durable
