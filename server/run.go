@@ -24,6 +24,7 @@ import (
 	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/config"
 	"github.com/heliosdb/helios/server/internal/credentials"
+	"github.com/heliosdb/helios/server/internal/logqueue"
 	"github.com/heliosdb/helios/server/internal/membership"
 	"github.com/heliosdb/helios/server/internal/peer"
 	"github.com/heliosdb/helios/server/zstd"
@@ -34,6 +35,9 @@ import (
 // Run runs the companion that cfg describes until ctx ends. It then announces a restart
 // to the leader, and leaves PostgreSQL running, unless the cause is [ErrHalt].
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
+	queue := logqueue.New(log)
+	defer queue.Close()
+	log = queue.Logger()
 	for {
 		err := runOnce(ctx, cfg, log)
 		if !errors.Is(err, agent.ErrDataExchanged) {

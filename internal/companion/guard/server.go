@@ -14,7 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/wait"
 )
 
-// A server is the protected PostgreSQL server.
+// A server is the protected PostgreSQL server. A stop is logged only afterwards, because the disk of the log may hang.
 type server struct {
 	cfg     pgctl.Config
 	refusal map[string]string // settings with which the server refuses writes
@@ -52,7 +52,7 @@ func (s *server) perform(ctx context.Context, what task, o Orders) (done bool, e
 	}
 	done, err = s.refuseWrites(quick, o)
 	if isStarting(err) && len(s.writers.held) > 0 && s.postgres.Status() == "ready" {
-		s.log.WarnContext(ctx, "the PostgreSQL server has crashed, and its recovery would show commits that are not confirmed: stopping it")
+		defer s.log.WarnContext(ctx, "the PostgreSQL server has crashed, and its recovery would show commits that are not confirmed: stopping it")
 		return false, s.postgres.HardStop(ctx, time.Second)
 	}
 	if err == nil || isStarting(err) {
@@ -138,11 +138,11 @@ func (s *server) refuseWrites(ctx context.Context, o Orders) (done bool, err err
 	}
 	s.standby = 0
 	if o.Stop && !o.RefuseWrites {
-		s.log.WarnContext(ctx, "the companion has ended or is frozen, and another node may be the primary: stopping PostgreSQL")
+		defer s.log.WarnContext(ctx, "the companion has ended or is frozen, and another node may be the primary: stopping PostgreSQL")
 		return false, s.postgres.HardStop(ctx, time.Second)
 	}
 	if s.writers.overdue() {
-		s.log.WarnContext(ctx, "a commit that another primary may lack was cancelled: stopping PostgreSQL")
+		defer s.log.WarnContext(ctx, "a commit that another primary may lack was cancelled: stopping PostgreSQL")
 		return false, s.postgres.HardStop(ctx, time.Second)
 	}
 	if err := s.writers.stop(ctx, s.conn); err != nil || s.done == taskRefuseWrites {
@@ -188,7 +188,7 @@ func (s *server) stopIfItFails(ctx context.Context, o Orders) error {
 	if o.RefuseWrites || now-s.failing < stopAfter {
 		return nil
 	}
-	s.log.ErrorContext(ctx, "the server cannot be made to refuse writes: stopping PostgreSQL")
+	defer s.log.ErrorContext(ctx, "the server cannot be made to refuse writes: stopping PostgreSQL")
 	return s.postgres.HardStop(ctx, time.Second)
 }
 
