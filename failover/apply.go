@@ -63,6 +63,7 @@ func (s *State) clone() *State {
 	next.History = slices.Clone(s.History)
 	if next.Settings == (Settings{}) {
 		next.Settings = DefaultSettings()
+		next.Settings.MaxDiskStall = 0 // the log may be that of an earlier release
 		next.LongestLease = next.Settings.Lease
 	}
 	return &next

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +14,8 @@ func (e *Engine) watchPrimary() {
 	s := e.state
 	e.probeIfLost(s.Primary)
 	e.noteServing()
-	why := e.suspicion()
+	failed := e.suspicion()
+	why := cmp.Or(failed, e.diskSuspicion())
 	switch {
 	case why == "":
 		e.clearWarning("suspect")
@@ -24,6 +26,8 @@ func (e *Engine) watchPrimary() {
 		e.warn("suspect", why+": no failover, the cluster is paused")
 	case !s.Settings.AutoFailover:
 		e.warn("suspect", why+": auto_failover is off, so that an operator decides")
+	case failed == "" && !e.hasCandidateWithDisk():
+		e.warn("suspect", why+": no failover, no replica has shown that its own disk works")
 	default:
 		e.proposeFence(Fence{Reason: why})
 	}
@@ -74,6 +78,8 @@ func (e *Engine) noteServing() {
 	wantsLease := p.WantsLease && p.Epoch == e.state.Epoch
 	switch {
 	case p.heardAt.IsZero():
+	case wantsLease && p.DiskStall > 0 && e.state.Settings.MaxDiskStall > 0: // new sessions may wait for the disk too
+		p.notServingSince = time.Time{}
 	case wantsLease && p.Postgres == ServerUp && p.Primary,
 		wantsLease && len(e.postgresMembers()) == 1: // a fence would only stall the open sessions
 		p.notServingSince = time.Time{}

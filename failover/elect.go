@@ -347,6 +347,8 @@ func (e *Engine) remedy() string {
 		a := e.election.sealed[m.Name]
 		a.Node = m.Name
 		switch why := cmp.Or(e.doubt(a), a.Err); {
+		case e.heardRecently(m.Name) && e.peer(m.Name).DiskStall > 0:
+			fmt.Fprintf(&text, "; %s: its disk hangs", m.Name)
 		case e.sealedRecently(m.Name) && why != "":
 			fmt.Fprintf(&text, "; %s: %s", m.Name, why)
 		case e.sealedRecently(m.Name) && e.lostWAL(m.Name, a.Position):
@@ -381,7 +383,7 @@ func (e *Engine) lastCanContinue() bool {
 	otherOrdered := s.last().Forced && s.Switchover != nil && s.Switchover.To != s.Primary
 	a.Node = s.Primary
 	sound := e.doubt(a) == "" || slices.Contains(e.allAnswers(), a)
-	available := (sealed || runs) && p.Postgres != ServerHung
+	available := (sealed || runs) && !p.cannotCommit()
 	complete := s.hasAllCommits() && sound
 	return available && complete && !otherOrdered && e.stays(s.Primary)
 }
@@ -502,9 +504,9 @@ func (e *Engine) eligible(a Sealed, all []Sealed) bool {
 	if s.last().Forced {
 		return s.Switchover == nil || s.Switchover.To == a.Node
 	}
-	isHungPrimary := a.Node == s.Primary && e.peer(a.Node).Postgres == ServerHung
-	leaves := e.peer(a.Node).Shutdown != ""
-	if !m.Candidate() || a.Err != "" || isHungPrimary || leaves {
+	p := e.peer(a.Node)
+	hangs := p.DiskStall > 0 || (a.Node == s.Primary && p.Postgres == ServerHung)
+	if !m.Candidate() || a.Err != "" || hangs || p.Shutdown != "" {
 		return false
 	}
 	far := s.furthest(all)

@@ -72,6 +72,11 @@ type Report struct {
 	// CommitLSN is set by a primary: up to LSN, no record of a commit or of a prepared transaction ends after it. If it
 	// is 0, any WAL up to LSN may have one.
 	CommitLSN wal.LSN `json:"commit_lsn,omitempty"`
+	// DiskStall is for how long commits of a primary have waited while neither its WAL nor its disk has moved. For a standby,
+	// it is for how long a test of its disk has waited. It is 0 for a wait of a few seconds.
+	DiskStall time.Duration `json:"disk_stall,omitempty"`
+	// DiskWorks is for how long the disks of a standby have passed every test: see [Assignment].TestDisk.
+	DiskWorks time.Duration `json:"disk_works,omitempty"`
 	// Saved is the WAL that the node has saved before it was rewound or cloned, until an operator removes it.
 	Saved []Loss `json:"saved,omitempty"`
 	// Shutdown is set when the companion is about to end. With ShutdownDone, LSN is final.
@@ -170,6 +175,8 @@ type Assignment struct {
 	// Written is how far the last ready primary is known to have written, during an election that may lose
 	// commits. The archive may have WAL up to there.
 	Written wal.Position `json:"written,omitzero"`
+	// TestDisk asks a standby to flush a small file on its disks again and again, because the disk of the primary hangs.
+	TestDisk bool `json:"test_disk,omitempty"`
 }
 
 // Inputs of an Engine.

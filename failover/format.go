@@ -10,10 +10,17 @@ type Format int
 const (
 	// FormatOperations has the commands for daily work, such as restarts and parameters.
 	FormatOperations Format = 1
+	// FormatDiskStall has [Settings].MaxDiskStall.
+	FormatDiskStall Format = 2
 
-	// CurrentFormat is the format of this release. Releases that report none have format 0.
+	// CurrentFormat is the first format that a release has reported.
+	//
+	// Deprecated: a constant cannot follow the releases. Use [NewestFormat].
 	CurrentFormat = FormatOperations
 )
+
+// NewestFormat returns the format of this release. Releases that report none have format 0.
+func NewestFormat() Format { return FormatDiskStall }
 
 // recordFormats replaces the formats of the members. It ignores members that have left meanwhile.
 func (s *State) recordFormats(formats map[string]Format) error {

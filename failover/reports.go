@@ -15,6 +15,7 @@ func (e *Engine) assignment(node string) Assignment {
 		Epoch: s.Epoch, Phase: s.Phase, Timeline: s.Timeline, SwitchLSN: s.SwitchLSN, Upgrade: s.Upgrade,
 		Revision: s.PostgresConfig.Revision, Shutdown: e.recordedShutdown(node),
 	}
+	a.TestDisk = node != s.Ruler() && e.peer(s.Ruler()).DiskStall > 0
 	if s.Phase == PhaseFenced {
 		a.Written = e.atRisk(node)
 	}

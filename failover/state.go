@@ -72,6 +72,9 @@ type Settings struct {
 
 	// NoMaxLag means that an operator has set MaxLag to 0. Earlier releases have stored 0 as their default.
 	NoMaxLag bool `json:"no_max_failover_lag,omitempty"`
+
+	// MaxDiskStall is the [Report].DiskStall at which a primary is replaced; 0 means never. It needs [FormatDiskStall].
+	MaxDiskStall time.Duration `json:"max_disk_stall,omitempty"`
 }
 
 // defaultMaxLag is that of Patroni's maximum_lag_on_failover.
@@ -92,6 +95,7 @@ func DefaultSettings() Settings {
 		Mode: Async, K: 1, MinReplicas: 1, AutoFailover: true,
 		Lease: 2 * time.Second, SealBudget: 150 * time.Millisecond,
 		PromoteBudget: 10 * time.Second, StopBudget: 5 * time.Second, MaxLag: defaultMaxLag,
+		MaxDiskStall: 30 * time.Second,
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // lines after them are the engine's actions. The inputs are:
 //
 //	cluster n1 n2 n3 w1 …     a cluster of these nodes; n1 is its primary, w… are witnesses;
-//	                          key=value sets a setting: mode, k, min, lease, seal, promote, stop, maxlag, auto
+//	                          key=value sets a setting: mode, k, min, lease, seal, promote, stop, stall, maxlag, auto
 //	empty n1 n2 …             the same before its first primary
 //	leads n2                  the companion of n2 becomes the leader, with a new engine
 //	follows                   the companion with the engine is no longer the leader
@@ -513,10 +513,12 @@ func (a *actor) set(word string) error {
 		a.Streaming = false
 	case "ungated":
 		a.GateError = "pg_hba.conf refuses the gate"
-	case "restarting":
+	case "restarting", "stall", "works":
 		d, err := time.ParseDuration(value)
-		a.Restarting = d
+		*map[string]*time.Duration{"restarting": &a.Restarting, "stall": &a.DiskStall, "works": &a.DiskWorks}[key] = d
 		return err
+	case "wants":
+		a.Primary, a.WantsLease = true, true
 	default:
 		return fmt.Errorf("%q is not a key of a report", key)
 	}
@@ -547,6 +549,8 @@ func setting(t *Settings, word string) error {
 		t.SealBudget, notNumber = d, notSpan
 	case "promote":
 		t.PromoteBudget, notNumber = d, notSpan
+	case "stall":
+		t.MaxDiskStall, notNumber = d, notSpan
 	case "stop":
 		t.StopBudget, notNumber = d, notSpan
 	default:
@@ -685,6 +689,9 @@ func (s *stage) assigned(a Assignment, quiet bool) {
 	}
 	if a.Lease > 0 {
 		what += fmt.Sprintf(", lease %v", a.Lease)
+	}
+	if a.TestDisk {
+		what += ", test the disk"
 	}
 	verb := "assign"
 	if a.Run != 0 {

@@ -14,7 +14,7 @@ import (
 // requireFormat refuses an order unless all members know the given format of the log. The leader calls
 // it before it proposes a command or a field that earlier releases lack. what names the order, as in
 // "helios restart". A member that does not answer counts with the format that it had last.
-func (s *Server) requireFormat(ctx context.Context, format failover.Format, what string) error { //nolint:unparam // each order names the release that it needs
+func (s *Server) requireFormat(ctx context.Context, format failover.Format, what string) error {
 	state := s.log.State()
 	formats := s.askFormats(ctx, state)
 	var older, silent []string
@@ -52,7 +52,7 @@ func (s *Server) askFormats(ctx context.Context, state *failover.State) map[stri
 	for i, m := range state.Members {
 		switch a := answers[i]; {
 		case m.Name == s.cfg.Self.Name:
-			formats[m.Name] = failover.CurrentFormat
+			formats[m.Name] = failover.NewestFormat()
 		case a.IsOlder(), a.Err == nil && a.Self.Name == m.Name:
 			formats[m.Name] = a.Format
 		}
@@ -69,7 +69,7 @@ func (s *Server) recordFormats(ctx context.Context) error {
 	for ctx.Err() == nil {
 		state, changed := s.log.Watch()
 		var again <-chan time.Time
-		if !allKnow(state, state.Formats, failover.CurrentFormat) {
+		if !allKnow(state, state.Formats, failover.NewestFormat()) {
 			again = time.After(formatInterval)
 			if state.Phase == failover.PhaseReady && s.conductor.isLeading() {
 				s.proposeFormats(ctx, state)

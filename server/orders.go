@@ -218,6 +218,11 @@ func (s *Server) changeSettings(ctx context.Context, patch api.SettingsPatch) er
 			return refused("", "%s", err)
 		}
 	}
+	if next.MaxDiskStall != now.MaxDiskStall {
+		if err := s.requireFormat(ctx, failover.FormatDiskStall, "max_disk_stall"); err != nil {
+			return err
+		}
+	}
 	return s.propose(ctx, failover.Command{Settings: &next})
 }
 
@@ -236,12 +241,13 @@ func (s *Server) changeMember(ctx context.Context, node string, edit func(*failo
 	return s.propose(ctx, failover.Command{Join: &m})
 }
 
-// primaryIsUp reports whether the primary is up, so that a switchover is possible.
+// primaryIsUp reports whether the primary is up and its disk works, so that a switchover is possible.
 func (s *Server) primaryIsUp() bool {
 	b, _ := s.board.peek()
 	for _, n := range b.Nodes {
 		if n.Name == b.Primary {
-			return n.State == string(failover.ServerUp)
+			stalled := slices.ContainsFunc(n.Problems, func(p topology.Problem) bool { return p.Code == topology.ProblemDiskStalled })
+			return n.State == string(failover.ServerUp) && !stalled
 		}
 	}
 	return false

@@ -117,6 +117,9 @@ type Problem struct {
 	Fix  string `json:"fix"` // the remedy, for an operator on that node
 }
 
+// ProblemDiskStalled is the [Problem].Code of a primary whose commits wait for its disk.
+const ProblemDiskStalled = "disk_stalled"
+
 // A Slot is a logical replication slot of the primary.
 type Slot struct {
 	Name string `json:"name"`

@@ -30,7 +30,7 @@ func TestCallsOfCompanionsRevealNoHiddenValue(t *testing.T) {
 	awaitParameter(t, "archive_cleanup_command", secret, c.Nodes[:2]...)
 
 	stranger := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintf(w, `{"format": %d}`, failover.CurrentFormat)
+		fmt.Fprintf(w, `{"format": %d}`, failover.NewestFormat())
 	}))
 	defer stranger.Close()
 	overview, err := operator(t, c.Nodes...).Cluster(pgtest.Context(t))

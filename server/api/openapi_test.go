@@ -120,7 +120,7 @@ var bodies = map[string]string{
 	"/v1/dismiss":       `{"slot": "feed"}`,
 	"/v1/reinit/cancel": `{"node": "n3"}`,
 	"/v1/settings": `{"replication_mode": "semisync", "k": 2, "min_replicas": 1, "auto_failover": false, "lease": "1s500ms", "seal_budget": "100ms",
-		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216}`,
+		"promote_budget": "5s", "stop_budget": "5s", "max_failover_lag": 16777216, "max_disk_stall": "30s"}`,
 
 	"/v1/dry-run/switchover": `{"to": "n1", "force": true}`,
 

@@ -34,6 +34,7 @@ type Settings struct {
 	PromoteBudget Duration                 `json:"promote_budget"`
 	StopBudget    Duration                 `json:"stop_budget"`
 	MaxLag        uint64                   `json:"max_failover_lag"` // bytes; 0: no limit
+	MaxDiskStall  Duration                 `json:"max_disk_stall"`   // 0: no limit
 }
 
 // SettingsOf converts s for the API.
@@ -41,7 +42,7 @@ func SettingsOf(s failover.Settings) Settings {
 	return Settings{
 		Mode: s.Mode, K: s.K, MinReplicas: s.MinReplicas, AutoFailover: s.AutoFailover,
 		Lease: Duration(s.Lease), SealBudget: Duration(s.SealBudget), PromoteBudget: Duration(s.PromoteBudget),
-		StopBudget: Duration(s.StopBudget), MaxLag: s.LagLimit(),
+		StopBudget: Duration(s.StopBudget), MaxLag: s.LagLimit(), MaxDiskStall: Duration(s.MaxDiskStall),
 	}
 }
 
@@ -56,6 +57,7 @@ type SettingsPatch struct {
 	PromoteBudget *Duration                 `json:"promote_budget,omitempty"`
 	StopBudget    *Duration                 `json:"stop_budget,omitempty"`
 	MaxLag        *uint64                   `json:"max_failover_lag,omitempty"`
+	MaxDiskStall  *Duration                 `json:"max_disk_stall,omitempty"`
 }
 
 // Apply returns s with the changes of the patch. It returns an *Error if the result is not valid.
@@ -68,6 +70,7 @@ func (p SettingsPatch) Apply(s failover.Settings) (failover.Settings, error) {
 	set(&s.SealBudget, (*time.Duration)(p.SealBudget))
 	set(&s.PromoteBudget, (*time.Duration)(p.PromoteBudget))
 	set(&s.StopBudget, (*time.Duration)(p.StopBudget))
+	set(&s.MaxDiskStall, (*time.Duration)(p.MaxDiskStall))
 	if p.MaxLag != nil {
 		s.MaxLag, s.NoMaxLag = *p.MaxLag, *p.MaxLag == 0
 	}

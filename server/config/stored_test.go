@@ -26,6 +26,7 @@ func TestFilesOfEarlierReleasesAreReadTheSame(t *testing.T) {
 		Settings: failover.Settings{
 			Mode: failover.Semisync, K: 2, Lease: 12 * time.Second, MaxLag: 16 << 20,
 			SealBudget: 200 * time.Millisecond, PromoteBudget: 20 * time.Second, StopBudget: time.Minute,
+			MaxDiskStall: Default().Settings.MaxDiskStall,
 		},
 		LogLevel: slog.LevelDebug, LogFormat: LogJSON,
 		HookTimeout: Default().HookTimeout, UI: Default().UI,

@@ -419,6 +419,10 @@ func disabled(p *picture) []Finding {
 	if !p.Overview.Settings.AutoFailover {
 		note("no_auto_failover", "", "failover is not automatic", "a lost primary is replaced only when an operator runs helios promote", "helios settings set auto_failover=on")
 	}
+	if p.Overview.Settings.MaxDiskStall == 0 && p.Overview.Settings.AutoFailover {
+		note("no_max_disk_stall", "", "max_disk_stall is off", "a primary whose disk hangs is replaced only when an operator runs helios failover",
+			"helios settings set max_disk_stall=30s")
+	}
 	var postgres []string
 	for _, m := range p.Overview.Members {
 		if m.Postgres != "" {

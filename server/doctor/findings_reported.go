@@ -18,6 +18,7 @@ var consequences = map[string]string{
 	"config_file":            whyConfigFile,
 	"disk_missing":           "PostgreSQL cannot read the data there, and may not start again",
 	"disk_space":             whyDiskSpace,
+	"disk_stalled":           "no write is acknowledged; the primary is replaced if its disk does not move for max_disk_stall",
 	"gate_taken":             "another client may confirm commits in place of the companion, so a failover may lose them",
 	"lost_commits":           "clients may have been told that these commits have succeeded",
 	"md5_login":              "a false server could learn a hash with which it can log in",

@@ -83,7 +83,7 @@ func (k *Keeper) Describe() Hello {
 		Alone: len(k.cfg.Join)+len(k.cfg.Peers) == 0, Peers: len(k.cfg.Peers) > 0, Backup: MayBecomeCluster(k.cfg.DataDir),
 	}
 	h.Occupied = !h.HasData && k.cfg.DataDir != "" && datadir.CheckEmpty(k.cfg.DataDir) != nil
-	h.Format, h.AllowHBA = failover.CurrentFormat, k.cfg.AllowHBA
+	h.Format, h.AllowHBA = failover.NewestFormat(), k.cfg.AllowHBA
 	h.Ballot, h.Backs = k.founding.ballots()
 	return h
 }
