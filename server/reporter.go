@@ -103,10 +103,24 @@ func (r *reporter) sendReport(ctx context.Context, changed <-chan struct{}) bool
 			r.s.logger.DebugContext(ctx, "a report was not answered by the leader", "error", got.err)
 			return false
 		}
-		r.s.node.Assign(got.as, sent)
+		r.assign(ctx, got.as, sent)
 		return true
 	case <-changed:
 		return true // run sends the next report at once
+	}
+}
+
+// assign passes an assignment to the node. It waits for that only until ctx ends: the node stores a new epoch, and the
+// reports must go on if its disk hangs.
+func (r *reporter) assign(ctx context.Context, as failover.Assignment, sent time.Duration) {
+	assigned := make(chan struct{})
+	r.s.work.Go(func() {
+		defer close(assigned)
+		r.s.node.Assign(as, sent)
+	})
+	select {
+	case <-assigned:
+	case <-ctx.Done():
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/companion/pglog"
+	"github.com/heliosdb/helios/server/internal/diskwatch"
 	"github.com/heliosdb/helios/topology"
 )
 
@@ -18,6 +19,7 @@ type condition struct {
 	admission  admission
 	activity   activity
 	disks      diskCondition
+	diskStall  diskwatch.Condition
 	logins     []topology.Problem
 	restore    []topology.Problem // of restore_command
 	config     configCondition
@@ -38,6 +40,7 @@ func (c *condition) addTo(r *failover.Report, node nodeState, delay string, para
 	answers := r.Postgres == failover.ServerUp
 	r.Problems = slices.Concat(c.disks.problems, c.restore, parameters)
 	r.Saved = c.disks.saved
+	r.DiskStall, r.DiskWorks = c.diskStall.Stall, c.diskStall.Works
 	r.Vitals.DiskMB, r.Vitals.DiskUsed = c.disks.sizeMB, c.disks.usedPercent
 	if c.failure != "" {
 		r.Problems = append(r.Problems, topology.Problem{
@@ -130,6 +133,9 @@ func (c *condition) addWrites(r *failover.Report) {
 		r.Problems = append(r.Problems, topology.Problem{Code: "read_only", What: c.config.readOnly, Fix: "remove the setting, and run SELECT pg_reload_conf()"})
 	}
 	r.NoWrites = cmp.Or(c.disks.dataFull, c.stalled, c.config.readOnly)
+	if c.diskStall.CommitsWait {
+		r.Problems, r.NoWrites = append(r.Problems, diskStalled), diskStalled.What
+	}
 	if r.NoWrites != "" && (r.Reason == "" || r.Reason == c.config.errors) {
 		r.Reason = r.NoWrites
 	}

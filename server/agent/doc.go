@@ -24,7 +24,7 @@
 // Every other job belongs to a part, which parts.go makes. A part owns its state, and reaches the
 // agent only through a small interface, its host:
 //
-//   - checks (checks.go) observes the node for operators: activity.go, configcheck.go, diskspace.go,
+//   - checks (checks.go) observes the node for operators: activity.go, configcheck.go, diskspace.go, diskstall.go,
 //     logins.go, replay.go, risks.go, sessions.go, stall.go, startcheck.go. condition.go adds the results to reports.
 //   - copier (copier.go) rewinds and clones: rejoin.go, reinit.go, clonecommand.go, intruder.go, handover.go.
 //   - founder (found.go) starts the first server of a cluster: adopt.go, backup.go, preview.go.
@@ -62,6 +62,7 @@
 //     is checked immediately before each confirmation to PostgreSQL.
 //   - A lease is extended only by the answer to a newer report of the same agent process.
 //   - A promise to serve no older epoch is written to disk before it is sent.
+//   - Reports and the stop of a replaced primary do not wait for a disk that hangs.
 //   - When the agent stops a server, all of its processes have ended before the next step.
 //   - A data directory is deleted only after its replacement is complete.
 //   - PostgreSQL keeps running when the agent ends.

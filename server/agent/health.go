@@ -131,7 +131,7 @@ func (a *Agent) salvage(ctx context.Context) {
 // watchHealth observes the node until ctx ends.
 func (a *Agent) watchHealth(ctx context.Context) {
 	var parts sync.WaitGroup
-	for _, watch := range []func(context.Context){a.watchServer, a.checks.watchSessions, a.checks.watchLogins, a.checks.watchDisks} {
+	for _, watch := range []func(context.Context){a.watchServer, a.checks.watchSessions, a.checks.watchLogins, a.checks.watchDisks, a.checks.watchDiskStall} {
 		parts.Go(func() { watch(ctx) })
 	}
 	parts.Wait()

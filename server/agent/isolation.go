@@ -116,6 +116,7 @@ func (a *Agent) watchLease(ctx context.Context) {
 		if a.lacksLease() {
 			a.refuseWritesUnlessReached(ctx, patience)
 			patience = max(patience, a.askOthers(ctx, &alone))
+			a.stopBesideHungDisk(ctx)
 			next.Reset(wait.Next(askOthersInterval))
 		} else {
 			alone, patience = isolation{}, quickAnswer

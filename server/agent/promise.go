@@ -9,11 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/server/internal/diskwatch"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -35,11 +37,12 @@ type promise struct {
 // newest returns the highest known epoch.
 func (p promise) newest() failover.Epoch { return max(p.Sealed, p.Epoch) }
 
-// promises stores a promise on disk. It is safe for concurrent use.
+// promises stores a promise on disk. It is safe for concurrent use. Only a change waits for the disk.
 type promises struct {
-	path string
-	mu   sync.Mutex
-	now  promise
+	path   string
+	now    atomic.Pointer[promise] // as it is on disk
+	mu     sync.Mutex              // held during a change
+	writes durable.Calls
 }
 
 const promiseFile = "agent.json"
@@ -50,6 +53,8 @@ func openPromises(dir string) (*promises, error) {
 		return nil, fmt.Errorf("agent: state directory: %w", err)
 	}
 	p := &promises{path: filepath.Join(dir, promiseFile)}
+	stored := new(promise)
+	p.now.Store(stored)
 	text, err := os.ReadFile(p.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -57,35 +62,42 @@ func openPromises(dir string) (*promises, error) {
 	case err != nil:
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	if err := json.Unmarshal(text, &p.now); err != nil {
+	if err := json.Unmarshal(text, stored); err != nil {
 		return nil, fmt.Errorf("agent: %s: %w", p.path, err)
 	}
 	return p, nil
 }
 
-func (p *promises) get() promise {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.now
+func (p *promises) get() promise { return *p.now.Load() }
+
+// checkDisk returns an error if an earlier change still waits for a disk that hangs. Further callers would only pile up.
+func (p *promises) checkDisk() error {
+	if p.writes.Waiting() >= diskwatch.ShortestStall {
+		return fmt.Errorf("agent: the disk of %s hangs", p.path)
+	}
+	return nil
 }
 
 // change edits the promise. When it returns without an error, the result is on disk.
 func (p *promises) change(edit func(*promise)) error {
+	if err := p.checkDisk(); err != nil {
+		return err
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	next := p.now
+	next := p.get()
 	edit(&next)
-	if next == p.now {
+	if next == p.get() {
 		return nil
 	}
 	text, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
-	if err := durable.Replace(p.path, append(text, '\n'), 0o600); err != nil {
+	if err := p.writes.Do(func() error { return durable.Replace(p.path, append(text, '\n'), 0o600) }); err != nil {
 		return fmt.Errorf("agent: could not save %s: %w", p.path, err)
 	}
-	p.now = next
+	p.now.Store(&next)
 	return nil
 }
 

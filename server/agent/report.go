@@ -20,8 +20,14 @@ func (a *Agent) Picture() failover.Report {
 // Report returns the next report for the leader. Its number identifies the answer.
 func (a *Agent) Report() failover.Report {
 	r, f := a.makeReport(true)
-	a.addEvidence(&r, f)
-	r.CommitLSN = a.commits.Find(a.files.flushedBy(r))
+	whole := r
+	inTime := a.readFiles(&a.files.reportReads, func() {
+		a.addEvidence(&whole, f)
+		whole.CommitLSN = a.commits.Find(a.files.flushedBy(whole))
+	})
+	if inTime {
+		r = whole
+	}
 	if r.Streaming {
 		a.copier.countRejoin()
 	}
@@ -170,7 +176,7 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 	if !a.accept(as) {
 		return
 	}
-	a.checkMarks(as.Marks)
+	a.readFiles(&a.files.markReads, func() { a.checkMarks(as.Marks) })
 	a.upgrade.noteAssignment(as.Upgrade)
 	mine := as.Primary.Name == a.cfg.Name && (as.Phase == failover.PhaseElected || as.Phase == failover.PhaseReady)
 	switch {
@@ -201,21 +207,27 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 	notify(a.wake)
 }
 
-// accept stores the current assignment, unless a newer one is known.
+// accept stores the current assignment, unless a newer one is known. It holds no lock while it waits for the disk, so that
+// reports and fencing go on if the disk hangs.
 func (a *Agent) accept(as failover.Assignment) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if (a.assigned && older(as, a.assignment)) || as.Epoch < a.promises.get().newest() {
+	outdated := func(node nodeState) bool {
+		return (node.assigned && older(as, node.assignment)) || as.Epoch < a.promises.get().newest()
+	}
+	if outdated(a.current()) || a.promises.checkDisk() != nil {
 		return false
 	}
 	err := a.promises.change(func(p *promise) {
-		p.Epoch = max(p.Epoch, as.Epoch)
-		if as.Primary.Name != "" {
-			p.Primary = as.Primary.Name
+		if as.Epoch >= p.newest() {
+			p.Epoch, p.Primary = as.Epoch, cmp.Or(as.Primary.Name, p.Primary)
 		}
 	})
 	if err != nil {
 		a.log.Error("could not accept an assignment", "epoch", as.Epoch, "error", err)
+		return false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if outdated(a.currentLocked()) {
 		return false
 	}
 	if as.Primary.Name != a.assignment.Primary.Name || as.Phase != a.assignment.Phase {

@@ -52,6 +52,9 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 
 // promiseEpoch closes all epochs before the given one. It fails if the node knows a newer epoch.
 func (a *Agent) promiseEpoch(epoch failover.Epoch) error {
+	if err := a.checkDisks(); err != nil { // an earlier call may still hold the source
+		return err
+	}
 	a.source.hold()
 	defer a.source.release()
 	newest := a.promises.get().newest()

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package diskwatch
+
+func sectorsWritten(string) uint64 { return 0 }
