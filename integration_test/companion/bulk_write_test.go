@@ -166,3 +166,25 @@ func lastLoss(t *testing.T, n *companions.Node) failover.Loss {
 	})
 	return history.Transitions[0].Loss
 }
+
+// inBackgroundOn repeats the statements on a node until one fails, or stop is called.
+func inBackgroundOn(t *testing.T, n *companions.Node, statements ...string) (stop func()) {
+	t.Helper()
+	conn := connectTo(t, n)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer conn.Close(ctx)
+		for i := 0; ; i++ {
+			if _, err := conn.Exec(ctx, statements[i%len(statements)]); err != nil {
+				return
+			}
+		}
+	})
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
+}
