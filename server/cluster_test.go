@@ -239,7 +239,7 @@ func readyCluster(t *testing.T) *testCluster {
 }
 
 // start starts a companion. The first one creates the cluster.
-func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
+func (c *testCluster) start(name string, node *fakeNode, changes ...func(*Config)) *testCompanion {
 	c.t.Helper()
 	addr := name + ":7101"
 	l := NewListeners(c.net.Listen(c.hosts.resolve(addr)), nil, quiet)
@@ -263,6 +263,9 @@ func (c *testCluster) start(name string, node *fakeNode) *testCompanion {
 	}
 	for other := range c.members {
 		cfg.Join = append(cfg.Join, other+":7101")
+	}
+	for _, change := range changes {
+		change(&cfg)
 	}
 	postgres := c.net.Listen(c.hosts.resolve(name + ":5432"))
 	a := &testCompanion{Server: New(cfg, l, log, node), node: node, log: log, dir: dir, postgres: postgres}

@@ -141,6 +141,7 @@ func (s *Server) report() failover.Report {
 		r.Run, r.Seq = s.run, s.seq.Add(1)
 	}
 	r.Problems = append(r.Problems, s.cfg.hook.Problems()...)
+	r.Problems = append(r.Problems, s.cfg.identity.Problems(time.Now())...)
 	if left := s.leaving.Load(); left > 0 {
 		r.Restarting = time.Duration(left)
 	}

@@ -20,7 +20,7 @@ type Metrics struct {
 	rejoin *prometheus.HistogramVec
 	orders *prometheus.CounterVec
 
-	diskFree, diskSize, certificate *prometheus.GaugeVec
+	diskFree, diskSize, certificate, authority *prometheus.GaugeVec
 }
 
 // NewMetrics returns new metrics.
@@ -46,6 +46,9 @@ func NewMetrics() *Metrics {
 		certificate: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "helios_certificate_expiry_timestamp_seconds", Help: "With TLS: when the certificate of this node ends.",
 		}, nil),
+		authority: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "helios_certificate_authority_expiry_timestamp_seconds", Help: "With TLS: when the certificate of this node's authority ends.",
+		}, nil),
 	}
 }
 
@@ -69,12 +72,21 @@ func (m *Metrics) CertificateEnds(at time.Time) {
 	m.certificate.WithLabelValues().Set(float64(at.Unix()))
 }
 
+// AuthorityEnds records until when the authority of the node's certificate is valid. The zero time means unknown.
+func (m *Metrics) AuthorityEnds(at time.Time) {
+	if at.IsZero() {
+		m.authority.Reset()
+		return
+	}
+	m.authority.WithLabelValues().Set(float64(at.Unix()))
+}
+
 // metricsHandler returns the handler of /metrics. It has its own registry.
 func (h *Handler) metricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	node := prometheus.WrapRegistererWith(prometheus.Labels{"node": h.cfg.Cluster.Local().Node}, registry)
 	m := h.cfg.Metrics
-	node.MustRegister(m.gate, m.rejoin, m.orders, m.diskFree, m.diskSize, m.certificate, newTransitions(h.cfg.Cluster, time.Now()), gauges{h})
+	node.MustRegister(m.gate, m.rejoin, m.orders, m.diskFree, m.diskSize, m.certificate, m.authority, newTransitions(h.cfg.Cluster, time.Now()), gauges{h})
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 }

@@ -64,6 +64,9 @@ func TestReleasedMetricsStay(t *testing.T) {
 	c, m := apifake.New("n1"), api.NewMetrics()
 	h := api.New(api.Config{Cluster: c, Metrics: m, Tables: tracker.NewService(nil, nil)})
 	m.Rejoined("rewind", time.Second)
+	m.DiskMeasured("data", 1, 2)
+	m.CertificateEnds(time.Now())
+	m.AuthorityEnds(time.Now())
 	ask(h, "POST", "/v1/pause", "{}")
 	c.SetState(func(s *failover.State) {
 		s.Epoch++

@@ -5,14 +5,15 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/heliosdb/helios/internal/companion/certs"
 )
 
-// Limits for clocks, disks and certificates.
+// Limits for clocks and disks.
 const (
 	clockLimit     = time.Second
 	minFreeBytes   = 1 << 30 // bytes
 	minFreePercent = 5
-	expiresSoon    = 30 * 24 * time.Hour
 )
 
 // clocks finds clocks that differ from the median clock, and clocks that have jumped.
@@ -108,7 +109,7 @@ func certificates(p *picture) []Finding {
 	broken := func(what string) {
 		found = append(found, Finding{
 			Code: "certificate", Severity: Problem, What: what,
-			Why: "companions, replicas and drivers cannot connect to each other without it",
+			Why: whyCertificate,
 			Fix: "run helios cert renew --dir CA DIR, and copy the files to the node; no restart is needed",
 		})
 	}
@@ -120,9 +121,18 @@ func certificates(p *picture) []Finding {
 		switch left := c.NotAfter.Sub(p.Now); {
 		case c.Problem != "":
 			broken(c.File + ": " + c.Problem)
-		case left < expiresSoon:
+		case left < certs.ExpiresSoon && !p.isEndReported(c):
 			broken(fmt.Sprintf("%s expires in %d days", c.File, int(left.Hours()/24)))
 		}
 	}
 	return found
+}
+
+const whyCertificate = "companions, replicas and drivers cannot connect to each other without it"
+
+// isEndReported reports whether a companion warns of the end of that certificate.
+func (p *picture) isEndReported(c *certs.Info) bool {
+	return slices.ContainsFunc(reported(p), func(f Finding) bool {
+		return f.What == certs.Ending(c.Kind, c.NotAfter, p.Now) && (c.Kind == certs.KindAuthority || f.Node == c.Name)
+	})
 }

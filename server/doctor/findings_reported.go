@@ -12,6 +12,7 @@ import (
 // consequences says why each problem that a companion reports matters, by its code.
 var consequences = map[string]string{
 	"commits_wait":           "no write is acknowledged",
+	"certificate":            whyCertificate,
 	"client_refused":         "a consumer that is refused gets no changes, and its slot retains WAL",
 	"consumers_wait":         "they get no changes and cannot log in, and their slots retain WAL",
 	"port_closed":            "consumers get no changes, and their slots retain WAL",

@@ -40,6 +40,7 @@ type Identity struct {
 type loadedFiles struct {
 	pair   *tls.Certificate
 	roots  *x509.CertPool
+	expiry Expiry
 	stamps [3]stamp
 	number int // 1 for the first files, and one more for each reload
 }
@@ -91,11 +92,12 @@ func (i *Identity) Reload() error {
 	if !roots.AppendCertsFromPEM(content) {
 		return fmt.Errorf("%s contains no certificate", i.path(AuthorityFile))
 	}
+	authorities, _ := parse(content) // the pool skips a broken certificate; the end of the authority is then unknown
 	number := 1
 	if before := i.current.Load(); before != nil {
 		number += before.number
 	}
-	i.current.Store(&loadedFiles{pair: &pair, roots: roots, stamps: stamps, number: number})
+	i.current.Store(&loadedFiles{pair: &pair, roots: roots, expiry: expiryOf(&pair, authorities), stamps: stamps, number: number})
 	return nil
 }
 
