@@ -32,7 +32,7 @@ type Config struct {
 
 // A Status describes a tracker at one moment.
 type Status struct {
-	HasSource bool   // whether WAL arrives
+	HasSource bool   // whether WAL arrives, or the source is a primary that has nothing to send
 	Ready     bool   // whether drivers get the tables of commits; the decoding rests while none listens
 	Listeners int    // drivers
 	Refused   uint64 // requests without the right token
@@ -48,6 +48,7 @@ type server struct {
 	cfg     Config
 	relay   *relay.Relay
 	service *tracker.Service
+	flow    *flowWatch
 	refused atomic.Uint64
 }
 
@@ -60,7 +61,7 @@ func Run(ctx context.Context, cfg Config, l net.Listener) error {
 	if err != nil {
 		return err
 	}
-	s := &server{cfg: cfg, relay: r, service: tracker.NewService(r.FollowWAL, cfg.Log)}
+	s := &server{cfg: cfg, relay: r, service: tracker.NewService(r.FollowWAL, cfg.Log), flow: &flowWatch{cfg: cfg, relay: r}}
 	web := &http.Server{Handler: s.routes(), ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug)}
 	ctx, stop := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
@@ -68,6 +69,7 @@ func Run(ctx context.Context, cfg Config, l net.Listener) error {
 	running.Go(func() { stop(s.service.Run(ctx)) })
 	running.Go(func() { stop(web.Serve(l)) })
 	running.Go(func() { watchLogins(ctx, cfg, r) })
+	running.Go(func() { s.flow.run(ctx) })
 	<-ctx.Done()
 	web.Close() //nolint:errcheck // the service ends the other streams
 	running.Wait()
@@ -86,7 +88,7 @@ func (s *server) routes() http.Handler {
 
 func (s *server) status() Status {
 	listeners, ready := s.service.Activity()
-	return Status{HasSource: s.relay.Status().Connected, Ready: ready, Listeners: listeners, Refused: s.refused.Load()}
+	return Status{HasSource: s.relay.Status().Connected && !s.flow.dry.Load(), Ready: ready, Listeners: listeners, Refused: s.refused.Load()}
 }
 
 const noSource = "the tracker gets no WAL: see its log"
