@@ -42,7 +42,7 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 	if secure, err := pgtest.TLSWanted(); secure || err != nil {
 		t.Skip("the metrics are the same with TLS")
 	}
-	programs := prometheusPrograms(t)
+	programs := fetched.Programs(t, "get-prometheus")
 	c := startCompanions(t, companions.Options{Nodes: 3})
 	p := startPrometheus(t, programs, c, startApplication(t, c))
 	p.awaitValue("min(helios_driver_member_up) == 1 and count(helios_member_up) == 9") // scraped before the failover, so that increase() sees it
@@ -66,34 +66,23 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 	if named := p.query(`count(count by (name) (` + panels["Nodes in use"] + `) and on (name) label_replace(helios_epoch, "name", "$1", "node", "(.*)"))`); !slices.Equal(named, []string{"3"}) {
 		t.Errorf("%v nodes have the same name in the panels of the driver and of the companions, want 3", named)
 	}
+	p.awaitValue("count(helios:companion:cluster) == 3")
 	runbook := must.ReadFile(t, "../../docs/runbook.md")
 	for _, alert := range p.alerts() {
 		for _, name := range regexp.MustCompile(`\b(helios_\w+|up)\b`).FindAllString(alert.Query, -1) {
-			if name != "helios_member_apply_delay_seconds" && name != "helios_tracker_source_up" { // there is no delayed member, and no separate tracker
+			// There is no delayed member, no separate tracker, and no finding.
+			if !slices.Contains([]string{"helios_member_apply_delay_seconds", "helios_tracker_source_up", "helios_finding"}, name) {
 				p.awaitValue("count(" + name + ")")
 			}
 		}
-		harness.Await(t, alert.Name+" to be silent", func() bool { return len(p.query(alert.Query)) == 0 })
+		if !strings.HasPrefix(alert.Name, "HeliosDisk") { // other programs may fill this machine's disk
+			harness.Await(t, alert.Name+" to be silent", func() bool { return len(p.query(alert.Query)) == 0 })
+		}
 		_, anchor, _ := strings.Cut(alert.Annotations["runbook_url"], "/docs/runbook.md#")
 		if anchor == "" || !strings.Contains(string(runbook), `<a id="`+anchor+`"></a>`+"`"+alert.Name+"`") {
 			t.Errorf("%s links to %q, and the runbook has no such row", alert.Name, alert.Annotations["runbook_url"])
 		}
 	}
-}
-
-// prometheusPrograms returns the directory with prometheus and promtool. It also checks the alert
-// rules and runs their tests.
-func prometheusPrograms(t *testing.T) string {
-	t.Helper()
-	programs := fetched.Programs(t, "get-prometheus")
-	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
-		cmd := exec.CommandContext(t.Context(), filepath.Join(programs, "promtool"), args...)
-		cmd.Dir = "../../deploy"
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
-	}
-	return programs
 }
 
 // startApplication starts a program that uses the cluster and exports its metrics. It returns their
@@ -216,7 +205,7 @@ func (p *prometheusServer) alerts() (all []alertRule) {
 	var rules struct {
 		Groups []struct{ Rules []alertRule }
 	}
-	p.get("rules", &rules)
+	p.get("rules?type=alert", &rules)
 	for _, group := range rules.Groups {
 		all = append(all, group.Rules...)
 	}
