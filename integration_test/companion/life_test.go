@@ -68,14 +68,23 @@ func live(t *testing.T, steps []lifeStep) {
 // count only when all companions are new.
 func TestLifeOfANodeBeginsWithTheLastRelease(t *testing.T) {
 	tier.Nightly(t)
-	l := startLife(t, releasedHelios(t, fifthRelease))
+	liveThroughUpgrade(t, sixthRelease)
+}
+
+func TestLifeOfANodeBeginsWithTheFifthRelease(t *testing.T) {
+	tier.Nightly(t)
+	liveThroughUpgrade(t, fifthRelease)
+}
+
+func liveThroughUpgrade(t *testing.T, revision string) {
+	l := startLife(t, releasedHelios(t, revision))
 	l.upgrade(l.replica())
 	l.consumers.awaitCopies(2)
 	l.crash()
 	l.consumers.check("after a failover during the upgrade")
 	l.consumers.awaitCopies(2)
 	l.take(lifeStepNamed(t, "upgrade"))
-	awaitParameter(t, "wal_receiver_timeout", "1min", l.Nodes...) // that release has set it
+	awaitParameter(t, "wal_receiver_timeout", "1min", l.Nodes...) // the fifth release has set it
 	l.take(lifeStepNamed(t, "crash"))
 	l.finish()
 }

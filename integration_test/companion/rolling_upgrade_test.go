@@ -1,6 +1,7 @@
 package companion_test
 
 import (
+	"bytes"
 	"os/exec"
 	"testing"
 	"time"
@@ -20,6 +21,7 @@ const (
 	thirdRelease  = "06e119b8"
 	fourthRelease = "ac45b7de"
 	fifthRelease  = "e30f5250"
+	sixthRelease  = "6a55ffc9"
 )
 
 // releasedHelios returns the path of the helios program of a release.
@@ -72,6 +74,36 @@ func TestCompanionsFailOverDuringAnUpgradeFromTheFourthRelease(t *testing.T) {
 func TestCompanionsFailOverDuringAnUpgradeFromTheFifthRelease(t *testing.T) {
 	tier.Nightly(t)
 	failOverDuringUpgrade(t, fifthRelease)
+}
+
+func TestCompanionsFailOverDuringAnUpgradeFromTheSixthRelease(t *testing.T) {
+	tier.Nightly(t)
+	failOverDuringUpgrade(t, sixthRelease)
+}
+
+// An upgraded cluster keeps max_disk_stall off, and takes a value only when all companions would store it.
+func TestAnUpgradedClusterGetsMaxDiskStallByAnOrder(t *testing.T) {
+	tier.Nightly(t)
+	c, k, upgrade := startReleased(t, sixthRelease)
+	limit := api.Duration(30 * time.Second)
+	set := func() error {
+		_, err := operator(t, c.Nodes...).ChangeSettings(pgtest.Context(t), api.SettingsPatch{MaxDiskStall: &limit})
+		return err
+	}
+	for _, n := range []*companions.Node{c.Nodes[2], c.Nodes[1], c.Nodes[0]} {
+		if err := set(); err == nil {
+			t.Fatalf("the setting was changed before the upgrade of %s", n.Name)
+		}
+		upgrade(n)
+	}
+	o := newOnlooker(t, c.Nodes[0])
+	o.await("", "")
+	if printed, code := o.helios("doctor"); code != 0 || !bytes.Contains(printed, []byte("helios settings set max_disk_stall=30s")) {
+		t.Errorf("helios doctor exits with %d, want 0 and the advice to set max_disk_stall:\n%s", code, printed)
+	}
+	harness.Await(t, "the setting to be accepted", func() bool { return set() == nil })
+	awaitOverview(t, c, "the new setting", func(o *api.Overview) bool { return o.Settings.MaxDiskStall == limit })
+	k.audit(0)
 }
 
 // failOverDuringUpgrade replaces the companions of a release one by one. The primary crashes while

@@ -31,13 +31,17 @@ func TestSettingsOfEarlierReleasesAreRead(t *testing.T) {
 		if slices.Contains([]string{"v1", "v2", "v3", "v4"}, filepath.Base(files)) {
 			gate = "helios"
 		}
+		senderTimeout, receiverTimeout := "", ""
+		if gate == "helios" || filepath.Base(files) == "v5" {
+			senderTimeout, receiverTimeout = "30s", "10s"
+		}
 
 		ok(t, i.Configure(map[string]string{"work_mem": "5MB"}))
 		again := detachedFrom(t, Config{Binaries: i.cfg.Binaries, Name: i.cfg.Name, Dir: i.cfg.Dir, Log: i.cfg.Log, Detached: true})
 		settings, err := again.conf.Settings()
 		ok(t, err)
 		for name, want := range map[string]string{
-			"work_mem": "5MB", "synchronous_standby_names": gate, "wal_sender_timeout": "30s", "wal_receiver_timeout": "10s",
+			"work_mem": "5MB", "synchronous_standby_names": gate, "wal_sender_timeout": senderTimeout, "wal_receiver_timeout": receiverTimeout,
 			"primary_conninfo": "host=127.0.0.1,127.0.0.1 port=7102,5501 user=postgres " + passfile + "application_name=n2 " +
 				"connect_timeout=3 keepalives_idle=5 keepalives_interval=2 keepalives_count=2",
 		} {
