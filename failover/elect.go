@@ -341,6 +341,9 @@ func (e *Engine) remedy() string {
 	if !e.reached(e.election.searchSince.Add(e.state.Settings.Lease)) {
 		return ""
 	}
+	if node := e.working(); node != "" {
+		return "; waiting for " + node + ", which reads or replays its WAL: helios status shows how far it is"
+	}
 	var text strings.Builder
 	var away []string
 	for _, m := range e.postgresMembers() {

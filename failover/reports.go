@@ -69,7 +69,7 @@ func (e *Engine) receiveReport(r Report) {
 		return
 	}
 	p.seqs[r.Run] = r.Seq
-	if r.ReplayLSN != p.ReplayLSN || r.AwaitsArchive {
+	if r.ReplayLSN != p.ReplayLSN || r.AwaitsArchive || e.recoversAlone(r) {
 		p.replayedAt = e.now
 	}
 	p.Report, p.heardAt, p.dead = r, e.now, false

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -59,6 +60,7 @@ type Agent struct {
 	background    sync.WaitGroup // work that continues after a method has returned
 	ordersChanged chan struct{}  // an element requests new orders for the guard
 	runEnded      chan struct{}  // closed when Run ends
+	scanning      atomic.Bool    // findWALEnd has begun a search that has not ended
 	archiveWait   archiveWait
 
 	// mu protects the fields below. The package comment has the order of locks.

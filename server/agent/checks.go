@@ -60,6 +60,7 @@ func (ck *checks) noteStart(at time.Duration) {
 	ck.startedAt = at
 	ck.condition.admission, ck.condition.replay, ck.condition.config.version = admission{}, "", ""
 	ck.condition.frozenReceiver, ck.condition.config.risks = 0, nil
+	ck.condition.recovery = recovery{}
 }
 
 // noteFailure records why the server has ended or did not start.

@@ -31,6 +31,7 @@ type condition struct {
 
 	frozenReceiver int // process ID of a walreceiver that no longer runs; 0 if there is none
 	archive        archiveTrial
+	recovery       recovery
 }
 
 // addTo adds the condition of the node to a report that is otherwise complete.

@@ -19,7 +19,7 @@ import (
 // answer must arrive within seal_budget. It names the rest as buffered WAL.
 const sealWait = 100 * time.Millisecond
 
-// sealBudget limits all queries to the server for a seal.
+// sealBudget limits all queries to the server for a seal. The search for the end of a stopped server's WAL continues after it.
 const sealBudget = time.Second
 
 // Seal promises that this node takes no more WAL of epochs before the given one, and returns the
@@ -201,6 +201,9 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 	if !hasData(a.cfg.DataDir) {
 		return errors.New("there is no data directory")
 	}
+	if a.scanning.Load() {
+		return errScanning
+	}
 	select {
 	case a.serverLock <- struct{}{}:
 		defer a.unlockServer()
@@ -215,7 +218,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 	}
 	if end == (wal.Position{}) || end.Compare(a.relay.Replicator().Position()) < 0 {
 		var err error
-		if end, err = a.pg.WALEnd(ctx); err != nil {
+		if end, err = a.findWALEnd(ctx); err != nil {
 			return err
 		}
 	}

@@ -18,7 +18,27 @@ type admission struct {
 	began   time.Duration // when the attempt began
 	refusal string        // why the server refuses every new session; "" if it does not
 	denial  string        // why it refuses the companion's session, although it may serve other clients
+	cause   refusalCause
 }
+
+// A refusalCause is the kind of error with which a server refuses every session.
+type refusalCause uint8
+
+const (
+	causeNone  refusalCause = iota // it does not refuse, or does not answer at all
+	causePhase                     // it starts, recovers or shuts down
+	causeOther
+)
+
+func causeOf(refused *pgconn.PgError) refusalCause {
+	if refused.Code == "57P03" { // cannot_connect_now
+		return causePhase
+	}
+	return causeOther
+}
+
+// mayRecover reports whether a recovery may be the reason why the server has no session.
+func (m admission) mayRecover() bool { return m.cause <= causePhase && m.denial == "" }
 
 // admissionOf judges the result of an attempt to open a session. It returns false if the error says
 // nothing about the server, for example because a program has deleted the Unix socket.
@@ -32,7 +52,7 @@ func admissionOf(err error) (admission, bool) {
 		refused.Code == "3D000", refused.Code == "55000", refused.Code == "42501": // this database is missing, closed or forbidden (InitPostgres in postinit.c)
 		return admission{denial: refused.Message}, true
 	}
-	return admission{refusal: refused.Message}, true
+	return admission{refusal: refused.Message, cause: causeOf(refused)}, true
 }
 
 // openSession opens a superuser's session, and records whether the server accepts it.

@@ -69,6 +69,7 @@ type Instance struct {
 	conf   *pgconf.Files
 	pgWAL  *pgwal.Dir
 	reader walReader
+	ends   *endFinder
 	tools  *toolRunner
 	trials *Trials
 

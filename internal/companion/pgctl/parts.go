@@ -21,6 +21,7 @@ func assemble(cfg Config, user account.User) *Instance {
 	pgWAL, reader := pgwal.New(data, user, conf), walReader{cfg.Dir}
 	tools := &toolRunner{detached: cfg.Detached, user: user, programs: installed, data: data}
 	i := &Instance{cfg: cfg, user: user, programs: installed, data: data, conf: conf, pgWAL: pgWAL, reader: reader, tools: tools}
+	i.ends = &endFinder{reader: reader, server: i.current, turn: make(chan struct{}, 1)}
 	i.trials = &Trials{host: i, spare: cfg.Spare, user: user, programs: installed, data: data, conf: conf}
 	i.cloner = &cloner{user: user, programs: installed, data: data, conf: conf, pgWAL: pgWAL, tools: tools}
 	i.rewinder = &rewinder{host: i, user: user, data: data, conf: conf, reader: reader, tools: tools}

@@ -49,7 +49,7 @@ func (i *Instance) localData(ctx context.Context) (LocalData, error) {
 		return LocalData{}, err
 	}
 	d := LocalData{SystemID: c.SystemID, CleanShutdown: c.State.Clean(), CanRewind: c.CanRewind(), Broken: i.data.IsBroken()}
-	d.Position, err = i.reader.walEnd(ctx, c)
+	d.Position, err = i.ends.find(ctx, c)
 	if err != nil {
 		return d, err
 	}

@@ -24,7 +24,7 @@ func (i *Instance) AvoidForeignTimelines(ctx context.Context, cluster wal.Switch
 	}
 	target := "latest"
 	if newest, known := i.pgWAL.NewestTimeline(ctx, c.Reached()); !known || newest.Timeline > c.Reached() {
-		end, err := i.reader.walEnd(ctx, c)
+		end, err := i.ends.find(ctx, c)
 		if err != nil {
 			return i.failed(err)
 		}

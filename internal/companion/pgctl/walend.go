@@ -29,6 +29,8 @@ type walReader struct {
 // files of newer timelines. The WAL of a replica may continue on a newer timeline. That is the case
 // if the replica has received WAL of the newer timeline, and if all WAL that it has replayed is
 // part of the history of that timeline.
+//
+// The result is kept while the files are unchanged. [Instance.Scan] shows the progress of the search.
 func (i *Instance) WALEnd(ctx context.Context) (wal.Position, error) {
 	if i.Running() {
 		return wal.Position{}, i.failed(errRunning)
@@ -37,7 +39,7 @@ func (i *Instance) WALEnd(ctx context.Context) (wal.Position, error) {
 	if err != nil {
 		return wal.Position{}, err
 	}
-	end, err := i.reader.walEnd(ctx, c)
+	end, err := i.ends.find(ctx, c)
 	return end, i.failed(err)
 }
 
@@ -62,6 +64,11 @@ func (w walReader) openWAL(c ControlData) *walfile.Dir {
 }
 
 func (w walReader) walEnd(ctx context.Context, c ControlData) (wal.Position, error) {
+	return w.walEndEach(ctx, c, func(*wal.Record) {})
+}
+
+// walEndEach is like walEnd, and calls each for every record that it reads.
+func (w walReader) walEndEach(ctx context.Context, c ControlData, each func(*wal.Record)) (wal.Position, error) {
 	dir := w.openWAL(c)
 	defer dir.Close() //nolint:errcheck // only read
 	timelines, err := w.timelinesAhead(c)
@@ -76,7 +83,7 @@ func (w walReader) walEnd(ctx context.Context, c ControlData) (wal.Position, err
 		if t != c.Reached() && !c.follows(h, t) {
 			continue
 		}
-		end, err := scanLog(ctx, dir, c, h, t)
+		end, err := scanRecords(ctx, dir, c, h, t, each)
 		if err != nil {
 			return wal.Position{}, err
 		}

@@ -67,6 +67,9 @@ func ParseLockFile(content []byte) (l LockFile, err error) {
 	return l, nil
 }
 
+// Start returns when the postmaster was started, in whole seconds.
+func (l LockFile) Start() time.Time { return l.start }
+
 // Names reports whether the file was written by a server of this data directory.
 func (l LockFile) Names(dir string) bool {
 	same, _ := SameDir(l.dir, dir)
