@@ -244,7 +244,7 @@ func (w *wiring) agent(l net.Listener, state func() *failover.State) (*agent.Age
 		w.newPassword = credentials.RandomPassword() // stored only if the node creates a cluster
 		cfg.Password = w.newPassword
 	}
-	cfg.Bulletin = w.bulletin
+	cfg.Bulletin, cfg.RestoreModes = w.bulletin, func() { restoreModes(w.cfg, w.log) }
 	cfg.Guard = w.guard(cfg.Guarded(consensus.LogFile(w.logDir())))
 	a, err := agent.New(cfg)
 	if err != nil {

@@ -113,6 +113,8 @@ type Config struct {
 	// Guard gives orders to a process that protects the server when the companion ends or freezes.
 	// It must not block. The field is nil if there is no such process.
 	Guard func(guard.Orders)
+	// RestoreModes takes away the permissions of files that PostgreSQL does not accept. It may be nil.
+	RestoreModes func()
 
 	HealthInterval time.Duration // health_check_interval: time between two probes of PostgreSQL
 	HealthTimeout  time.Duration // health_check_timeout: time limit for an answer of PostgreSQL

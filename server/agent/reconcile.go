@@ -103,6 +103,7 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 		return attempt{step: stepNone}, err
 	}
 	defer a.unlockServer()
+	a.restoreModes() // a rewind, a clone and a walreceiver need them too
 	if err := a.checkData(ctx); err != nil {
 		return attempt{step: stepNone}, err
 	}
@@ -221,6 +222,7 @@ func (a *Agent) start(ctx context.Context) error {
 	if running, err := a.pg.Adopt(ctx); err != nil || running {
 		return a.noteStartResult(err)
 	}
+	a.restoreModes()
 	if err := a.pg.Configure(a.settings.startSettings()); err != nil {
 		return err
 	}
@@ -231,6 +233,12 @@ func (a *Agent) start(ctx context.Context) error {
 	waiting, cancel := context.WithTimeoutCause(ctx, startLimit, fmt.Errorf("not ready within %v", startLimit))
 	defer cancel()
 	return a.noteStartResult(a.pg.Start(waiting))
+}
+
+func (a *Agent) restoreModes() {
+	if a.cfg.RestoreModes != nil {
+		a.cfg.RestoreModes()
+	}
 }
 
 // startLimit is how long a step waits until a started server accepts connections. If the server
