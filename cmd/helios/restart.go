@@ -36,7 +36,7 @@ to see the progress again. With --json the progress goes to the standard error.`
 		fs.BoolVar(&r.order.All, "all", false, "restart all nodes")
 		fs.BoolVar(&r.order.Pending, "pending", false, "restart the nodes whose settings or programs wait for it")
 		fs.BoolVar(&r.order.InPlace, "in-place", false, "the primary keeps its role")
-		fs.BoolVar(&r.order.Force, "force", false, "also if commits wait or no failover is possible meanwhile")
+		fs.BoolVar(&r.order.Force, "force", false, "also if commits wait or no failover is possible meanwhile, or a replica refuses sessions")
 		fs.DurationVar((*time.Duration)(&r.order.Limit), "limit", 5*time.Minute, "longest `DURATION` that a step waits for its turn, and for its node")
 		fs.BoolVar(&r.cancel, "cancel", false, "end the restart that is under way")
 		return r.run

@@ -51,6 +51,20 @@ func (c Cluster) absent(node string) *Refusal {
 	return nil
 }
 
+// refuses reports whether the server of a replica runs, but refuses every session.
+func (c Cluster) refuses(node string) bool {
+	return node != c.State.Primary && slices.ContainsFunc(c.Reports[node].Problems, func(p topology.Problem) bool { return p.Code == "refuses_sessions" })
+}
+
+// unstoppable is like absent, for a server that the order is to stop. Of a replica that refuses every session, the
+// companion cannot check all that its next start needs, so it is stopped only by force.
+func (c Cluster) unstoppable(o failover.Restart, node string) *Refusal {
+	if o.Force && c.refuses(node) {
+		return nil
+	}
+	return c.absent(node)
+}
+
 // backlog is how many bytes of WAL a replica may lack and still count as caught up, as in a switchover.
 const backlog = 16 << 20
 

@@ -158,9 +158,9 @@ func (t *turn) watch() Decision {
 	case t.staysClosed():
 		return t.fail(step.Node + " was restarted, but admits no session yet. If a transaction with more than 64 subtransactions was open, " +
 			"a delayed replica admits none until it has replayed the end of that transaction: wait for its delay of " + t.Reports[step.Node].ApplyDelay)
-	case why != nil:
-	case t.Reports[step.Node].StartedAt.Equal(step.StartedAt):
+	case t.unstoppable(t.order, step.Node) == nil && t.Reports[step.Node].StartedAt.Equal(step.StartedAt):
 		return t.notStopped()
+	case why != nil:
 	case loss != "":
 		return t.fail(loss)
 	case step.Node != t.State.Primary && !t.delayed(step.Node):
@@ -181,7 +181,7 @@ const openingLimit = 30 * time.Second
 func (t *turn) staysClosed() bool {
 	r := t.Reports[t.step().Node]
 	failing := slices.ContainsFunc(r.Problems, func(p topology.Problem) bool { return p.Code == "postgres_ended" })
-	starts := r.ApplyDelay != "" && r.Postgres == failover.ServerStarting && !failing
+	starts := r.ApplyDelay != "" && r.Postgres == failover.ServerStarting && !failing && !t.refuses(t.step().Node)
 	return starts && t.waited >= min(t.order.Limit, max(openingLimit, t.order.Limit/10))
 }
 

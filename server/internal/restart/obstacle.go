@@ -31,7 +31,7 @@ func (c Cluster) now(o failover.Restart) standard {
 
 // obstacle returns why a step must not stop its server, or nil.
 func (c Cluster) obstacle(o failover.Restart, step failover.RestartStep, by standard) *Refusal {
-	if why := c.absent(step.Node); why != nil {
+	if why := c.unstoppable(o, step.Node); why != nil {
 		return why
 	}
 	if why := c.Objections[step.Node]; why != "" {

@@ -56,10 +56,12 @@ func (c Cluster) arrange(o failover.Restart, nodes []string) ([]failover.Restart
 		if !slices.Contains(nodes, m.Name) {
 			continue
 		}
-		switch why := c.absent(m.Name); {
+		switch why := c.unstoppable(o, m.Name); {
 		case why != nil && m.Maintenance && o.Node == "":
 			before = append(before, failover.RestartStep{Node: m.Name, Method: failover.RestartReplica, Status: failover.RestartSkipped})
 			continue
+		case why != nil && c.refuses(m.Name):
+			return nil, refuse("--force restarts it all the same", "%s", why.Why)
 		case why != nil:
 			return nil, refuse(hintRepair+"; the order skips a node that is in maintenance and not up", "%s", why.Why)
 		}
