@@ -69,7 +69,7 @@ type Report struct {
 	Slots SlotReport `json:"slots,omitzero"`
 	// AwaitsArchive is true while the node's promotion waits for the WAL archive. The node limits that wait itself.
 	AwaitsArchive bool `json:"awaits_archive,omitempty"`
-	// Advances is true while the server is not up, and a scan of its WAL or its recovery makes progress. Reason says how far it is.
+	// Advances is true while a scan of the server's WAL, or its recovery after a start, makes progress. Reason says how far it is.
 	Advances bool `json:"advances,omitempty"`
 	// CommitLSN is set by a primary: up to LSN, no record of a commit or of a prepared transaction ends after it. If it
 	// is 0, any WAL up to LSN may have one.

@@ -490,6 +490,8 @@ func (a *actor) set(word string) error {
 		a.SystemID, a.Reign, a.Mark = 7, 1, Mark{Position: wal.Position{Timeline: a.Timeline, LSN: a.LSN}, Sum: uint32(a.LSN)}
 	case "lacks":
 		a.Lacks = "it lacks WAL"
+	case "advances":
+		a.Advances = value != "no"
 	case "reading":
 		a.Reading = value != "done"
 	case "why":

@@ -110,7 +110,9 @@ func TestDrillACrashedPrimaryWithMuchWALComesBack(t *testing.T) {
 	t.Logf("FIGURES with %d MB of WAL since the checkpoint, the primary acknowledged a commit %v after the start of its companion; pg_ctl start needs %v",
 		size>>20, time.Since(began).Round(100*time.Millisecond), plain.Round(100*time.Millisecond))
 	shown := strings.Join(notes, "\n")
-	t.Logf("status has shown:\n%s", shown)
+	if len(notes) > 0 {
+		t.Logf("status has shown %d notes, from %q to %q", len(notes), notes[0], notes[len(notes)-1])
+	}
 	if !testing.Short() && !strings.Contains(shown, "its recovery has replayed") {
 		t.Error("status has not shown how far the recovery was")
 	}
