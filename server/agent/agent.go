@@ -52,6 +52,7 @@ type Agent struct {
 	founder    *founder
 	commits    lastcommit.Finder
 	drainer    *drainer
+	mender     *mender
 
 	serverLock    chan struct{}  // holds one element while an action changes the server
 	wake          chan struct{}  // an element requests the next step at once

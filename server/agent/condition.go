@@ -32,6 +32,7 @@ type condition struct {
 	frozenReceiver int // process ID of a walreceiver that no longer runs; 0 if there is none
 	archive        archiveTrial
 	recovery       recovery
+	shutdownHangs  bool // only an immediate shutdown would end it, and that would empty unlogged tables
 }
 
 // addTo adds the condition of the node to a report that is otherwise complete.
@@ -61,12 +62,18 @@ func (c *condition) addTo(r *failover.Report, node nodeState, delay string, para
 		if !r.Ahead {
 			r.Reason = refusal
 		}
-		r.Problems = append(r.Problems, topology.Problem{
-			Code: "refuses_sessions", What: refusal,
-			Fix: "see PostgreSQL's log; wait for the end of a recovery, and end a shutdown that waits for clients with pg_ctl stop -m fast",
-		})
+		r.Problems = append(r.Problems, c.admission.finding(r.Node))
 	case r.Postgres == failover.ServerStarting:
 		r.Reason = cmp.Or(r.Reason, refusal)
+		if c.admission.cause > causePhase {
+			r.StartedAt, r.Problems = node.postmasterStart(), append(r.Problems, c.admission.finding(r.Node))
+		}
+	}
+	if c.shutdownHangs {
+		r.Problems = append(r.Problems, topology.Problem{
+			Code: "shutdown_hangs", What: "the shutdown of PostgreSQL makes no progress, and an immediate one would empty its unlogged tables",
+			Fix: "look for the process of PostgreSQL that does not end; to give up the rows of unlogged tables, run pg_ctl stop -m immediate",
+		})
 	}
 	r.Reason = pglog.OneLine(r.Reason)
 }

@@ -38,6 +38,7 @@ func (a *Agent) watchEnd(ctx context.Context) {
 // all of it.
 type process struct {
 	startedAt time.Duration // when it was started or adopted
+	launched  time.Time     // its start time in postmaster.pid, which identifies it while it admits no session
 	known     bool          // it runs, and has reported the facts
 	diverged  bool
 	unseen    wal.Position // end of the WAL in the files of a standby that accepts no connections yet; zero if the files were not read
@@ -51,9 +52,10 @@ type process struct {
 
 // noteRunning records that a server was started or adopted.
 func (a *Agent) noteRunning() {
+	launched := a.pg.StartTime()
 	a.mu.Lock()
 	a.state, a.reason, a.stepDown.stopped = failover.ServerStarting, "", ""
-	a.process = process{startedAt: a.clock()}
+	a.process = process{startedAt: a.clock(), launched: launched}
 	a.checks.noteStart(a.process.startedAt)
 	a.mu.Unlock()
 	notify(a.serverStarted)
@@ -135,6 +137,7 @@ func (a *Agent) watchHealth(ctx context.Context) {
 		parts.Go(func() { watch(ctx) })
 	}
 	parts.Go(func() { a.watchRecovery(ctx) })
+	parts.Go(func() { a.mender.run(ctx) })
 	parts.Wait()
 }
 
@@ -166,6 +169,9 @@ func (a *Agent) watchServer(ctx context.Context) {
 				a.checkGate(ctx)
 			}
 			now := a.clock()
+			if !answered {
+				g.noteWork(a.pg.Preparation(), now)
+			}
 			over := g.ended(a.hasAnswered(), now)
 			switch {
 			case s.update(answered, a.relay.Replicator().Position(), asked, now) && over:
@@ -203,6 +209,15 @@ type startupGrace struct {
 	firstLook time.Duration // when the server was first probed
 	running   bool          // firstLook has been set
 	answered  bool
+	work      uint64 // the last result of pgctl.Instance.Preparation
+}
+
+// noteWork begins the time limit anew while the postmaster prepares its start.
+func (g *startupGrace) noteWork(work uint64, now time.Duration) {
+	if work != 0 && work != g.work {
+		g.firstLook = now
+	}
+	g.work = work
 }
 
 // ended reports whether the time limit no longer applies: the server has answered, or has had

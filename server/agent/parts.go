@@ -33,6 +33,7 @@ var (
 	_ copierHost   = (*Agent)(nil)
 	_ delayedHost  = (*Agent)(nil)
 	_ founderHost  = (*Agent)(nil)
+	_ menderHost   = (*Agent)(nil)
 	_ moverHost    = (*Agent)(nil)
 	_ upgraderHost = (*Agent)(nil)
 )
@@ -68,5 +69,6 @@ func (a *Agent) makeParts() {
 	}
 	a.delayed = &delayedReceiver{cfg: cfg, pg: pg, host: a, relay: a.relay, promises: a.promises, files: a.files}
 	a.founder = &founder{cfg: cfg, log: log, pg: pg, host: a, promises: a.promises}
+	a.mender = &mender{cfg: cfg, log: log, clock: clock, pg: pg, host: a, checks: a.checks}
 	a.drainer = &drainer{log: log, clock: clock, pg: pg, probeConn: a.probeConn}
 }

@@ -41,12 +41,18 @@ func (a *Agent) findWALEnd(ctx context.Context) (wal.Position, error) {
 	}
 }
 
-// A recovery is what is known about the recovery of a server that accepts no sessions. The zero value means none.
+// A recovery is what is known about the recovery after a start or a crash. The zero value means none.
 type recovery struct {
 	pgctl.Progress
 
 	active  bool
 	movedAt time.Duration // when it last advanced; 0 if it has not
+}
+
+// replaysOwnWAL reports whether a standby admits sessions, but still replays the WAL that it had at its start. An election
+// cannot count it before that ends.
+func (n nodeState) replaysOwnWAL() bool {
+	return n.process.known && n.facts.Replaying && n.facts.Delay == "" && !n.facts.Paused
 }
 
 // watchRecovery follows the recovery of the server until ctx ends.
@@ -55,7 +61,7 @@ func (a *Agent) watchRecovery(ctx context.Context) {
 	var reached int64 // by earlier attempts; a recovery that fails again and again does not advance
 	for wait.For(ctx, wait.Next(checkupInterval)) == nil {
 		was, advanced := followed, false
-		if a.isAnswering() || !a.checks.latest().admission.mayRecover() {
+		if (a.isAnswering() && !a.current().replaysOwnWAL()) || !a.checks.latest().admission.mayRecover() {
 			followed, reached = pgctl.Recovery{}, 0
 		} else if advanced = a.pg.FollowRecovery(ctx, &followed, a.cfg.isReplica()); was.Startup != 0 && was.Startup != followed.Startup {
 			reached = max(reached, was.Done+1)
@@ -77,9 +83,9 @@ const (
 	workAftermath = 3 * time.Second
 )
 
-// addWork adds the progress of a scan or a recovery to the report of a server that is not up.
-func addWork(r *failover.Report, scan pgctl.Scan, rec recovery, now time.Duration) {
-	if r.Postgres == failover.ServerUp {
+// addWork adds the progress of a scan or a recovery to a report.
+func addWork(r *failover.Report, node nodeState, scan pgctl.Scan, rec recovery, now time.Duration) {
+	if r.Postgres == failover.ServerUp && (r.Streaming || !node.replaysOwnWAL()) {
 		return
 	}
 	add := func(what string, p pgctl.Progress, active bool, idle time.Duration) {

@@ -74,7 +74,7 @@ func (a *Agent) makeReport(numbered bool) (failover.Report, facts) {
 	r.Reason = a.copier.status.addTo(r.Reason, r.Postgres, a.clock())
 	a.upgrade.addTo(&r, a.assignment.Upgrade)
 	checked.addTo(&r, a.currentLocked(), a.cfg.delay(f), a.parameters.Problems())
-	addWork(&r, a.pg.Scan(), checked.recovery, a.clock())
+	addWork(&r, a.currentLocked(), a.pg.Scan(), checked.recovery, a.clock())
 	a.slots.addTo(&r)
 	if numbered {
 		r.Seq = a.requests.add(a.clock(), r.WantsLease)

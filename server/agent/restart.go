@@ -39,9 +39,8 @@ func (a *Agent) readNextStart(ctx context.Context) error {
 // CheckRestart returns an error if the server would not come back after a stop. It reads the
 // configuration files, so the next report has their newest state.
 func (a *Agent) CheckRestart(ctx context.Context) error {
-	if err := a.pg.Trials().CheckStart(ctx); err != nil {
-		shared, _, _ := a.pg.Conf().Shared() // if the file cannot be read, PostgreSQL has quoted nothing of it
-		return errors.New(failover.ReasonConfig + pglog.OneLine(pgconfig.Scrub(err.Error(), shared)))
+	if err := checkStart(ctx, a.pg); err != nil {
+		return err
 	}
 	primary := a.gate.primaryEpoch() != 0
 	if primary { // a slot may be newer than the last survey
@@ -63,6 +62,15 @@ func (a *Agent) CheckRestart(ctx context.Context) error {
 		return err
 	}
 	return a.checks.checkReturn(ctx)
+}
+
+// checkStart is the part of CheckRestart that needs no session.
+func checkStart(ctx context.Context, pg *pgctl.Instance) error {
+	if err := pg.Trials().CheckStart(ctx); err != nil {
+		shared, _, _ := pg.Conf().Shared() // if the file cannot be read, PostgreSQL has quoted nothing of it
+		return errors.New(failover.ReasonConfig + pglog.OneLine(pgconfig.Scrub(err.Error(), shared)))
+	}
+	return nil
 }
 
 // HasUnlogged reports whether the server has unlogged relations. It reads the directories of all databases.
@@ -91,8 +99,7 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 	if is, err := a.isStandbyOf(startedAt); !is {
 		return err
 	}
-	// On a standby this is a restartpoint. The stop then has little to write.
-	if err := errors.Join(a.CheckRestart(ctx), checkpoint(ctx, a.pg)); err != nil {
+	if err := a.prepareRestart(ctx); err != nil {
 		return err
 	}
 	slots, err := a.slots.logical.fetch(ctx)
@@ -127,16 +134,33 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 	return nil
 }
 
+// prepareRestart checks that a standby would come back, and runs a restartpoint, so that its stop has little to write.
+func (a *Agent) prepareRestart(ctx context.Context) error {
+	if a.checks.latest().admission.refusal != "" {
+		return checkStart(ctx, a.pg)
+	}
+	return errors.Join(a.CheckRestart(ctx), checkpoint(ctx, a.pg))
+}
+
+// postmasterStart returns the start time by which reports identify the running postmaster.
+func (n nodeState) postmasterStart() time.Time {
+	if n.process.known {
+		return n.facts.StartedAt
+	}
+	return n.process.launched
+}
+
 // isStandbyOf reports whether the postmaster that started at startedAt runs as a standby of a ready
 // primary. The error is nil if that postmaster has ended.
 func (a *Agent) isStandbyOf(startedAt time.Time) (bool, error) {
-	running := a.pg.Running()
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	running, standby, node := a.pg.Running(), a.cfg.isReplica(), a.current()
+	if node.process.known {
+		standby = node.facts.Recovery
+	}
 	switch {
-	case !running || !a.process.known || !a.facts.StartedAt.Equal(startedAt):
+	case !running || !node.postmasterStart().Equal(startedAt):
 		return false, nil
-	case !a.facts.Recovery || a.assignment.Phase != failover.PhaseReady || a.assignment.Primary.Name == a.cfg.Name:
+	case !standby || node.assignment.Phase != failover.PhaseReady || node.assignment.Primary.Name == a.cfg.Name:
 		return false, errors.New("the primary has changed")
 	}
 	return true, nil

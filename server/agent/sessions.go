@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/wait"
+	"github.com/heliosdb/helios/topology"
 )
 
 // An admission is the result of the newest attempt to open a session. Open sessions prove nothing
@@ -25,14 +26,23 @@ type admission struct {
 type refusalCause uint8
 
 const (
-	causeNone  refusalCause = iota // it does not refuse, or does not answer at all
-	causePhase                     // it starts, recovers or shuts down
-	causeOther
+	causeNone   refusalCause = iota // it does not refuse, or does not answer at all
+	causePhase                      // it starts, recovers or shuts down
+	causeMemory                     // a segment of its shared memory was removed; a restart makes new ones
+	causeSystem                     // another error of the system, or an internal one; a restart may end it
+	causeOther                      // a restart would change nothing, as with a wrong setting or too much load
 )
 
+// causeOf classifies an error by its code and its source file, which do not depend on lc_messages.
 func causeOf(refused *pgconn.PgError) refusalCause {
-	if refused.Code == "57P03" { // cannot_connect_now
+	switch {
+	case refused.Code == "57P03": // cannot_connect_now
 		return causePhase
+	case refused.Code == "58P01" && refused.File == "dsm_impl.c": // undefined_file in dsm_impl_posix
+		return causeMemory
+	case refused.File == "dfmgr.c": // a library does not load
+	case strings.HasPrefix(refused.Code, "58"), strings.HasPrefix(refused.Code, "XX"):
+		return causeSystem
 	}
 	return causeOther
 }
@@ -129,4 +139,13 @@ func (m admission) problem() string {
 		return "PostgreSQL accepts no new sessions: " + m.refusal
 	}
 	return ""
+}
+
+// finding returns the problem of a node whose server refuses every new session.
+func (m admission) finding(node string) topology.Problem {
+	fix := "see PostgreSQL's log, and correct the cause; helios restart --force " + node + " restarts a replica, and pg_ctl stop -m fast a primary"
+	if m.cause == causePhase {
+		fix = "see PostgreSQL's log; wait for the end of the recovery or the shutdown"
+	}
+	return topology.Problem{Code: "refuses_sessions", What: m.problem(), Fix: fix}
 }

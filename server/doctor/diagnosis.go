@@ -77,6 +77,7 @@ var effects = []struct {
 	{"disk_space", append([]string{"archive"}, serverFails...)},
 	{"config_file", []string{"postgres_ended", "postgres_down"}},
 	{"postgres_ended", serverFails[1:]},
+	{"shutdown_hangs", serverFails},
 	{"replay_paused", []string{"not_streaming"}},
 	{"login_refused", []string{"not_streaming"}},
 	{"wrong_password", []string{"not_streaming"}},

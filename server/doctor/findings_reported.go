@@ -45,6 +45,7 @@ var consequences = map[string]string{
 	"postgres_ended":         "it serves no clients and cannot be promoted while the cause lasts",
 	"read_only":              "it refuses writes, also as the primary",
 	"refuses_sessions":       "no client can connect; a primary is replaced if this lasts longer than promote_budget",
+	"shutdown_hangs":         "no client can connect, and the companion can neither start the server again nor make it a replica",
 	"replay_waits":           "its data becomes outdated, it lacks commits if it is promoted, and it cannot confirm commits in semisync",
 	"restore_command":        "a failover does not need it; but a replica that falls far behind must be cloned, and a restore with this command would fail",
 	"restored":               "after the loss of its machines, nothing that was written since the restore can be recovered",

@@ -26,7 +26,20 @@ func (i *Instance) StartTime() time.Time {
 	return lock.Start()
 }
 
-// A Recovery follows the startup process of a server that accepts no sessions yet. One goroutine may use it.
+// Preparation returns a number that grows while the postmaster works before it has a status; otherwise 0. It then listens, but
+// answers nothing, and reads the directories of all databases (RemovePgTempFiles in PostmasterMain, postmaster.c).
+func (i *Instance) Preparation() uint64 {
+	p, err := i.runningServer()
+	if err != nil {
+		return 0
+	}
+	if lock, ok, _ := postmaster.ReadLockFile(i.cfg.Dir); !ok || lock.PID != p.PID() || lock.Status != "" {
+		return 0
+	}
+	return p.Switches()
+}
+
+// A Recovery follows the startup process of a server. One goroutine may use it.
 type Recovery struct {
 	Progress
 

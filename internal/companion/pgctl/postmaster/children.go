@@ -31,11 +31,18 @@ func (p *Process) Children() []Child {
 			children = append(children, Child{
 				Stat: q, Title: title,
 				Bytes:    sumOf(procFile(q.PID, "io"), "rchar", "wchar"),
-				Switches: sumOf(procFile(q.PID, "status"), "voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"),
+				Switches: switchesOf(q.PID),
 			})
 		}
 	}
 	return children
+}
+
+// Switches is like [Child].Switches, for the postmaster.
+func (p *Process) Switches() uint64 { return switchesOf(p.pid) }
+
+func switchesOf(pid int) uint64 {
+	return sumOf(procFile(pid, "status"), "voluntary_ctxt_switches", "nonvoluntary_ctxt_switches")
 }
 
 func procFile(pid int, name string) string {
