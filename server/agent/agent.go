@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -53,6 +52,7 @@ type Agent struct {
 	commits    lastcommit.Finder
 	drainer    *drainer
 	mender     *mender
+	scanner    *walScanner
 
 	serverLock    chan struct{}  // holds one element while an action changes the server
 	wake          chan struct{}  // an element requests the next step at once
@@ -61,7 +61,6 @@ type Agent struct {
 	background    sync.WaitGroup // work that continues after a method has returned
 	ordersChanged chan struct{}  // an element requests new orders for the guard
 	runEnded      chan struct{}  // closed when Run ends
-	scanning      atomic.Bool    // findWALEnd has begun a search that has not ended
 	archiveWait   archiveWait
 
 	// mu protects the fields below. The package comment has the order of locks.

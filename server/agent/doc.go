@@ -18,7 +18,6 @@
 //   - isolation.go, guard.go: a primary without a lease, and the orders for the guard.
 //   - standing.go, evidence.go: whether the server has the WAL that other nodes have.
 //   - health.go, facts.go, data.go: probes of the server and of its data directory.
-//   - progress.go: the scan of a stopped server's WAL, and the progress of a recovery.
 //   - follow.go, conninfo.go, delayed.go, limits.go, restart.go: a running standby.
 //   - firstclone.go, discard.go: a node without data, and the deletion of a new server.
 //
@@ -35,6 +34,7 @@
 //   - upgrader (upgrade.go) does the node's part in a major upgrade.
 //   - delayedReceiver (delayedreceiver.go) receives the WAL of a delayed standby.
 //   - drainer (drain.go) lets clients finish before a planned stop.
+//   - walScanner (progress.go) reads the WAL of a stopped server. That file also follows recoveries.
 //   - mender (mender.go, shutdownwatch.go) ends a shutdown that hangs, and restarts a server that refuses all sessions.
 //   - mover (move.go) restarts a server at a new address.
 //   - archive.go, parameters.go and commits.go connect the packages walarchive, nodeconfig and lastcommit.

@@ -136,7 +136,7 @@ func (a *Agent) watchHealth(ctx context.Context) {
 	for _, watch := range []func(context.Context){a.watchServer, a.checks.watchSessions, a.checks.watchLogins, a.checks.watchDisks, a.checks.watchDiskStall} {
 		parts.Go(func() { watch(ctx) })
 	}
-	parts.Go(func() { a.watchRecovery(ctx) })
+	parts.Go(func() { a.checks.watchRecovery(ctx) })
 	parts.Go(func() { a.mender.run(ctx) })
 	parts.Wait()
 }

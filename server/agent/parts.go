@@ -70,5 +70,6 @@ func (a *Agent) makeParts() {
 	a.delayed = &delayedReceiver{cfg: cfg, pg: pg, host: a, relay: a.relay, promises: a.promises, files: a.files}
 	a.founder = &founder{cfg: cfg, log: log, pg: pg, host: a, promises: a.promises}
 	a.mender = &mender{cfg: cfg, log: log, clock: clock, pg: pg, host: a, checks: a.checks}
+	a.scanner = &walScanner{pg: pg, inBackground: a.inBackground}
 	a.drainer = &drainer{log: log, clock: clock, pg: pg, probeConn: a.probeConn}
 }

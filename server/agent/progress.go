@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
@@ -19,18 +20,26 @@ import (
 // errScanning has no numbers, because the leader logs each new text.
 var errScanning = errors.New("its companion is reading its WAL, so its position is not known yet")
 
-// findWALEnd returns the end of the stopped server's WAL. If ctx ends first, the search continues, and a
+// A walScanner searches the end of the stopped server's WAL in the background. It is safe for concurrent use.
+type walScanner struct {
+	pg           *pgctl.Instance
+	inBackground func(context.Context, func(context.Context))
+
+	active atomic.Bool // a search has begun and not ended
+}
+
+// findEnd returns the end of the stopped server's WAL. If ctx ends first, the search continues, and a
 // later call gets its result at once.
-func (a *Agent) findWALEnd(ctx context.Context) (wal.Position, error) {
-	if !a.scanning.CompareAndSwap(false, true) {
+func (s *walScanner) findEnd(ctx context.Context) (wal.Position, error) {
+	if !s.active.CompareAndSwap(false, true) {
 		return wal.Position{}, errScanning
 	}
 	var end wal.Position
 	done := make(chan error, 1)
-	a.inBackground(ctx, func(ctx context.Context) {
+	s.inBackground(ctx, func(ctx context.Context) {
 		var err error
-		end, err = a.pg.WALEnd(ctx)
-		a.scanning.Store(false)
+		end, err = s.pg.WALEnd(ctx)
+		s.active.Store(false)
 		done <- err
 	})
 	select {
@@ -56,20 +65,21 @@ func (n nodeState) replaysOwnWAL() bool {
 }
 
 // watchRecovery follows the recovery of the server until ctx ends.
-func (a *Agent) watchRecovery(ctx context.Context) {
+func (ck *checks) watchRecovery(ctx context.Context) {
 	var followed pgctl.Recovery
 	var reached int64 // by earlier attempts; a recovery that fails again and again does not advance
 	for wait.For(ctx, wait.Next(checkupInterval)) == nil {
 		was, advanced := followed, false
-		if (a.isAnswering() && !a.current().replaysOwnWAL()) || !a.checks.latest().admission.mayRecover() {
+		node, admitted := ck.host.current(), ck.latest().admission
+		if serves := node.process.known && admitted.refusal == "" && !node.replaysOwnWAL(); serves || !admitted.mayRecover() {
 			followed, reached = pgctl.Recovery{}, 0
-		} else if advanced = a.pg.FollowRecovery(ctx, &followed, a.cfg.isReplica()); was.Startup != 0 && was.Startup != followed.Startup {
+		} else if advanced = ck.pg.FollowRecovery(ctx, &followed, ck.cfg.isReplica()); was.Startup != 0 && was.Startup != followed.Startup {
 			reached = max(reached, was.Done+1)
 		}
-		a.checks.change(func(c *condition) (news bool) {
+		ck.change(func(c *condition) (news bool) {
 			c.recovery.Progress, c.recovery.active = followed.Progress, followed.Startup != 0
 			if advanced && followed.Done >= reached {
-				c.recovery.movedAt = a.clock()
+				c.recovery.movedAt = ck.clock()
 			}
 			return false
 		})

@@ -103,7 +103,7 @@ func (a *Agent) step(ctx context.Context, last *failure) (attempt, error) {
 		return attempt{step: stepNone}, err
 	}
 	defer a.unlockServer()
-	a.restoreModes() // a rewind, a clone and a walreceiver need them too
+	a.cfg.restoreModes() // a rewind, a clone and a walreceiver need them too
 	if err := a.checkData(ctx); err != nil {
 		return attempt{step: stepNone}, err
 	}
@@ -222,7 +222,7 @@ func (a *Agent) start(ctx context.Context) error {
 	if running, err := a.pg.Adopt(ctx); err != nil || running {
 		return a.noteStartResult(err)
 	}
-	a.restoreModes()
+	a.cfg.restoreModes()
 	if err := a.pg.Configure(a.settings.startSettings()); err != nil {
 		return err
 	}
@@ -235,9 +235,9 @@ func (a *Agent) start(ctx context.Context) error {
 	return a.noteStartResult(a.pg.Start(waiting))
 }
 
-func (a *Agent) restoreModes() {
-	if a.cfg.RestoreModes != nil {
-		a.cfg.RestoreModes()
+func (c Config) restoreModes() {
+	if c.RestoreModes != nil {
+		c.RestoreModes()
 	}
 }
 

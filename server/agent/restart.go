@@ -99,7 +99,13 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 	if is, err := a.isStandbyOf(startedAt); !is {
 		return err
 	}
-	if err := a.prepareRestart(ctx); err != nil {
+	var err error
+	if a.checks.latest().admission.refusal != "" {
+		err = checkStart(ctx, a.pg)
+	} else { // on a standby the checkpoint is a restartpoint; the stop then has little to write
+		err = errors.Join(a.CheckRestart(ctx), checkpoint(ctx, a.pg))
+	}
+	if err != nil {
 		return err
 	}
 	slots, err := a.slots.logical.fetch(ctx)
@@ -132,14 +138,6 @@ func (a *Agent) RestartReplica(ctx context.Context, startedAt time.Time) error {
 		a.log.WarnContext(ctx, "logical replication slots could not be prepared for a failover", "error", err)
 	}
 	return nil
-}
-
-// prepareRestart checks that a standby would come back, and runs a restartpoint, so that its stop has little to write.
-func (a *Agent) prepareRestart(ctx context.Context) error {
-	if a.checks.latest().admission.refusal != "" {
-		return checkStart(ctx, a.pg)
-	}
-	return errors.Join(a.CheckRestart(ctx), checkpoint(ctx, a.pg))
 }
 
 // postmasterStart returns the start time by which reports identify the running postmaster.

@@ -201,7 +201,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 	if !hasData(a.cfg.DataDir) {
 		return errors.New("there is no data directory")
 	}
-	if a.scanning.Load() {
+	if a.scanner.active.Load() {
 		return errScanning
 	}
 	select {
@@ -218,7 +218,7 @@ func (a *Agent) readStoppedPosition(ctx context.Context, s *failover.Sealed) err
 	}
 	if end == (wal.Position{}) || end.Compare(a.relay.Replicator().Position()) < 0 {
 		var err error
-		if end, err = a.findWALEnd(ctx); err != nil {
+		if end, err = a.scanner.findEnd(ctx); err != nil {
 			return err
 		}
 	}
