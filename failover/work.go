@@ -4,10 +4,11 @@ import "slices"
 
 // This file lets an election wait for work that grows with a node's data: see [Report].Advances.
 
-// working returns a node whose work advances; "" if there is none.
+// working returns a node whose work advances; "" if there is none. The work may delay the node's reports, so the
+// last one counts for promote_budget.
 func (e *Engine) working() string {
 	for _, m := range e.postgresMembers() {
-		if e.heardRecently(m.Name) && e.peer(m.Name).Advances {
+		if p := e.peer(m.Name); p.Advances && !p.dead && !e.reached(p.heardAt.Add(e.state.Settings.PromoteBudget)) {
 			return m.Name
 		}
 	}
