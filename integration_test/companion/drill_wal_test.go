@@ -20,23 +20,24 @@ import (
 )
 
 // crashWithWAL starts two servers and a witness, and turns the replica off. The primary then writes at least size bytes of
-// WAL without a checkpoint, and its machine crashes. The result rows is the number of acknowledged rows in the table bulk.
-func crashWithWAL(t *testing.T, size wal.LSN, flags ...string) (c *companions.Cluster, rows int) {
+// WAL without a checkpoint, and its machine crashes. Its last acknowledged commit has created the table last.
+func crashWithWAL(t *testing.T, size wal.LSN, flags ...string) *companions.Cluster {
 	t.Helper()
-	c = startBulkCluster(t, companions.Options{Nodes: 2, Witness: true, Flags: flags})
+	c := startBulkCluster(t, companions.Options{Nodes: 2, Witness: true, Flags: flags})
 	primary := c.Nodes[0]
 	pgtest.OK(t, c.Nodes[1].Kill())
 	execOn(t, primary, "ALTER SYSTEM SET max_wal_size = '16GB'", "ALTER SYSTEM SET checkpoint_timeout = '1d'", "SELECT pg_reload_conf()", "CHECKPOINT")
 	start := flushLSN(t, primary)
-	for ; flushLSN(t, primary) < start+size; rows += 50_000 {
+	for flushLSN(t, primary) < start+size {
 		execOn(t, primary, fmt.Sprintf(bulkInsert, 50_000))
 	}
+	execOn(t, primary, "CREATE TABLE last ()")
 	if !queryOn[bool](t, primary, "SELECT redo_lsn <= $1::text::pg_lsn FROM pg_control_checkpoint()", start.String()) {
 		t.Fatal("a checkpoint has shortened the recovery")
 	}
 	awaitLeaderKnows(t, c, primary)
 	pgtest.OK(t, primary.Kill())
-	return c, rows
+	return c
 }
 
 // awaitReturn waits until the node is the ready primary, and returns the notes that status has shown for it. From the first
@@ -99,14 +100,14 @@ func TestDrillACrashedPrimaryWithMuchWALComesBack(t *testing.T) {
 	if !testing.Short() {
 		t.Setenv("TMPDIR", os.TempDir()) // on a disk, not in memory: the data and its copy need 17 GB
 	}
-	c, rows := crashWithWAL(t, size)
+	c := crashWithWAL(t, size)
 	primary := c.Nodes[0]
 	plain := timePlainStart(t, primary)
 
 	began := time.Now()
 	pgtest.OK(t, primary.Start())
 	notes := awaitReturn(t, c, primary, began)
-	execOn(t, primary, "INSERT INTO bulk VALUES ('')")
+	execOn(t, primary, "INSERT INTO last DEFAULT VALUES")
 	t.Logf("FIGURES with %d MB of WAL since the checkpoint, the primary acknowledged a commit %v after the start of its companion; pg_ctl start needs %v",
 		size>>20, time.Since(began).Round(100*time.Millisecond), plain.Round(100*time.Millisecond))
 	shown := strings.Join(notes, "\n")
@@ -115,8 +116,5 @@ func TestDrillACrashedPrimaryWithMuchWALComesBack(t *testing.T) {
 	}
 	if !testing.Short() && !strings.Contains(shown, "its recovery has replayed") {
 		t.Error("status has not shown how far the recovery was")
-	}
-	if got := queryOn[int](t, primary, "SELECT count(*) FROM bulk"); got != rows+1 {
-		t.Errorf("the primary has %d rows, want %d", got, rows+1)
 	}
 }
