@@ -100,3 +100,6 @@ func whileShuttingDown(ctx context.Context, pg *pgctl.Instance, do func(context.
 	})
 	return do(ctx)
 }
+
+// checkpointBudget is how long a reboot waits for the last checkpoint of a primary.
+const checkpointBudget = 5 * time.Minute

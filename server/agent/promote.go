@@ -230,12 +230,8 @@ func (a *Agent) checkpointLater(ctx context.Context) {
 	})
 }
 
-// checkpointBudget limits how long a checkpoint may take.
-const checkpointBudget = 5 * time.Minute
-
+// checkpoint has no time limit of its own, because its work grows with shared_buffers.
 func checkpoint(ctx context.Context, pg *pgctl.Instance) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, checkpointBudget, errors.New("no checkpoint within 5 minutes"))
-	defer cancel()
 	conn, err := pg.ConnectSafely(ctx)
 	if err != nil {
 		return err
