@@ -25,7 +25,8 @@ type server struct {
 	conn     *pgx.Conn       // nil if there is none
 	done     task            // the last task that has changed the server's settings
 	failing  time.Duration   // when the current task began to fail; 0 if it does not fail
-	standby  time.Duration   // when refuseWrites first found a standby; 0 if it has found a primary since
+	standby  time.Duration   // since when refuseWrites has found a standby at the position replayed; 0 if it has found a primary since
+	replayed string
 }
 
 const (
@@ -34,7 +35,7 @@ const (
 	// If all attempts to make the server refuse writes have failed for stopAfter, the guard stops the
 	// server.
 	stopAfter = 3 * time.Second
-	// promotionLimit limits the wait for a promotion that the companion has begun.
+	// promotionLimit limits the wait for a promotion that the companion has begun, and whose replay stands still.
 	promotionLimit = time.Minute
 )
 
@@ -120,19 +121,20 @@ func (s *server) rest(ctx context.Context) {
 
 // refuseWrites stops a primary if the orders say so. Otherwise it makes new transactions read-only,
 // and stops the sessions that write. It does nothing to a standby. But the standby may be in the
-// middle of a promotion. So refuseWrites returns true only when the server has been a standby for
-// promotionLimit.
+// middle of a promotion. That lasts as long as it has WAL to replay. So refuseWrites returns true only when the
+// standby has replayed nothing for promotionLimit.
 func (s *server) refuseWrites(ctx context.Context, o Orders) (done bool, err error) {
 	if err := s.connect(ctx); err != nil {
 		return false, err
 	}
 	var standby bool
-	if err := s.conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil {
+	var replayed string
+	if err := s.conn.QueryRow(ctx, "SELECT pg_is_in_recovery(), concat(pg_last_wal_replay_lsn())").Scan(&standby, &replayed); err != nil {
 		return false, err
 	}
 	if standby {
-		if s.standby == 0 {
-			s.standby = clock()
+		if s.standby == 0 || replayed != s.replayed {
+			s.standby, s.replayed = clock(), replayed
 		}
 		return clock()-s.standby >= promotionLimit, nil
 	}
