@@ -2,16 +2,18 @@ package membership
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"time"
 
 	"github.com/heliosdb/helios/failover"
+	"github.com/heliosdb/helios/server/api"
 	"github.com/heliosdb/helios/server/internal/peer"
 )
 
 // locate tells Raft where a companion of this cluster is, if the log has another address for it. It
-// does not do so while a companion with that name answers at the old address: the new one may be a
+// does not do so while a companion with that name may run at the old address: the new one may be a
 // copy of its machine, and the two must not both vote.
 func (k *Keeper) locate(ctx context.Context, h Hello) {
 	if k.raft == nil {
@@ -26,15 +28,25 @@ func (k *Keeper) locate(ctx context.Context, h Hello) {
 			continue
 		}
 		if known.Address != h.Self.Companion {
-			asking, cancel := context.WithTimeout(ctx, peer.DialBudget)
-			there := k.Ask(asking, known.Address, Hello{})
-			cancel()
-			if there.IsOlder() || (there.Self.Name == known.Name && there.Run != h.Run) {
+			there, final := k.askOldAddress(ctx, known.Address)
+			if !final || there.IsOlder() || (there.Self.Name == known.Name && there.Run != h.Run) {
 				return
 			}
 		}
 		k.raft.Locate(known.Name, h.Self.Companion)
 	}
+}
+
+// checkMoved returns an error unless a member has left the address that the log has for it.
+func (k *Keeper) checkMoved(ctx context.Context, m failover.Member) error {
+	there, final := k.askOldAddress(ctx, m.Companion)
+	switch {
+	case !final:
+		return &api.Error{Code: api.CodeNotYet, Message: fmt.Sprintf("another companion with the name %s may be running at %s, which does not answer", m.Name, m.Companion)}
+	case there.Self.Name == m.Name, there.IsOlder() && k.peers.AnswersAs(ctx, m, peer.CallBudget):
+		return &api.Error{Code: peer.CodeTaken, Message: fmt.Sprintf("another companion with the name %s is running at %s", m.Name, m.Companion), Hint: "give every companion a different --name"}
+	}
+	return nil
 }
 
 // shareAddress reports whether two members have an address in common.

@@ -80,6 +80,11 @@ func (k *Keeper) HandleJoin(ctx context.Context, m failover.Member) (*failover.S
 		return nil, err
 	}
 	defer unlock()
+	if known, ok := k.log.State().Member(m.Name); ok && known.Companion != m.Companion {
+		if err := k.checkMoved(ctx, known); err != nil {
+			return nil, err
+		}
+	}
 	if err := k.freeAddresses(ctx, m); err != nil {
 		return nil, err
 	}
@@ -89,9 +94,6 @@ func (k *Keeper) HandleJoin(ctx context.Context, m failover.Member) (*failover.S
 		switch {
 		case other.Name == m.Name:
 			m.Maintenance, demoted = other.Maintenance, !votes && !other.NonVoter
-			if other.Companion != m.Companion && k.peers.AnswersAs(ctx, other, peer.DialBudget) {
-				return nil, &api.Error{Code: peer.CodeTaken, Message: fmt.Sprintf("another companion with the name %s is running at %s", other.Name, other.Companion), Hint: "give every companion a different --name"}
-			}
 		case shareAddress(other, m):
 			return nil, &api.Error{Code: peer.CodeTaken, Message: fmt.Sprintf("member %s already uses an address of %s", other.Name, m.Name), Hint: "give every node its own addresses, or remove the old member: helios replicas remove " + other.Name}
 		}

@@ -97,6 +97,7 @@ type Keeper struct {
 
 	founding *founding
 	older    olderCheck
+	silences silences
 	admitted chan struct{} // closed when the node may follow the leader; see [Keeper.admit]
 	changing chan struct{} // holds one element while a request changes the members or the settings
 }
