@@ -100,7 +100,7 @@ func (s *logicalSubscriber) continues(when string) {
 	})
 }
 
-// The old primary gets a new copy of its slot. That copy is not usable while the subscriber is stopped.
+// The old primary keeps its slot as a copy. The copy of a new node is not usable while the subscriber is stopped.
 func TestASwitchoverBackKeepsAFailoverSlot(t *testing.T) {
 	tier.Nightly(t)
 	if harness.Major < 17 {
@@ -116,14 +116,18 @@ func TestASwitchoverBackKeepsAFailoverSlot(t *testing.T) {
 	s.insert()
 	awaitSwitchover(t, c, second)
 	awaitBulletin(t, c, "the old primary follows", companions.Healthy(2))
-	refusesSwitchover(t, c, first.Name, "would lose the replication slots events")
-	awaitFinding(t, c, "slot_not_copied", first, "events")
-	plan, err := operator(t, c.Nodes...).PlanSwitchover(pgtest.Context(t), first.Name)
+	awaitSwitchover(t, c, first)
+	s.insert()
+	third, err := c.Add("n3", false)
+	pgtest.OK(t, err)
+	awaitBulletin(t, c, "the new node follows", companions.Healthy(3))
+	refusesSwitchover(t, c, third.Name, "would lose the replication slots events")
+	awaitFinding(t, c, "slot_not_copied", third, "events")
+	plan, err := operator(t, c.Nodes...).PlanSwitchover(pgtest.Context(t), third.Name)
 	if err != nil || !strings.Contains(fmt.Sprint(plan), "wait for copies of the replication slots events") {
 		t.Errorf("the dry run = %v, %v; want it to name the slot", plan, err)
 	}
 	pgtest.OK(t, s.node.Exec(pgtest.Context(t), "ALTER SUBSCRIPTION events ENABLE"))
 	s.awaitCopies()
-	awaitSwitchover(t, c, first)
 	s.continues("after the switchover back")
 }

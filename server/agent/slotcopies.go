@@ -45,8 +45,8 @@ func (k *slotKeeper) synchronize(ctx context.Context, conn *pgx.Conn, primary fa
 	if len(there) == 0 && !hasCopies {
 		return k.stopSynchronizing(ctx)
 	}
-	// Drop the slots that this node created as the primary. The present primary has continued them,
-	// and PostgreSQL overwrites only slots that it has copied itself.
+	// PostgreSQL copies no slot while one of its own has the same name. That is a slot which prepareStoredSlots
+	// could not keep, for example because another program has started the server.
 	own, err := failoverSlots(ctx, conn, "AND NOT synced AND NOT active")
 	if err != nil {
 		return err
@@ -179,8 +179,14 @@ func (k *slotKeeper) prepareStoredSlots(ctx context.Context) error {
 		}
 	}
 	level, err := k.pg.Conf().Configured(ctx, "wal_level")
-	if err != nil || (level == "logical" && k.cfg.ApplyDelay == 0) {
+	if err != nil {
 		return err
+	}
+	if level == "logical" && k.cfg.ApplyDelay == 0 {
+		if k.host.current().assignment.Primary.Name == k.cfg.Name { // it is about to be promoted
+			return nil
+		}
+		return k.logical.keeper.KeepAsCopies(ctx)
 	}
 	_, err = removeSyncSettings(k.pg)
 	return errors.Join(err, k.logical.keeper.DropCopyFiles(ctx))

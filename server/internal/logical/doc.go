@@ -7,6 +7,7 @@
 //	hold.go       a replica makes the primary keep the catalog for them
 //	catchup.go    a replica advances the slots of a new primary that are behind its copies
 //	files.go      a stopped replica gets or loses the files of a copy
+//	synced.go     a former primary keeps its slots as PostgreSQL's copies
 //	promotion.go  a replica decides which copies it keeps as the primary
 //	primary.go    the primary lists its slots for the log
 //	handover.go   the primary finds the slots that are created during a switchover
@@ -16,7 +17,7 @@
 //	rules.go      the port stays closed while pg_hba.conf trusts it
 //
 // On PostgreSQL 17 and newer, the servers copy the slots themselves. This package then only judges the copies, keeps
-// the hold, and drops the slots of a former primary.
+// the hold, and turns the slots of a former primary into copies.
 //
 // # Reasons
 //
