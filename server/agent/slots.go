@@ -44,6 +44,10 @@ const (
 
 	slotSurvey  = time.Second           // how often the slots are compared with the members
 	slotAdvance = 20 * time.Millisecond // how often the temporary slots are advanced to the flushed positions of the standbys; subscribers wait for this
+
+	// slotPatience is how long subscribers wait for a standby that lags, if another one has their changes. They wait at all
+	// because PostgreSQL updates no copy whose original is ahead of the standby (synchronize_one_slot in slotsync.c).
+	slotPatience = 2 * time.Second
 )
 
 // slotOf returns the name of a member's slot. PostgreSQL allows only lower-case letters, digits and
@@ -261,11 +265,17 @@ func (k *slotKeeper) setStalled(replicas []string) {
 	k.stalled = replicas
 }
 
-// findStalled finds the replicas in synchronized_standby_slots that have not flushed WAL for long.
+// findStalled finds the replicas in synchronized_standby_slots that have not flushed WAL for long, unless the
+// subscribers continue without them.
 func (k *slotKeeper) findStalled() {
+	standbys, successors, safe := k.relay.Status().Subscribers, k.logical.successors(), k.logical.safe()
+	hasSubstitute := len(successors) == 0 || slices.ContainsFunc(standbys, func(s relay.SubscriberMetrics) bool {
+		return slices.Contains(successors, s.Name) && s.Lag.Flush <= logical.LongWait
+	})
 	var stalled []string
-	for _, s := range k.relay.Status().Subscribers {
-		if _, awaited := k.at[s.Name]; awaited && s.Lag.Flush > logical.LongWait {
+	for _, s := range standbys {
+		passed := hasSubstitute && safe > s.Confirmed.Flush
+		if _, awaited := k.at[s.Name]; awaited && s.Lag.Flush > logical.LongWait && !passed {
 			stalled = append(stalled, s.Name)
 		}
 	}
@@ -343,11 +353,14 @@ func (k *slotKeeper) flushed() map[string]wal.LSN {
 }
 
 // advance moves the temporary slots to what the standbys have flushed. This wakes the subscribers
-// that wait for it.
+// that wait for it. The slot of a standby that lags or has left moves as far as the port for consumers would pass.
 func (k *slotKeeper) advance(ctx context.Context, conn *pgx.Conn) error {
 	flushed := k.flushed()
 	for member, at := range k.at {
 		to := flushed[member]
+		if lag, streams := k.relay.Replicator().Lag(member); !streams || lag.Flush > slotPatience {
+			to = max(to, k.logical.safe())
+		}
 		if to <= at {
 			continue
 		}
