@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -199,14 +200,18 @@ func (c Config) withdrawSlots(ctx context.Context, pg *pgctl.Instance) error {
 		return err
 	}
 	keeper := logical.NewKeeper(c.keeperConfig(pg))
+	standbySlots := storedStandbySlots(c.DataDir)
 	if !pg.Running() {
-		if c.isReplica() {
-			return keeper.DropCopyFiles(ctx)
+		var err error
+		for _, name := range standbySlots {
+			err = errors.Join(err, datadir.DropSlot(c.DataDir, name))
 		}
-		return nil
+		if c.isReplica() {
+			err = errors.Join(err, keeper.DropCopyFiles(ctx))
+		}
+		return err
 	}
 	hasCopies := c.isReplica() && len(keeper.Copies()) > 0
-	standbySlots, _ := filepath.Glob(filepath.Join(c.DataDir, "pg_replslot", standbySlotPrefix+"*")) // an error means none
 	if !hasCopies && len(standbySlots) == 0 {
 		return nil
 	}
@@ -214,9 +219,9 @@ func (c Config) withdrawSlots(ctx context.Context, pg *pgctl.Instance) error {
 	if err != nil {
 		return err
 	}
-	defer conn.Close(ctx)              //nolint:errcheck // nothing is left to be done
-	for _, dir := range standbySlots { // a standby that uses one streams again when it has left too
-		if err := logical.DropSlot(ctx, conn, filepath.Base(dir)); err != nil {
+	defer conn.Close(ctx)               //nolint:errcheck // nothing is left to be done
+	for _, name := range standbySlots { // a standby that uses one streams again when it has left too
+		if err := logical.DropSlot(ctx, conn, name); err != nil {
 			return err
 		}
 	}
@@ -228,4 +233,15 @@ func (c Config) withdrawSlots(ctx context.Context, pg *pgctl.Instance) error {
 		c.Log.WarnContext(ctx, "copies of logical replication slots stay, and retain WAL: stop PostgreSQL, and run helios leave again", "slots", strings.Join(left, ", "))
 	}
 	return err
+}
+
+// storedStandbySlots returns the slots for primary_slot_name in a data directory.
+func storedStandbySlots(dataDir string) (names []string) {
+	dirs, _ := os.ReadDir(filepath.Join(dataDir, "pg_replslot")) // an error means none
+	for _, dir := range dirs {
+		if strings.HasPrefix(dir.Name(), standbySlotPrefix) && filepath.Ext(dir.Name()) == "" { // a dropped one ends in .tmp
+			names = append(names, dir.Name())
+		}
+	}
+	return names
 }

@@ -3,6 +3,7 @@ package logical
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/internal/relay/replication"
@@ -126,15 +128,19 @@ func (k *Keeper) noteLoss(ctx context.Context, l failover.SlotLoss) {
 	k.losses = append(k.losses, l)
 }
 
-// DropSlot ends the session that uses a slot, and drops the slot if it exists.
+// DropSlot ends the session that uses a slot, and drops the slot if it exists. A client such as a walreceiver
+// connects again at once, so DropSlot repeats both until it was first.
 func DropSlot(ctx context.Context, conn *pgx.Conn, name string) error {
 	for {
 		ended, err := conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid), pg_sleep(0.01) FROM pg_replication_slots WHERE slot_name = $1 AND active", name)
 		if err != nil {
 			return err
 		}
-		if ended.RowsAffected() == 0 {
-			_, err = conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", name)
+		if ended.RowsAffected() > 0 {
+			continue
+		}
+		_, err = conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", name)
+		if refused, ok := errors.AsType[*pgconn.PgError](err); !ok || refused.Code != "55006" { // object_in_use (ReplicationSlotAcquire in slot.c)
 			return err
 		}
 	}
