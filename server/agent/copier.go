@@ -32,7 +32,8 @@ type copier struct {
 
 	status     cloneStatus
 	loggedPlan failover.RejoinPlan // the last plan that was logged; only the holder of Agent.serverLock uses it
-	cancelling sync.Mutex          // held while clones are forbidden or allowed again
+	torn       tornRecord
+	cancelling sync.Mutex // held while clones are forbidden or allowed again
 
 	mu        sync.Mutex
 	copying   copying

@@ -33,9 +33,14 @@ func (a *Agent) follow(ctx context.Context, as failover.Assignment) error {
 	if err := a.source.sourceFrom(as); err != nil {
 		return err
 	}
-	if a.isDiverged(as) {
+	if a.isDiverged(ctx, as) {
 		a.noteDiverged(ctx, as)
 		return nil
+	}
+	offered := as.Phase == failover.PhaseReady && a.relay.Replicator().Position().Timeline >= as.Timeline
+	if a.copier.torn.isStuck(a.current().facts, offered, a.clock()) {
+		a.log.InfoContext(ctx, "the replay waits for the rest of a record that the failover has lost: restarting the replica", "fork", as.SwitchLSN)
+		return a.copier.rejoin(ctx, as)
 	}
 	a.restoreUpstream(ctx)
 	if err := a.setPrimaryConninfo(ctx, a.standbyConninfo(as.Primary)); err != nil {
@@ -137,16 +142,18 @@ func (a *Agent) readUnseen(ctx context.Context, as failover.Assignment) (wal.Pos
 }
 
 // isDiverged reports whether the standby has WAL that is not in the history of the primary's
-// timeline.
-func (a *Agent) isDiverged(as failover.Assignment) bool {
-	a.mu.Lock()
-	at, known := a.facts.position(), a.process.known && a.facts.Recovery
-	if !a.process.known {
-		at, known = a.process.unseen, true
+// timeline. A torn record does not count.
+func (a *Agent) isDiverged(ctx context.Context, as failover.Assignment) bool {
+	node := a.current()
+	at, known := node.facts.position(), node.facts.Recovery
+	if !node.process.known {
+		at, known = node.process.unseen, true
 	}
-	a.mu.Unlock()
 	if !known || as.Phase != failover.PhaseReady || at.Timeline >= as.Timeline {
 		return false
+	}
+	if node.process.known {
+		at = a.copier.torn.endOfRecords(ctx, a.pg, node.facts, as.SwitchLSN)
 	}
 	if as.SwitchLSN != 0 && at.LSN > as.SwitchLSN {
 		return true
