@@ -113,6 +113,9 @@ func (cp *copier) planRejoin(ctx context.Context, as failover.Assignment, from p
 	if ctx.Err() != nil {
 		return opt, context.Cause(ctx)
 	}
+	if errors.Is(err, pgctl.ErrToolRuns) { // this says nothing about the data
+		return opt, err
+	}
 	if err != nil && cp.cfg.otherCluster(local.SystemID) == "" { // the end and the origin of the WAL are unknown: only a clone helps
 		cp.log.WarnContext(ctx, "cannot read the state of the data directory: cloning it again", "error", err)
 		opt.From, opt.DropOld = pgctl.Reclone, false
