@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -28,7 +27,10 @@ func (cp *copier) orderClone(ctx context.Context, force bool) error {
 	as, copying := cp.host.current().assignment, cp.isCopying()
 	// A copy that is in progress uses the space that the check would ask for.
 	if as.Primary.Name != "" && !copying {
-		if err := cp.checkClone(ctx, as.Primary); err != nil {
+		limited, cancel := context.WithTimeout(ctx, checkBudget)
+		defer cancel()
+		err := cp.checkClone(limited, as.Primary)
+		if tooSlow := limited.Err() != nil && ctx.Err() == nil; err != nil && !tooSlow {
 			return err
 		}
 	}
@@ -64,13 +66,12 @@ func (cp *copier) cancelClone() error {
 	return nil
 }
 
-// checkBudget limits the time for adding up the primary's files.
+// checkBudget is how long an operator's order waits for checkClone. After that the order is accepted: the check is
+// repeated before the server is stopped.
 const checkBudget = time.Minute
 
-// checkClone returns an error if a clone of the primary cannot succeed.
+// checkClone returns an error if a clone of the primary cannot succeed. It takes long if the primary has many files.
 func (cp *copier) checkClone(ctx context.Context, primary failover.Member) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, checkBudget, fmt.Errorf("no answer of %s within %v", primary.Name, checkBudget))
-	defer cancel()
 	return cp.pg.CheckClone(ctx, pgctl.RejoinOptions{Source: cp.cfg.serverConninfo(primary)})
 }
 
@@ -117,7 +118,9 @@ func (cp *copier) rejoinFiles(ctx context.Context, opt pgctl.RejoinOptions) (pgc
 			cp.log.WarnContext(ctx, "the server cannot be rewound: cloning it again", "error", why)
 		}
 	}
+	opt.Progress = cp.status.noteProgress
 	done, err := cp.pg.Rejoin(ctx, opt)
+	cp.status.noteProgress("")
 	if err == nil || errors.Is(err, pgctl.ErrStarting) {
 		if done.Rung == pgctl.Reclone {
 			cp.noteCloned(ctx, done)
@@ -138,6 +141,7 @@ type cloneStatus struct {
 	failure  string        // why the last clone has failed; "" if it has not
 	failedAt time.Duration // when it has failed
 	cause    string        // why the last rewind gave way to a clone; "" after a success
+	progress string        // how far the rewind or the clone is; "" if there is none
 	tidiedAt time.Duration // when checkData has last tidied the directories; 0 for never
 }
 
@@ -154,6 +158,12 @@ func (c *cloneStatus) reset(held bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failure, c.held = "", held
+}
+
+func (c *cloneStatus) noteProgress(text string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.progress = text
 }
 
 func (c *cloneStatus) isHeld() bool {
@@ -196,6 +206,9 @@ func (c *cloneStatus) mayRepeat(now time.Duration) bool {
 func (c *cloneStatus) addTo(reason string, state failover.ServerState, now time.Duration) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.progress != "" && state == failover.ServerStarting {
+		reason += " (" + c.progress + ")"
+	}
 	var note string
 	switch {
 	case c.held:

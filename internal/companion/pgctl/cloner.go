@@ -42,9 +42,11 @@ func (cl *cloner) replaceByClone(ctx context.Context, opt RejoinOptions, s sourc
 	keepOld := !done.Was.Empty && (!opt.DropOld || done.Was.Position.LSN == 0)
 	var p *clonePlan
 	err := cl.allowed.run(ctx, func(ctx context.Context) (err error) {
+		opt.tell("cloning: adding up the primary's files")
 		if p, err = cl.planClone(ctx, opt, keepOld); err != nil {
 			return err
 		}
+		defer p.watchCopy(ctx, opt)()
 		if opt.Command != nil {
 			err = cl.copyByCommand(ctx, opt, p, done.Was)
 			done.ByCommand = err == nil

@@ -2,9 +2,11 @@ package pgctl
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,20 +41,47 @@ func (rw *rewinder) archiveTail(ctx context.Context, opt RejoinOptions, r Rejoin
 	if err != nil {
 		return "", err
 	}
-	for _, name := range segments {
+	for n, name := range segments {
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
-		if err := rw.user.Install(filepath.Join(rw.data.Path(), "pg_wal", name), filepath.Join(dir, name)); err != nil {
+		opt.tell("saving the diverged WAL: file %d of %d", n+1, len(segments))
+		from, to := filepath.Join(rw.data.Path(), "pg_wal", name), filepath.Join(dir, name)
+		if sameContent(from, to) { // an earlier attempt has saved it
+			continue
+		}
+		if err := rw.user.Install(from, to); err != nil {
 			return "", err
 		}
 	}
+	opt.tell("counting the commits in the diverged WAL")
 	summary, err := json.Marshal(DivergedWAL{
 		From:  wal.Position{Timeline: r.Was.Position.Timeline, LSN: r.Fork},
 		Bytes: r.Fork.Behind(r.Was.Position.LSN), Commits: rw.reader.commitsAfter(ctx, c, r.Was, r.Fork),
 	})
 	err = errors.Join(err, rw.user.WriteFile(filepath.Join(dir, "README.txt"), rw.archiveReadme(opt, r)), rw.user.WriteFile(filepath.Join(dir, summaryFile), string(summary)))
 	return dir, errors.Join(err, disk.SyncDir(dir), disk.SyncDir(root))
+}
+
+// sameContent reports whether two files can be read, and are equal.
+func sameContent(a, b string) bool {
+	second, err := checksumOfFile(b)
+	if err != nil {
+		return false
+	}
+	first, err := checksumOfFile(a)
+	return err == nil && first == second
+}
+
+func checksumOfFile(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	sum := sha256.New()
+	_, err = io.Copy(sum, f)
+	return string(sum.Sum(nil)), err
 }
 
 const (

@@ -24,7 +24,7 @@ func assemble(cfg Config, user account.User) *Instance {
 	i.ends = &endFinder{reader: reader, server: i.current, turn: make(chan struct{}, 1)}
 	i.trials = &Trials{host: i, spare: cfg.Spare, user: user, programs: installed, data: data, conf: conf}
 	i.cloner = &cloner{user: user, programs: installed, data: data, conf: conf, pgWAL: pgWAL, tools: tools}
-	i.rewinder = &rewinder{host: i, user: user, data: data, conf: conf, reader: reader, tools: tools}
+	i.rewinder = &rewinder{host: i, user: user, data: data, conf: conf, pgWAL: pgWAL, reader: reader, tools: tools}
 	i.restorer = &restorer{
 		host: i, log: cfg.Log, socketDir: cfg.SocketDir, original: cfg.Original, base: cfg.baseSettings(),
 		user: user, programs: installed, data: data, conf: conf, tools: tools,

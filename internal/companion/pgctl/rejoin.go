@@ -119,8 +119,7 @@ const (
 type RejoinOptions struct {
 	// Source is the connection string of the primary, for pg_rewind and
 	// pg_basebackup. Its role is a superuser, or one with the privileges that
-	// [Instance.Check] lists. The primary must have completed a checkpoint on Target; see
-	// [Instance.Rewind].
+	// [Instance.Check] lists. Before a rewind, Rejoin makes it complete a checkpoint on Target.
 	Source string
 	// Password is the password for Source. It is separate because other users can see the
 	// command lines of these tools.
@@ -153,6 +152,9 @@ type RejoinOptions struct {
 	Undo bool
 	// NoRewind is called with the reason before a clone that takes the place of a rewind. It may be nil.
 	NoRewind func(why error)
+	// Progress is called with a text that says what Rejoin is doing, and how far it is. It may be nil, and must be safe
+	// for concurrent use.
+	Progress func(text string)
 	// StartLimit is how long Rejoin waits until the server accepts connections. After that, a
 	// detached server continues to start, and the error is [ErrStarting]. 0 means no limit.
 	StartLimit time.Duration
@@ -214,6 +216,7 @@ func (i *Instance) Rejoin(ctx context.Context, opt RejoinOptions) (Rejoined, err
 	if err != nil {
 		return done, i.failed(err)
 	}
+	opt.tell("")
 	err = i.startReplica(ctx, opt)
 	done.Start = time.Since(begin) - done.Prepare
 	if done.undoable == nil {
@@ -256,6 +259,7 @@ func (i *Instance) becomeReplica(ctx context.Context, opt RejoinOptions) (Rejoin
 	if err := i.conf.RestoreConfigFiles(); err != nil {
 		return Rejoined{}, err
 	}
+	opt.tell("reading its WAL")
 	was, unknown := i.localData(ctx)
 	done := Rejoined{Was: was}
 	if ctx.Err() != nil {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,6 +15,7 @@ import (
 	"github.com/heliosdb/helios/internal/companion/disk"
 	"github.com/heliosdb/helios/internal/companion/pgconf"
 	"github.com/heliosdb/helios/internal/companion/pgctl/account"
+	"github.com/heliosdb/helios/internal/companion/pgwal"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -24,6 +25,7 @@ type rewinder struct {
 	user   account.User
 	data   *datadir.Dir
 	conf   *pgconf.Files
+	pgWAL  *pgwal.Dir
 	reader walReader
 	tools  *toolRunner
 }
@@ -105,8 +107,11 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	if err != nil {
 		return err
 	}
-	// Ignore an error, which means that WAL is missing: pg_rewind may not need this WAL.
-	if replayed, err := rw.reader.withoutUnreplayed(ctx, c); err == nil {
+	replayed := was
+	if was.Position.Timeline != c.Reached() {
+		replayed, err = rw.reader.withoutUnreplayed(ctx, c)
+	}
+	if err == nil { // an error means that WAL is missing: pg_rewind may not need this WAL
 		if _, diverged := replayed.Fork(opt.Target, opt.History); !diverged {
 			return rw.moveForeignFiles(opt, replayed)
 		}
@@ -115,7 +120,9 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 		return fmt.Errorf("%w: pg_rewind would take two different timelines %s for the same one", errCannotRewind, opt.Target)
 	}
 	if s.checkpoint < opt.Target {
-		return fmt.Errorf("%w: its latest checkpoint is on timeline %s, not %s", ErrNoCheckpoint, s.checkpoint, opt.Target)
+		if err := checkpointSource(ctx, opt); err != nil {
+			return err
+		}
 	}
 	// pg_rewind removes every file that the source lacks (decide_file_action in filemap.c).
 	if kept := rw.data.KeptInside(); len(kept) > 0 {
@@ -123,7 +130,7 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	}
 	// pg_rewind needs the files of a server that was shut down cleanly. It could perform recovery
 	// itself, but does not know where the configuration is.
-	if err := rw.recoverSingleUser(ctx, c); err != nil {
+	if err := rw.recoverSingleUser(ctx, opt, c, was.Position.LSN); err != nil {
 		return err
 	}
 	if err := rw.conf.SaveConfigFiles(); err != nil {
@@ -136,11 +143,8 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	if err := rw.data.SetBroken(true); err != nil {
 		return err
 	}
-	said, err := rw.tools.tool(ctx, opt.Password, "pg_rewind", "--target-pgdata", rw.data.Path(),
-		"--source-server", ForLibpq(opt.Source, rw.data.Major()), "--no-ensure-shutdown", "--progress")
-	if err != nil {
-		// Before this message pg_rewind only reads.
-		if !strings.Contains(said, "need to copy") {
+	if wrote, err := rw.runRewind(ctx, opt, was, c.SegmentSize); err != nil {
+		if !wrote {
 			err = errors.Join(err, rw.data.SetBroken(false))
 		}
 		err = errors.Join(err, rw.conf.RestoreConfigFiles())
@@ -166,14 +170,36 @@ func (rw *rewinder) rewindFiles(ctx context.Context, opt RejoinOptions, s source
 	return rw.data.SetBroken(false)
 }
 
+// checkpointSource makes the source complete a checkpoint on its timeline. That takes as long as the source needs to write
+// its buffers.
+func checkpointSource(ctx context.Context, opt RejoinOptions) error {
+	opt.tell("waiting for a checkpoint of the primary")
+	conn, err := connectSource(ctx, opt)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx) //nolint:errcheck // all answers have arrived
+	var timeline int64
+	if _, err = conn.Exec(ctx, "CHECKPOINT"); err == nil {
+		err = conn.QueryRow(ctx, "SELECT timeline_id FROM pg_control_checkpoint()").Scan(&timeline)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNoCheckpoint, err)
+	}
+	if timeline < int64(opt.Target) {
+		return fmt.Errorf("%w: its latest checkpoint is on timeline %d, not %s", ErrNoCheckpoint, timeline, opt.Target)
+	}
+	return nil
+}
+
 // recoverSingleUser starts a crashed server in single-user mode, which performs recovery. pg_rewind
 // does the same by default. A replica is recovered as a primary, because a standby has no
 // single-user mode.
 //
 // Up to PostgreSQL 15, pg_rewind knows only the timeline of the last checkpoint. So
 // recoverSingleUser also recovers a replica that was shut down after it had changed to a newer
-// timeline.
-func (rw *rewinder) recoverSingleUser(ctx context.Context, c ControlData) error {
+// timeline. The parameter end is the end of its WAL.
+func (rw *rewinder) recoverSingleUser(ctx context.Context, opt RejoinOptions, c ControlData, end wal.LSN) error {
 	if c.State.Clean() && c.Timeline == c.Reached() {
 		return nil
 	}
@@ -189,8 +215,17 @@ func (rw *rewinder) recoverSingleUser(ctx context.Context, c ControlData) error 
 	if err != nil {
 		return err
 	}
-	args = append(append([]string{"--single", "-F"}, args...), "template1")
-	if _, err := rw.tools.tool(ctx, "", "postgres", args...); err != nil {
+	// The checkpoints of this run would remove the WAL that pg_rewind is about to read (KeepLogSeg in xlog.c).
+	args = append(append([]string{"--single", "-F"}, args...), "-c", "wal_keep_size=1TB", "template1")
+	var pid atomic.Int64
+	opt.tell("recovering before the rewind")
+	defer watch(ctx, func(context.Context) {
+		if at := openSegment(pid.Load(), c.SegmentSize); at > c.Redo && at <= end {
+			opt.tell("recovering before the rewind: %d of %d MB", megabytes(int64(at-c.Redo)), megabytes(int64(end-c.Redo))) //nolint:gosec // sizes of files
+		}
+	})()
+	cmd := rw.user.Command(ctx, rw.tools.programs.ofData().Program("postgres"), args...)
+	if _, err := rw.tools.runCommand(ctx, cmd, func(started int) { pid.Store(int64(started)) }); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -48,17 +49,23 @@ func (t *toolRunner) tool(ctx context.Context, password, program string, args ..
 
 // runTool is like tool, for the program at a path. Its standard input may be nil.
 func (t *toolRunner) runTool(ctx context.Context, password, path string, input io.Reader, args ...string) (said string, err error) {
+	cmd := t.user.WithPassword(password).Command(ctx, path, args...)
+	cmd.Stdin = input
+	return t.runCommand(ctx, cmd, func(int) {})
+}
+
+// runCommand is like tool, for a command of the server's user. It calls started with the process ID.
+func (t *toolRunner) runCommand(ctx context.Context, cmd *exec.Cmd, started func(pid int)) (said string, err error) {
 	lock, err := t.lockTools(ctx)
 	if err != nil {
 		return "", err
 	}
-	cmd := t.user.WithPassword(password).Command(ctx, path, args...)
-	cmd.Stdin = input
 	if lock != nil {
 		defer lock.Close() //nolint:errcheck // nothing was written to it
 		cmd.ExtraFiles = []*os.File{lock}
 	}
 	_, said, err = postmaster.RunWithParent(ctx, cmd, func(pid int) {
+		started(pid)
 		if lock != nil {
 			_, _ = lock.WriteAt(fmt.Appendf(nil, "%-20d\n", pid), 0) // without this process ID, the next process waits longer
 		}

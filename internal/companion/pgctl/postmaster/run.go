@@ -2,8 +2,10 @@ package postmaster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -35,7 +37,7 @@ func Run(ctx context.Context, cmd *exec.Cmd) (printed, said string, err error) {
 // runStarted is like Run, and calls the function started with the process ID.
 func runStarted(ctx context.Context, cmd *exec.Cmd, started func(pid int)) (printed, said string, err error) {
 	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Stdout, cmd.Stderr = &stdout, io.MultiWriter(&stderr, cmp.Or(cmd.Stderr, io.Discard))
 	waited.RLock()
 	if err = cmd.Start(); err == nil {
 		started(cmd.Process.Pid)
