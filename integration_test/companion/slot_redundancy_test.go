@@ -32,7 +32,7 @@ func startCopiedSlot(t *testing.T, nodes int) *slotCluster {
 
 func hasCopyOfFeed(t *testing.T, n *companions.Node) bool {
 	t.Helper()
-	return valueOn(t, n, "SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'feed' AND synced AND NOT temporary AND invalidation_reason IS NULL") == "1"
+	return queryOn[bool](t, n, "SELECT count(*) = 1 FROM pg_replication_slots WHERE slot_name = 'feed' AND synced AND NOT temporary AND invalidation_reason IS NULL")
 }
 
 // PostgreSQL would complete a new copy only when the consumer moves on.
@@ -50,7 +50,9 @@ func TestARestingSlotSurvivesRebootsOfAllNodes(t *testing.T) {
 		t.Fatal("the reboot of the primary has caused no switchover")
 	}
 	execOn(t, c.primary(), "INSERT INTO events VALUES (2)")
-	harness.Await(t, first.Name+" to have a copy", func() bool { return hasCopyOfFeed(t, first) })
+	if !hasCopyOfFeed(t, first) {
+		t.Fatalf("%s has no usable copy of its former slot", first.Name)
+	}
 	awaitSwitchover(t, c.Cluster, first)
 	awaitBulletin(t, c.Cluster, "all nodes follow", companions.Healthy(3))
 	const changesSQL = "SELECT count(*) FROM pg_logical_slot_peek_changes('feed', NULL, NULL) WHERE data ~ 'INSERT'"
