@@ -47,7 +47,7 @@ func (i *Instance) CloneFrom(ctx context.Context, conninfo string) error {
 
 // baseBackup runs pg_basebackup, which removes its files if it fails.
 func (i *Instance) baseBackup(ctx context.Context, conninfo string) error {
-	_, err := i.tools.tool(ctx, "", "pg_basebackup", "--pgdata", i.cfg.Dir, "--dbname", conninfo,
+	_, err := i.tools.tool(ctx, "pg_basebackup", "--pgdata", i.cfg.Dir, "--dbname", conninfo,
 		"--wal-method", "stream", "--checkpoint", "fast", "--no-sync", "--no-password")
 	return err
 }
@@ -63,7 +63,7 @@ func (i *Instance) Rewind(ctx context.Context, conninfo string) error {
 	if i.Running() {
 		return i.failed(errRunning)
 	}
-	_, err := i.tools.tool(ctx, "", "pg_rewind", "--target-pgdata", i.cfg.Dir,
+	_, err := i.tools.tool(ctx, "pg_rewind", "--target-pgdata", i.cfg.Dir,
 		"--source-server", conninfo, "--no-sync")
 	return i.failed(err)
 }

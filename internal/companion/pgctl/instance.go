@@ -260,7 +260,7 @@ func (i *Instance) initdb(ctx context.Context, dir string, more ...string) error
 		defer disk.RemoveFile(file) //nolint:errcheck // a file that remains is readable for its owner only
 		args = append(args, "--auth-host", "scram-sha-256", "--pwfile", file)
 	}
-	_, err := i.tools.tool(ctx, "", "initdb", args...)
+	_, err := i.tools.tool(ctx, "initdb", args...)
 	return err
 }
 

@@ -33,7 +33,7 @@ func (rs *restorer) renewSystemID(ctx context.Context) error {
 	if err := errors.Join(err, invalid); err != nil {
 		return err
 	}
-	_, err = rs.tools.tool(ctx, "", "pg_resetwal", "--pgdata", rs.data.Path())
+	_, err = rs.tools.tool(ctx, "pg_resetwal", "--pgdata", rs.data.Path())
 	return err
 }
 

@@ -43,11 +43,11 @@ const toolPatience = 10 * time.Second
 
 // tool runs a program that changes the server's files, and returns its standard error.
 // The program ends with this process.
-func (t *toolRunner) tool(ctx context.Context, password, program string, args ...string) (said string, err error) {
-	return t.runTool(ctx, password, t.programs.ofData().Program(program), nil, args...)
+func (t *toolRunner) tool(ctx context.Context, program string, args ...string) (said string, err error) {
+	return t.runTool(ctx, "", t.programs.ofData().Program(program), nil, args...)
 }
 
-// runTool is like tool, for the program at a path. Its standard input may be nil.
+// runTool is like tool, for the program at a path and with a password. Its standard input may be nil.
 func (t *toolRunner) runTool(ctx context.Context, password, path string, input io.Reader, args ...string) (said string, err error) {
 	cmd := t.user.WithPassword(password).Command(ctx, path, args...)
 	cmd.Stdin = input

@@ -108,7 +108,7 @@ func TestAnUpgradeKeepsThePlacesOfAServerAndCanBeUndone(t *testing.T) {
 	ctx, older := t.Context(), i.Binaries()
 	log, space, conf := i.Dir()+"-wal", i.Dir()+"-ts", i.Dir()+"-postgresql.conf"
 	ok(t, errors.Join(MakeDir(i.Dir()), MakeDir(log), MakeDir(space)))
-	_, err := i.tools.tool(ctx, "", "initdb", "-D", i.Dir(), "-U", Superuser, "--locale=C", "-E", "LATIN1", "--data-checksums", "--wal-segsize=2", "--waldir", log, "--no-sync")
+	_, err := i.tools.tool(ctx, "initdb", "-D", i.Dir(), "-U", Superuser, "--locale=C", "-E", "LATIN1", "--data-checksums", "--wal-segsize=2", "--waldir", log, "--no-sync")
 	ok(t, errors.Join(err, os.Rename(filepath.Join(i.Dir(), "postgresql.conf"), conf)))
 	ok(t, WriteFile(filepath.Join(i.Dir(), datadir.OptsFile), fmt.Sprintf(`postgres "-D" "%s" "-c" "config_file=%s" "-c" "work_mem=5MB"`, i.Dir(), conf)))
 	// restart starts the files with a new Instance, and expects a version and a number of rows.
