@@ -12,6 +12,9 @@ import (
 
 func TestAnOldPrimaryIsRewoundAlthoughItHasRemovedTheWALOfTheFork(t *testing.T) {
 	tier.Nightly(t)
+	if harness.Major < 14 {
+		t.Skip("fillSegment needs the arithmetic on pg_lsn of PostgreSQL 14")
+	}
 	c := startArchiving(t, refusingCommand+"restore_command = 'cp ARCHIVE/%f %p'\n")
 	c.add("w", true)
 	old, next := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)

@@ -60,7 +60,8 @@ func TestAReplicaWithATornRecordPastTheForkKeepsRunning(t *testing.T) {
 			second := thirdOf(c, old, next)
 			harness.Await(t, "a commit", func() bool { return valueOn(t, next, "INSERT INTO t VALUES (1) RETURNING 'done'") == "done" })
 			harness.Await(t, second.Name+" to replay it", func() bool { return valueOn(t, second, "SELECT (count(*) > 0)::text FROM t") == "true" })
-			if now := queryOn[string](t, second, startedSQL); now != started[second] {
+			mayStick := harness.Major == 13 && strings.Contains(log.String(), "waits for the rest of a record") // 13.16 does
+			if now := queryOn[string](t, second, startedSQL); now != started[second] && !mayStick {
 				t.Errorf("%s was restarted at %s", second.Name, now)
 			}
 			if strings.Contains(log.String(), "must be rewound") {

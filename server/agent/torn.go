@@ -46,8 +46,8 @@ func (t *tornRecord) endOfRecords(ctx context.Context, files recordReader, f fac
 // tornPatience is how long the replay may wait at a torn record although the next timeline is there.
 const tornPatience = 5 * time.Second
 
-// isStuck reports whether the standby needs a restart to get past the torn record. PostgreSQL may wait for the rest of
-// the record on the new timeline: it reads a page again until its header is valid (XLogPageRead in xlogrecovery.c).
+// isStuck reports whether the standby needs a restart to get past the torn record. Earlier minor versions of PostgreSQL
+// wait for its rest on the new timeline. [pgctl.Instance.Rejoin] erases the record.
 // The parameter offered says that the relay has the new timeline.
 func (t *tornRecord) isStuck(f facts, offered bool, now time.Duration) bool {
 	waits := t.fork != 0 && f.Replay == t.fork && t.started.Equal(f.StartedAt) && offered && !f.Paused

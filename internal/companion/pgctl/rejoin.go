@@ -321,7 +321,7 @@ func (o RejoinOptions) methods(was LocalData, known, diverged bool) []Rung {
 // next method may be tried.
 func (i *Instance) prepareFiles(ctx context.Context, opt RejoinOptions, done *Rejoined) (err error) {
 	if done.Rung == Follow {
-		return i.rewinder.moveForeignFiles(opt, done.Was)
+		return errors.Join(i.rewinder.moveForeignFiles(opt, done.Was), i.rewinder.eraseTornRecord(ctx, *done))
 	}
 	source, err := querySource(ctx, opt, datadir.Major(i.cfg.Dir) == 0)
 	if err != nil {
