@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io"
+	"math"
+	"os"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -26,6 +29,7 @@ var (
 // Both can open each other's files.
 type boltStore struct {
 	db     *bbolt.DB
+	file   *os.File // that of db
 	writes durable.Calls
 
 	beforeWrite atomic.Pointer[func()] // set only by tests, which have no disk that hangs
@@ -38,7 +42,13 @@ var (
 
 // openBolt opens the file at path and creates it if necessary.
 func openBolt(path string) (*boltStore, error) {
-	db, err := bbolt.Open(path, 0o600, nil)
+	var file *os.File
+	options := *bbolt.DefaultOptions
+	options.OpenFile = func(name string, flag int, mode os.FileMode) (_ *os.File, err error) {
+		file, err = os.OpenFile(name, flag, mode)
+		return file, err
+	}
+	db, err := bbolt.Open(path, 0o600, &options)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +64,7 @@ func openBolt(path string) (*boltStore, error) {
 		db.Close() //nolint:errcheck // the first error says more
 		return nil, err
 	}
-	return &boltStore{db: db}, nil
+	return &boltStore{db: db, file: file}, nil
 }
 
 // update makes a change.
@@ -63,8 +73,22 @@ func (b *boltStore) update(change func(*bbolt.Tx) error) error {
 		if hook := b.beforeWrite.Load(); hook != nil {
 			(*hook)()
 		}
+		b.load()
 		return b.db.Update(change)
 	})
+}
+
+// view reads in a transaction.
+func (b *boltStore) view(read func(*bbolt.Tx) error) error {
+	b.load()
+	return b.db.View(read)
+}
+
+// load brings the file, which is small, into the page cache. bbolt reads it through a mapping. While a page fault waits for a slow
+// disk, its goroutine cannot be stopped, so the next garbage collection would freeze the whole companion (stopTheWorldWithSema in
+// runtime/proc.go). A system call that waits holds up nothing else.
+func (b *boltStore) load() {
+	io.Copy(io.Discard, io.NewSectionReader(b.file, 0, math.MaxInt64)) //nolint:errcheck // the transaction has its own errors
 }
 
 // Close waits for pending calls and closes the file.
@@ -78,7 +102,7 @@ func (b *boltStore) LastIndex() (uint64, error) { return b.end((*bbolt.Cursor).L
 
 // end returns the index of the entry that seek finds; 0 if it finds none.
 func (b *boltStore) end(seek func(*bbolt.Cursor) (key, value []byte)) (index uint64, err error) {
-	err = b.db.View(func(tx *bbolt.Tx) error {
+	err = b.view(func(tx *bbolt.Tx) error {
 		key, _ := seek(tx.Bucket(entriesBucket).Cursor())
 		if key != nil {
 			index, err = parseNumber(key)
@@ -91,7 +115,7 @@ func (b *boltStore) end(seek func(*bbolt.Cursor) (key, value []byte)) (index uin
 // GetLog reads the entry with that index into entry. The error is
 // raft.ErrLogNotFound if there is none.
 func (b *boltStore) GetLog(index uint64, entry *raft.Log) error {
-	return b.db.View(func(tx *bbolt.Tx) error {
+	return b.view(func(tx *bbolt.Tx) error {
 		value := tx.Bucket(entriesBucket).Get(number(index))
 		if value == nil {
 			return raft.ErrLogNotFound
@@ -146,7 +170,7 @@ func (b *boltStore) Set(key, value []byte) error {
 
 // Get returns a value that Set stored; nil if there is none.
 func (b *boltStore) Get(key []byte) (value []byte, err error) {
-	err = b.db.View(func(tx *bbolt.Tx) error {
+	err = b.view(func(tx *bbolt.Tx) error {
 		value = bytes.Clone(tx.Bucket(valuesBucket).Get(key))
 		return nil
 	})
