@@ -35,6 +35,7 @@ type Agent struct {
 	gate       *gate
 	promises   *promises
 	files      *walFiles
+	reads      *fileReads
 	probeConn  *sharedConn // for health checks
 	actionConn *sharedConn // for actions on the server
 

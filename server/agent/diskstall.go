@@ -2,13 +2,10 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"sync"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/server/internal/diskwatch"
 	"github.com/heliosdb/helios/topology"
@@ -66,45 +63,4 @@ func (ck *checks) readWait(ctx context.Context) (found diskwatch.Wait) {
 		return diskwatch.MayWait
 	}
 	return found
-}
-
-// readFiles calls read, and reports whether it has ended. A primary that has served waits for that only for a part of its
-// lease, and not at all while an earlier call hangs. Otherwise a short stall of its disk would make it silent, and cause a
-// failover. Even a read from the cache can wait for the disk, to record the time of the access (touch_atime in Linux).
-func (a *Agent) readFiles(calls *durable.Calls, read func()) bool {
-	node, limit := a.current(), a.lease.length()/4
-	if !node.standing.served || node.facts.Recovery || limit == 0 {
-		read()
-		return true
-	}
-	if calls.Waiting() >= limit {
-		return false
-	}
-	ended := make(chan error, 1)
-	a.background.Go(func() { ended <- calls.Do(func() error { read(); return nil }) })
-	select {
-	case <-ended:
-		return true
-	case <-time.After(limit):
-		return false
-	}
-}
-
-// checkDisks returns an error if calls of the agent wait for a disk that hangs. Further ones would only pile up.
-func (a *Agent) checkDisks() error {
-	if max(a.files.reportReads.Waiting(), a.files.markReads.Waiting()) >= diskwatch.ShortestStall {
-		return fmt.Errorf("agent: the disk of %s hangs", a.cfg.DataDir)
-	}
-	return a.promises.checkDisk()
-}
-
-// stopBesideHungDisk calls stopIsolated at once if a disk of the node hangs. The step that would do so may be waiting for
-// that disk.
-func (a *Agent) stopBesideHungDisk(ctx context.Context) {
-	if !a.checks.latest().diskStall.CommitsWait && a.checkDisks() == nil {
-		return
-	}
-	if err := a.stopIsolated(ctx); err != nil {
-		a.log.ErrorContext(ctx, "could not stop the hung PostgreSQL", "error", err)
-	}
 }

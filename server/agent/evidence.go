@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/failover"
-	"github.com/heliosdb/helios/internal/durable"
 	"github.com/heliosdb/helios/internal/relay/replication"
 	"github.com/heliosdb/helios/internal/relay/walfile"
 	"github.com/heliosdb/helios/wal"
@@ -25,8 +24,6 @@ import (
 type walFiles struct {
 	dataDir string
 	size    atomic.Uint64 // segment size; 0 if it is not known
-
-	reportReads, markReads durable.Calls // see Agent.readFiles
 }
 
 func (w *walFiles) dir() string { return filepath.Join(w.dataDir, "pg_wal") }

@@ -116,7 +116,11 @@ func (a *Agent) watchLease(ctx context.Context) {
 		if a.lacksLease() {
 			a.refuseWritesUnlessReached(ctx, patience)
 			patience = max(patience, a.askOthers(ctx, &alone))
-			a.stopBesideHungDisk(ctx)
+			if a.checks.latest().diskStall.CommitsWait || a.reads.checkDisks() != nil { // the step that would stop it may wait for that disk
+				if err := a.stopIsolated(ctx); err != nil {
+					a.log.ErrorContext(ctx, "could not stop the hung PostgreSQL", "error", err)
+				}
+			}
 			next.Reset(wait.Next(askOthersInterval))
 		} else {
 			alone, patience = isolation{}, quickAnswer

@@ -51,6 +51,7 @@ func (a *Agent) currentLocked() nodeState {
 // makeParts makes the parts of an agent that has its relay and its gate.
 func (a *Agent) makeParts() {
 	cfg, log, clock, pg := a.cfg, a.log, a.clock, a.pg
+	a.reads = &fileReads{dataDir: cfg.DataDir, node: a.current, lease: a.lease.length, promises: a.promises, background: &a.background}
 	a.checks = &checks{cfg: cfg, log: log, clock: clock, pg: pg, host: a, gate: a.gate, relay: a.relay, files: a.files}
 	a.probeConn, a.actionConn = newSharedConn(a.checks.openSession), newSharedConn(a.checks.openSession)
 	a.checks.probeConn = a.probeConn

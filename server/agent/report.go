@@ -21,7 +21,7 @@ func (a *Agent) Picture() failover.Report {
 func (a *Agent) Report() failover.Report {
 	r, f := a.makeReport(true)
 	whole := r
-	inTime := a.readFiles(&a.files.reportReads, func() {
+	inTime := a.reads.do(&a.reads.ofReports, func() {
 		a.addEvidence(&whole, f)
 		whole.CommitLSN = a.commits.Find(a.files.flushedBy(whole))
 	})
@@ -177,7 +177,7 @@ func (a *Agent) Assign(as failover.Assignment, sent time.Duration) {
 	if !a.accept(as) {
 		return
 	}
-	a.readFiles(&a.files.markReads, func() { a.checkMarks(as.Marks) })
+	a.reads.do(&a.reads.ofMarks, func() { a.checkMarks(as.Marks) })
 	a.upgrade.noteAssignment(as.Upgrade)
 	mine := as.Primary.Name == a.cfg.Name && (as.Phase == failover.PhaseElected || as.Phase == failover.PhaseReady)
 	switch {

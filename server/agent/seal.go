@@ -52,7 +52,7 @@ func (a *Agent) Seal(ctx context.Context, epoch failover.Epoch) failover.SealAns
 
 // promiseEpoch closes all epochs before the given one. It fails if the node knows a newer epoch.
 func (a *Agent) promiseEpoch(epoch failover.Epoch) error {
-	if err := a.checkDisks(); err != nil { // an earlier call may still hold the source
+	if err := a.reads.checkDisks(); err != nil { // an earlier call may still hold the source
 		return err
 	}
 	a.source.hold()
