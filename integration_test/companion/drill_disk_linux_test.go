@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/companions"
@@ -185,6 +188,7 @@ func TestDrillOfASlowDisk(t *testing.T) {
 	stop := inBackgroundOn(t, d.Node("n1"), fmt.Sprintf(bulkInsert, 20000), "CHECKPOINT")
 	acks := d.writers.ledger.Acks()
 	for end := time.Now().Add(*drillSlow); time.Now().Before(end); {
+		evictFiles(t, d.Node("n1").State)
 		d.fault.freeze()
 		d.last(8 * time.Second)
 		d.fault.thaw()
@@ -192,6 +196,21 @@ func TestDrillOfASlowDisk(t *testing.T) {
 	t.Logf("FIGURES %d commits in %v", d.writers.ledger.Acks()-acks, *drillSlow)
 	stop()
 	d.wantNoFailover()
+}
+
+// evictFiles removes the files below dir from the page cache, as a bulk write does on a machine with little memory.
+func evictFiles(t *testing.T, dir string) {
+	t.Helper()
+	pgtest.OK(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return nil //nolint:nilerr // the companion has removed it
+		}
+		if f, err := os.Open(path); err == nil {
+			defer f.Close()
+			return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+		}
+		return nil
+	}))
 }
 
 // The primary has no work, or its commits wait for replicas. Its disk is frozen, and that is no reason for a failover.
