@@ -203,7 +203,7 @@ func evictFiles(t *testing.T, dir string) {
 	t.Helper()
 	pgtest.OK(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
-			return nil //nolint:nilerr // the companion has removed it
+			return nil // the companion has removed it
 		}
 		if f, err := os.Open(path); err == nil {
 			defer f.Close()

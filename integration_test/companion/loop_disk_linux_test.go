@@ -28,7 +28,7 @@ func newLoopDisk(t *testing.T, imageDir string) *loopDisk {
 	}
 	dir, err := os.MkdirTemp("", "helios-loop-") //nolint:usetesting // the remover owns it
 	pgtest.OK(t, err)
-	remover := exec.Command("sh", "-c", removeLoopDisk, "sh", dir) //nolint:noctx // it must outlive the test
+	remover := exec.Command("sh", "-c", removeLoopDisk, "sh", dir) // it must outlive the test
 	remover.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	input, err := remover.StdinPipe()
 	pgtest.OK(t, err)
@@ -68,5 +68,5 @@ func (d *loopDisk) thaw() {
 }
 
 func (d *loopDisk) fsfreeze(action string) error {
-	return exec.Command("fsfreeze", action, d.dir).Run() //nolint:noctx // a thaw must not be cancelled
+	return exec.Command("fsfreeze", action, d.dir).Run() // a thaw must not be cancelled
 }

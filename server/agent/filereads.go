@@ -35,8 +35,8 @@ func (r *fileReads) do(calls *durable.Calls, read func()) bool {
 	ended := make(chan error, 1)
 	r.background.Go(func() { ended <- calls.Do(func() error { read(); return nil }) })
 	select {
-	case <-ended:
-		return true
+	case err := <-ended:
+		return err == nil
 	case <-time.After(limit):
 		return false
 	}
