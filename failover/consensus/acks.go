@@ -212,7 +212,7 @@ func (t *transport) recordAck(id raft.ServerID, a ack) {
 }
 
 // hasMajority reports whether a majority of the voters in servers followed the leader of a term at
-// a given time or later. self, the leader, always counts. The channel is closed when another ack
+// a given time or later. self, the leader, always counts, unless it is "". The channel is closed when another ack
 // arrives.
 func (t *transport) hasMajority(servers []raft.Server, self raft.ServerID, term uint64, since time.Time) (bool, <-chan struct{}) {
 	t.mu.Lock()

@@ -73,7 +73,7 @@ func (p *pulse) tick(now time.Time) {
 	if !others {
 		return
 	}
-	n.resignIfDiskHangs(voters)
+	n.resignIfDiskHangs(now)
 	if every := n.timings.heartbeatInterval(); !now.Before(p.nextBeat) {
 		p.nextBeat = now.Add(every - n.timings.tickInterval()/2)
 		if !n.waitsForDisk() {

@@ -17,10 +17,14 @@ func (t Timings) hangLimit() time.Duration { return 10 * t.Heartbeat }
 // errResigned says why a message is not sent.
 var errResigned = errors.New("the leader has resigned, because its disk hangs")
 
-// resignIfDiskHangs resigns if the disk hangs, and the other voters are a majority.
-func (n *Node) resignIfDiskHangs(voters int) {
+// resignIfDiskHangs resigns if the disk hangs, and the other voters that answer are a majority. If they are not, they
+// could elect no leader, and the primary would lose its lease.
+func (n *Node) resignIfDiskHangs(now time.Time) {
 	term := n.LeaderTerm()
-	if voters < 3 || term == 0 || n.store.bolt.writes.Waiting() < n.timings.hangLimit() {
+	if term == 0 || n.store.bolt.writes.Waiting() < n.timings.hangLimit() {
+		return
+	}
+	if replaceable, _ := n.transport.hasMajority(n.servers(), "", term, now.Add(-n.timings.rpcTimeout())); !replaceable {
 		return
 	}
 	if n.resignedTerm.Swap(term) == term {

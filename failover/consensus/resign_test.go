@@ -71,3 +71,18 @@ func TestOneOfTwoVotersLeadsOnWhileItsDiskHangs(t *testing.T) {
 		c.agree(leader)
 	})
 }
+
+// Without a leader, the primary would get no lease.
+func TestALeaderWhoseDiskHangsStaysWhileTheOthersAreNoMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "n1", "n2", "n3")
+		leader := c.awaitLeader()
+		away := c.others(leader)[0]
+		c.cut(away)
+		c.hangInWrite(leader)
+		c.wantVerified(leader, time.Minute)
+		c.heal(away)
+		time.Sleep(2 * time.Second)
+		wantError(t, "Verify", leader.Verify(c.within(time.Second)), consensus.ErrNotLeader)
+	})
+}
