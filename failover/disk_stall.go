@@ -36,3 +36,10 @@ func (e *Engine) hasCandidateWithDisk() bool {
 
 // cannotCommit reports whether the node's server hangs, or its disk does.
 func (p *peer) cannotCommit() bool { return p.Postgres == ServerHung || p.DiskStall > 0 }
+
+// seemsToWrite reports whether nothing shows that a disk of the member hangs. A companion reports an epoch only after it has
+// stored it. A witness reports none.
+func (e *Engine) seemsToWrite(m Member) bool {
+	p := e.peer(m.Name)
+	return m.Witness || (p.DiskStall == 0 && p.Epoch >= e.state.Epoch)
+}

@@ -424,7 +424,7 @@ func (e *Engine) moveLeadership() {
 	}
 	var best Member
 	for _, m := range s.Members {
-		mayLead := m.Name != e.self && !m.NonVoter && e.stays(m.Name)
+		mayLead := m.Name != e.self && !m.NonVoter && e.stays(m.Name) && e.seemsToWrite(m)
 		if mayLead && (best.Name == "" || leadsBetter(m, best)) {
 			best = m
 		}
