@@ -64,6 +64,12 @@ func (s *Server) WAL() (relay.Status, bool) {
 // shows the result.
 func (s *Server) Do(ctx context.Context, o api.Order) error {
 	before := s.log.State()
+	// A leader of an earlier release would drop the field, and report success.
+	if set := o.Settings; set != nil && set.MaxDiskStall != nil && time.Duration(*set.MaxDiskStall) != before.Settings.MaxDiskStall {
+		if err := s.requireFormat(ctx, failover.FormatDiskStall, "max_disk_stall"); err != nil {
+			return err
+		}
+	}
 	var forwarded orderAnswer
 	err := s.order(ctx, o)
 	for range 3 {

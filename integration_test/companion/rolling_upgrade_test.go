@@ -90,7 +90,7 @@ func TestAnUpgradedClusterGetsMaxDiskStallByAnOrder(t *testing.T) {
 		_, err := operator(t, c.Nodes...).ChangeSettings(pgtest.Context(t), api.SettingsPatch{MaxDiskStall: &limit})
 		return err
 	}
-	for _, n := range []*companions.Node{c.Nodes[2], c.Nodes[1], c.Nodes[0]} {
+	for _, n := range c.Nodes { // the first one gets the orders, and passes them to a leader that is upgraded later
 		if err := set(); err == nil {
 			t.Fatalf("the setting was changed before the upgrade of %s", n.Name)
 		}
