@@ -15,7 +15,7 @@ import (
 // diskStalled is the problem of a primary whose commits wait for its disk.
 var diskStalled = topology.Problem{
 	Code: topology.ProblemDiskStalled, What: "commits wait for its disk, and the WAL stands still",
-	Fix: "check the disk, for example with dmesg and iostat; helios failover replaces the primary at once",
+	Fix: "check the disk, for example with dmesg and iostat; if it is the primary, helios failover on another node replaces it at once",
 }
 
 // watchDiskStall observes whether the disks of the node hang, until ctx ends.
