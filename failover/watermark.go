@@ -28,19 +28,29 @@ type Watermark struct {
 type extent struct {
 	flushed   wal.LSN
 	committed wal.LSN // no commit in the flushed WAL ends after it
+	certain   wal.LSN // complete records reach at least up to here, so no crash takes that WAL away; 0 if none are known
 }
 
 // newExtent returns the extent of WAL with a [Report].CommitLSN, which may be 0.
 func newExtent(flushed, commit wal.LSN) extent {
-	return extent{flushed: flushed, committed: cmp.Or(commit, flushed)}
+	return extent{flushed: flushed, committed: cmp.Or(commit, flushed), certain: commit}
 }
 
 // with adds a later observation. If that covers all WAL of x, it may show that less of it is committed than x assumes.
 func (x extent) with(later extent) extent {
-	if later.flushed >= x.flushed {
-		return later
+	later.certain = max(x.certain, later.certain)
+	if later.flushed < x.flushed {
+		later.flushed, later.committed = x.flushed, max(x.committed, later.committed)
 	}
-	return extent{flushed: x.flushed, committed: max(x.committed, later.committed)}
+	return later
+}
+
+// commitLSN returns the [Report].CommitLSN of x.
+func (x extent) commitLSN() wal.LSN {
+	if x.committed > x.certain {
+		return 0
+	}
+	return x.committed
 }
 
 // A Shutdown says how far the planned stop of a node, or of the cluster, has come. It is "" if there is none.
@@ -138,7 +148,7 @@ func (e *Engine) watermark() Watermark {
 	}
 	if w.Shutdown == ShutdownDone || e.standbyExceedsLimit() {
 		written := e.written()
-		w.Written, w.CommitLSN = wal.Position{Timeline: s.Timeline, LSN: written.flushed}, written.committed
+		w.Written, w.CommitLSN = wal.Position{Timeline: s.Timeline, LSN: written.flushed}, written.commitLSN()
 		if _, most := e.standbyRange(); most < written.committed { // otherwise the time would change with each report
 			w.Complete = cmp.Or(e.completeAt(most), w.Complete)
 		}
@@ -243,8 +253,9 @@ func (e *Engine) leastWAL() wal.LSN {
 	return wal.LSN(wal.LSN(limit).Behind(e.written().committed))
 }
 
-// leastOwnWAL is leastWAL for the last ready primary itself, whose data may have been put back to a snapshot. A smaller limit
-// than the default does not count: its flushed WAL may end in an incomplete record, which crash recovery drops.
+// leastOwnWAL is leastWAL for the last ready primary itself, whose data may have been put back to a snapshot. Only WAL that it
+// certainly had counts, and no smaller limit than the default: its flushed WAL may end in an incomplete record of any size, which
+// crash recovery drops.
 func (e *Engine) leastOwnWAL() wal.LSN {
-	return min(e.leastWAL(), wal.LSN(wal.LSN(defaultMaxLag).Behind(e.written().committed)))
+	return min(e.leastWAL(), wal.LSN(wal.LSN(defaultMaxLag).Behind(e.written().certain)))
 }

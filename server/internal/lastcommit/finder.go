@@ -58,8 +58,8 @@ func (f *Finder) Run(ctx context.Context, flushed func() (Server, wal.LSN)) {
 	}
 }
 
-// Find returns a position after which no commit ends in the server's WAL up to flushed. If it does not know an
-// earlier one, it returns flushed.
+// Find returns a position after which no commit ends in the server's WAL up to flushed. It is the end of a complete record.
+// Find returns 0 if it knows none, as inside a record whose beginning it has not read.
 func (f *Finder) Find(server Server, flushed wal.LSN) wal.LSN {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -67,7 +67,7 @@ func (f *Finder) Find(server Server, flushed wal.LSN) wal.LSN {
 		more = f.readLocked(server, flushed) && f.decoder.Position().Behind(flushed) <= backlogLimit
 	}
 	if !f.decoded || f.decoder.Position() < flushed {
-		return flushed
+		return 0
 	}
 	return min(f.last, flushed)
 }

@@ -93,8 +93,8 @@ func TestUnreadWALCountsAsCommitted(t *testing.T) {
 		"a missing file": func(p *primary) {
 			end := p.flush()
 			must.OK(p.t, os.Remove(filepath.Join(p.server.Dir, p.server.SegmentSize.Name(1, begin))))
-			if got := p.finder.Find(p.server, end); got != end {
-				p.t.Errorf("Find without the file = %s, want %s", got, end)
+			if got := p.finder.Find(p.server, end); got != 0 {
+				p.t.Errorf("Find without the file = %s, want 0", got)
 			}
 		},
 	} {
@@ -102,8 +102,8 @@ func TestUnreadWALCountsAsCommitted(t *testing.T) {
 			p := startPrimary(t)
 			commit := p.write(wal.ManagerTransaction, 0, 3*wal.PageSize)
 			disturb(p)
-			if got := p.find(); got != commit {
-				t.Errorf("Find = %s, want the flush position %s", got, commit)
+			if got := p.find(); got != 0 {
+				t.Errorf("Find = %s, want 0, for which all WAL counts", got)
 			}
 			p.fill()
 			if got := p.find(); got != commit {
