@@ -13,20 +13,37 @@ const longestSummary = 255
 // conventions for databases. A summary contains no constants and no comments. It has at most 255
 // bytes, and is "" if sql has no command.
 func Summarize(sql string) string {
-	if len(sql) > maxSQL {
-		return ""
+	return strings.Join(summarize(sql).words, " ")
+}
+
+// Outline returns the first command of the summary of sql in upper case, and its tables without their schemas: sorted, each once,
+// and spelled as in the catalog. The queries of a WITH clause are no tables.
+func Outline(sql string) (command string, tables []string) {
+	s := summarize(sql)
+	if len(s.words) == 0 {
+		return "", nil
 	}
-	s := summarizer{scan: scanner{src: sql}}
-	s.next = s.scan.next()
-	for s.token() {
+	tables = slices.DeleteFunc(s.tables, func(name string) bool { return slices.Contains(s.queries, name) })
+	slices.Sort(tables)
+	return strings.ToUpper(s.words[0]), slices.Compact(tables)
+}
+
+func summarize(sql string) *summarizer {
+	s := &summarizer{scan: scanner{src: sql}}
+	if len(sql) <= maxSQL {
+		s.next = s.scan.next()
+		for s.token() {
+		}
 	}
-	return s.text.String()
+	return s
 }
 
 // A summarizer writes the summary of a text.
 type summarizer struct {
 	scan            scanner
-	text            strings.Builder
+	words           []string // of the summary
+	length          int      // of the words, each with a space
+	tables, queries []string // the names after FROM and the like, and those that WITH defines
 	last, cur, next token
 	begun           bool // the statement has its first command
 	with            bool // the statement begins with WITH
@@ -37,8 +54,9 @@ type summarizer struct {
 
 // A clause is the state for one level of parentheses.
 type clause struct {
-	query  bool // FROM names a table here, unlike in extract(year FROM t)
-	inFrom bool // a comma or USING is followed by another table
+	query  bool  // FROM names a table here, unlike in extract(year FROM t)
+	inFrom bool  // a comma or USING is followed by another table
+	named  token // the name after the last WITH, RECURSIVE or comma
 }
 
 // advance moves to the next token.
@@ -58,6 +76,9 @@ func (s *summarizer) token() bool {
 	case semicolon:
 		s.begun, s.with, s.expects, s.depth, s.clauses[0] = false, false, false, 0, clause{}
 	case open:
+		if s.last.word == wordAs || equalsUpper(s.source(s.last), "MATERIALIZED") {
+			s.queries = append(s.queries, s.spelled(s.clauses[s.depth].named))
+		}
 		if s.depth++; s.depth == maxDepth {
 			return false
 		}
@@ -67,6 +88,9 @@ func (s *summarizer) token() bool {
 	case comma:
 		s.expects = s.clauses[s.depth].inFrom
 	case name, quoted, escapedName:
+		if s.last.kind == comma || s.last.word == wordWith || s.last.word == wordRecursive {
+			s.clauses[s.depth].named = s.cur
+		}
 		switch {
 		case s.last.kind == dot:
 		case s.expects:
@@ -95,7 +119,16 @@ func (s *summarizer) target() bool {
 			text += "." + s.source(s.cur)
 		}
 	}
+	s.tables = append(s.tables, s.spelled(s.cur))
 	return s.add(text)
+}
+
+// spelled returns a name as the catalog has it.
+func (s *summarizer) spelled(t token) string {
+	if t.kind == name {
+		return strings.ToLower(s.source(t))
+	}
+	return strings.Trim(s.source(t), `"`)
 }
 
 // keyword reads a name that is not the name of a table.
@@ -167,12 +200,9 @@ func (s *summarizer) endsFrom() bool {
 
 // add adds a command or a name. It returns false if there is no room for it.
 func (s *summarizer) add(text string) bool {
-	if s.text.Len()+len(" ")+len(text) > longestSummary {
+	if s.length += len(text) + len(" "); s.length > longestSummary+len(" ") {
 		return false
 	}
-	if s.text.Len() > 0 {
-		s.text.WriteByte(' ')
-	}
-	s.text.WriteString(text)
+	s.words = append(s.words, text)
 	return true
 }
