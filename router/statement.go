@@ -113,6 +113,8 @@ type Statement struct {
 	pending bool          // a result of Catalog.With does not know all names yet
 	edition uint32        // number of the Cache's catalog that has determined the class
 	traits  atomic.Uint32 // of type Trait; 0 before the first call of Is
+	found   atomic.Uint32 // likewise, for the traits in searched
+	digest  atomic.Uint64 // result of Fingerprint; 0 before its first call
 	params  atomic.Int32  // result of Parameters, plus 1; 0 before its first call
 	learned atomic.Bool   // a standby has refused it
 	recent  atomic.Bool   // used since the Cache last searched for a place

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"hash/maphash"
 	"iter"
 	"strconv"
 	"strings"
@@ -106,4 +107,20 @@ func (n *normalizer) skipList() bool {
 			return false
 		}
 	}
+}
+
+var fingerprintSeed = maphash.MakeSeed()
+
+// Fingerprint returns a hash of the text without its comments and white space. It is the same only within one process.
+func (s *Statement) Fingerprint() uint64 {
+	if s.digest.Load() == 0 {
+		var h maphash.Hash
+		h.SetSeed(fingerprintSeed)
+		for t := range s.tokens() {
+			h.WriteString(s.SQL[t.start:t.end])
+			h.WriteByte(' ')
+		}
+		s.digest.Store(h.Sum64())
+	}
+	return s.digest.Load()
 }

@@ -70,6 +70,27 @@ const (
 	SetsConstants
 	// OnlyLastValue is like ReadsLastValue, for a text that uses no other state.
 	OnlyLastValue
+	// HasString means that the text contains a single quote, and so probably a string constant.
+	HasString
+	// SetsReadOnly means that the statement is BEGIN, START TRANSACTION or SET TRANSACTION with READ ONLY.
+	SetsReadOnly
+	// MayEndReadOnly means that the text may end the read-only mode of its transaction, or do one of the writes that this mode
+	// permits. A function cannot end the mode, because its transaction has a snapshot (check_transaction_read_only in variable.c).
+	// After AND CHAIN, the next transaction does not get the mode of one that has failed.
+	MayEndReadOnly
+	// NamesPrepared means that the text has the word PREPARED, as in COMMIT PREPARED.
+	NamesPrepared
+	// NamesIsolation means that the text mentions an isolation level, or a setting for it.
+	NamesIsolation
+	// MaySetUnlisted means that the text may set a parameter of the application. pg_settings does not show those
+	// (add_placeholder_variable in guc.c).
+	MaySetUnlisted
+	// MaySilence means that the text may set client_min_messages to a level without warnings.
+	MaySilence
+	// MayShowLockTimeout means that the result may contain the setting lock_timeout.
+	MayShowLockTimeout
+	// NamesAdvisoryLock means that the text mentions a function for advisory locks.
+	NamesAdvisoryLock
 
 	traitsKnown Trait = 1 << 31
 )
@@ -80,43 +101,50 @@ func (s *Statement) Is(t Trait) bool {
 	if all == 0 {
 		all = s.findTraits()
 	}
+	if t&searched != 0 {
+		all |= s.searchedTraits()
+	}
 	return Trait(all)&t != 0
+}
+
+// set adds t if has is true.
+func (all *Trait) set(t Trait, has bool) {
+	if has {
+		*all |= t
+	}
 }
 
 // findTraits determines and stores all traits. It reads the text again only for rare statements.
 func (s *Statement) findTraits() uint32 {
 	all, single := traitsKnown, s.Count == 1
-	set := func(t Trait, has bool) {
-		if has {
-			all |= t
-		}
-	}
-	set(EndsWithSession, single && !s.TxControl && s.hasVerb("CLOSE", "DEALLOCATE", "DISCARD", "LISTEN", "PREPARE", "RESET", "SET", "SHOW", "UNLISTEN"))
-	set(PrecedesSnapshot, single && s.hasVerb("CHECKPOINT", "LISTEN", "LOCK", "NOTIFY", "RESET", "SET", "SHOW", "UNLISTEN"))
-	set(CopiesWithClient, (s.Verb == "COPY" || s.Count > 1) && s.hasName("stdin", "stdout"))
-	set(HasPlan, s.hasVerb("SELECT", "TABLE", "VALUES", "WITH", "INSERT", "UPDATE", "DELETE", "MERGE"))
-	set(EndsWithCommit, s.TxControl && s.endsWithCommit())
-	set(MayCommitEarly, s.mayCommitEarly())
-	set(Savepoint, single && s.hasVerb("SAVEPOINT", "RELEASE"))
-	set(OnlySets, s.EndsWithTx && (s.Verb == "SET" || (s.Verb == "SELECT" && !s.hasName("from"))))
-	set(TouchesState, (s.Class == Session || s.SetsLocal) && !s.EndsWithTx)
+	all.set(EndsWithSession, single && !s.TxControl && s.hasVerb("CLOSE", "DEALLOCATE", "DISCARD", "LISTEN", "PREPARE", "RESET", "SET", "SHOW", "UNLISTEN"))
+	all.set(PrecedesSnapshot, single && s.hasVerb("CHECKPOINT", "LISTEN", "LOCK", "NOTIFY", "RESET", "SET", "SHOW", "UNLISTEN"))
+	all.set(CopiesWithClient, (s.Verb == "COPY" || s.Count > 1) && s.hasName("stdin", "stdout"))
+	all.set(HasPlan, s.hasVerb("SELECT", "TABLE", "VALUES", "WITH", "INSERT", "UPDATE", "DELETE", "MERGE"))
+	all.set(EndsWithCommit, s.TxControl && s.endsWithCommit())
+	all.set(MayCommitEarly, s.mayCommitEarly())
+	all.set(Savepoint, single && s.hasVerb("SAVEPOINT", "RELEASE"))
+	all.set(OnlySets, s.EndsWithTx && (s.Verb == "SET" || (s.Verb == "SELECT" && !s.hasName("from"))))
+	all.set(TouchesState, (s.Class == Session || s.SetsLocal) && !s.EndsWithTx)
 	locks := s.UsesState && !s.SetsLocal && s.hasName(lockFunctions...) && !s.without(lockFunctions...).UsesState
-	set(OnlyLocks, locks)
-	set(MayLeaveNoLock, locks && single && s.hasName(lockFunctions[2:]...))
-	set(Opaque, s.isOpaque())
+	all.set(OnlyLocks, locks)
+	all.set(MayLeaveNoLock, locks && single && s.hasName(lockFunctions[2:]...))
+	all.set(Opaque, s.isOpaque())
 	loads := s.Verb == "LOAD" || (s.Count > 1 && s.mentions("load"))
-	set(OutlastsDiscard, (s.UsesState && (loads || s.mentions(lasting...))) || (all&Opaque != 0 && s.hasBlockInOtherLanguage()))
+	all.set(OutlastsDiscard, (s.UsesState && (loads || s.mentions(lasting...))) || (all&Opaque != 0 && s.hasBlockInOtherLanguage()))
 	leavesState := s.Count <= 1 && (s.UsesState || s.TxControl)
 	selectsState := leavesState && s.Verb == "SELECT" && (locks || s.hasName("set_config") || strings.HasPrefix(s.Reason, "temporary "))
-	set(NeedsLaterStatements, selectsState || (leavesState && s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET")))
-	set(MayChangeNames, s.Invalidates || all&Opaque != 0 || (s.SetsLocal && s.setsBuiltInParameter()))
-	set(MayNotify, all&Opaque != 0 || (s.Class >= Write && s.hasName("notify", "pg_notify")))
-	set(NeedsSession, s.NeedsSessionWith(nil, false))
-	set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
-	set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
-	set(ReadsLastValue, s.UsesState && s.hasName("lastval", "currval"))
-	set(OnlyLastValue, all&ReadsLastValue != 0 && !s.SetsLocal && !s.without("lastval", "currval").UsesState)
-	set(SetsConstants, all&OnlySets != 0 && (s.Verb == "SET" || (all&UsesTransactionTime == 0 && s.onlyCalls("set_config", "current_setting"))))
+	all.set(NeedsLaterStatements, selectsState || (leavesState && s.hasVerb("BEGIN", "START", "CREATE", "DECLARE", "LISTEN", "PREPARE", "SET")))
+	all.set(MayChangeNames, s.Invalidates || all&Opaque != 0 || (s.SetsLocal && s.setsBuiltInParameter()))
+	all.set(MayNotify, all&Opaque != 0 || (s.Class >= Write && s.hasName("notify", "pg_notify")))
+	all.set(NeedsSession, s.NeedsSessionWith(nil, false))
+	all.set(ChangesRows, s.hasVerb("INSERT", "UPDATE", "DELETE", "MERGE"))
+	all.set(UsesTransactionTime, s.hasName("now", "transaction_timestamp", "current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"))
+	all.set(ReadsLastValue, s.UsesState && s.hasName("lastval", "currval"))
+	all.set(OnlyLastValue, all&ReadsLastValue != 0 && !s.SetsLocal && !s.without("lastval", "currval").UsesState)
+	all.set(SetsConstants, all&OnlySets != 0 && (s.Verb == "SET" || (all&UsesTransactionTime == 0 && s.onlyCalls("set_config", "current_setting"))))
+	all.set(HasString, strings.Contains(s.SQL, "'"))
+	all.set(SetsReadOnly, single && s.TxControl && s.setsReadOnly())
 	s.traits.Store(uint32(all))
 	return uint32(all)
 }
@@ -190,6 +218,11 @@ func (s *Statement) onlyCalls(functions ...string) bool {
 		prev = t
 	}
 	return !s.mentions("'now", "'today")
+}
+
+func (s *Statement) setsReadOnly() bool {
+	ofTransaction := s.hasVerb("BEGIN", "START") || (s.Verb == "SET" && s.hasName("transaction") && !s.hasName("characteristics"))
+	return ofTransaction && s.hasName("only")
 }
 
 func (s *Statement) endsWithCommit() bool {

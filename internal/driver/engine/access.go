@@ -1,10 +1,6 @@
 package engine
 
-import (
-	"regexp"
-
-	"github.com/heliosdb/helios/router"
-)
+import "github.com/heliosdb/helios/router"
 
 // This file knows which calls on the primary cannot write. They are not recorded as writes, and their outcome is never unknown.
 
@@ -15,14 +11,6 @@ type access struct {
 	wrote     bool // whether its COMMIT may have an effect
 }
 
-var (
-	setsReadOnly = regexp.MustCompile(`(?i)^\s*(begin|start|set\s+transaction)\b[\w\s,]*\bread\s+only\b[\w\s,;]*$`)
-	chains       = regexp.MustCompile(`(?i)\bchain\b`) // the next transaction does not get the mode of one that has failed
-	// mayWriteAnyway finds what may end that mode, and what it permits. A function cannot end it, because its
-	// transaction has a snapshot (check_transaction_read_only in variable.c).
-	mayWriteAnyway = regexp.MustCompile(`(?i)\bwrite\b|transaction_read_only|\breset\b|notify\b|\blo_?(creat|from|import|put|trunc|unlink|write)`)
-)
-
 // note is called before q is sent. It reports whether q may write.
 func (a *access) note(q *query) (writes bool) {
 	if !q.writes() {
@@ -31,9 +19,9 @@ func (a *access) note(q *query) (writes bool) {
 	stmt := q.stmt
 	switch {
 	case !a.readOnly && !stmt.TxControl:
-	case stmt.TxControl && !q.onlyControls(), mayWriteAnyway.MatchString(stmt.SQL), stmt.TxControl && chains.MatchString(stmt.SQL):
+	case stmt.TxControl && !q.onlyControls(), stmt.Is(router.MayEndReadOnly):
 		a.readOnly = false
-	case !a.savepoint && stmt.TxControl && setsReadOnly.MatchString(stmt.SQL):
+	case !a.savepoint && stmt.Is(router.SetsReadOnly):
 		a.readOnly = true
 	}
 	a.savepoint = a.savepoint || stmt.Is(router.Savepoint)
@@ -55,8 +43,6 @@ func (q *query) looksReadOnly() bool {
 	}
 }
 
-var endsPrepared = regexp.MustCompile(`(?i)\bprepared\b`)
-
 // onlyControls reports whether the statement only changes settings, or begins or ends a transaction or a savepoint. A transaction of such
 // statements and reads commits nothing.
 func (q *query) onlyControls() bool {
@@ -68,7 +54,7 @@ func (q *query) onlyControls() bool {
 	case "SET", "SHOW", "BEGIN", "START", "SAVEPOINT", "RELEASE":
 		return true
 	case "COMMIT", "END", "ROLLBACK", "ABORT":
-		return !endsPrepared.MatchString(s.SQL)
+		return !s.Is(router.NamesPrepared)
 	default:
 		return s.Is(router.SetsConstants)
 	}

@@ -2,8 +2,6 @@ package engine
 
 import (
 	"context"
-	"regexp"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -67,13 +65,3 @@ func (q *query) runsUnknownCode() bool {
 
 // maySetInCode reports whether code that the text does not show may change a setting.
 func (q *query) maySetInCode() bool { return q.hidesSet || q.runsUnknownCode() }
-
-// keepsWarnings finds the places that set client_min_messages to a level that includes warnings.
-var keepsWarnings = regexp.MustCompile(`client_min_messages\W*(to\W+)?(debug|log|info|notice|warning)`)
-
-// maySilence reports whether the text may switch warnings off.
-func (q *query) maySilence() bool {
-	const name = "client_min_messages"
-	text := strings.ToLower(q.stmt.SQL)
-	return strings.Contains(text, name) && strings.Contains(keepsWarnings.ReplaceAllString(text, ""), name)
-}

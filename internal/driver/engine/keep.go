@@ -2,10 +2,8 @@ package engine
 
 import (
 	"context"
-	"regexp"
 	"runtime"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -34,10 +32,6 @@ type keeping struct {
 // maxUnknownTexts limits keeping.unknown.
 const maxUnknownTexts = 1024
 
-// setsUnlisted finds statements that may set a parameter of the application. pg_settings does not show those
-// (add_placeholder_variable in guc.c).
-var setsUnlisted = regexp.MustCompile(`(?i)set_config|\bset\s+(session\s+)?"?\w+"?\.`)
-
 // noteState records what stmt may have left for keep to look for.
 func (dc *Conn) noteState(stmt *router.Statement, args []any) {
 	k, f := &dc.keeping, &stmt.Footprint
@@ -47,11 +41,11 @@ func (dc *Conn) noteState(stmt *router.Statement, args []any) {
 		return
 	case dc.cluster.config.Dialect == nil:
 		notLookedUp := stmt.HasUnknown() && stmt.Is(router.HasPlan) && len(dc.cluster.nodes.Routes().Replicas) > 0 // a write does not wait for the catalog
-		mayLock := f.Locks || notLookedUp || strings.Contains(strings.ToLower(stmt.SQL), "advisory_")
+		mayLock := f.Locks || notLookedUp || stmt.Is(router.NamesAdvisoryLock)
 		k.changed = k.changed || dc.hasLocks || k.active || mayLock
 	case stmt.Class > router.Write || f.Writes.Generation == 0 || f.Sets: // the catalog does not know all that it does
 		onlyForTx := stmt.Is(router.OnlySets) && !stmt.NeedsSessionWith(args, true)
-		hiddenSet := len(k.unknown) == maxUnknownTexts || (setsUnlisted.MatchString(stmt.SQL) && !onlyForTx)
+		hiddenSet := len(k.unknown) == maxUnknownTexts || (stmt.Is(router.MaySetUnlisted) && !onlyForTx)
 		k.changed, k.unlisted = true, k.unlisted || hiddenSet || stmt.Is(router.OutlastsDiscard)
 		k.ranCode = k.ranCode || stmt.Is(router.Opaque) || f.Sets
 		if stmt.HasUnknown() && !k.unlisted {

@@ -5,7 +5,6 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -374,7 +373,7 @@ func (q *query) oneShot() bool {
 	case !q.stmt.Is(router.HasPlan):
 		return q.stmt.Class >= router.Utility
 	default:
-		return !q.forRows && q.batch == nil && q.preparedAt.IsZero() && strings.Contains(q.stmt.SQL, "'")
+		return !q.forRows && q.batch == nil && q.preparedAt.IsZero() && q.stmt.Is(router.HasString)
 	}
 }
 

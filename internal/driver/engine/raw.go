@@ -100,11 +100,9 @@ func (dc *Conn) Begin(ctx context.Context, o pgx.TxOptions) (Tx, error) {
 	if o.BeginQuery != "" || o.CommitQuery != "" {
 		return nil, errors.New("helios: BeginQuery and CommitQuery are not supported: use the other fields of pgx.TxOptions")
 	}
-	t := dc.newTx()
+	t := dc.newTx(o.IsoLevel)
 	switch o.IsoLevel {
-	case "":
-	case pgx.Serializable, pgx.RepeatableRead, pgx.ReadCommitted, pgx.ReadUncommitted:
-		t.begin += " ISOLATION LEVEL " + strings.ToUpper(string(o.IsoLevel))
+	case "", pgx.Serializable, pgx.RepeatableRead, pgx.ReadCommitted, pgx.ReadUncommitted:
 	default:
 		return nil, fmt.Errorf("helios: PostgreSQL has no isolation level %q", o.IsoLevel)
 	}
@@ -114,7 +112,7 @@ func (dc *Conn) Begin(ctx context.Context, o pgx.TxOptions) (Tx, error) {
 	case pgx.ReadWrite:
 		t.begin += " READ WRITE"
 	case pgx.ReadOnly:
-		t.declareReadOnly(o.IsoLevel == pgx.Serializable)
+		t.declareReadOnly()
 	default:
 		return nil, fmt.Errorf("helios: PostgreSQL has no access mode %q", o.AccessMode)
 	}

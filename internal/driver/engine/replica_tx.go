@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"fmt"
-	"regexp"
 	"slices"
 	"time"
 
@@ -41,8 +40,6 @@ func (q *query) asSetting() (s setting, ok bool) {
 	}
 	return s, true
 }
-
-var setsIsolation = regexp.MustCompile(`(?i)isolation`)
 
 // record counts q if it reads data. If q is a setting, record keeps it for restartOnPrimary.
 func (t *tx) record(q *query) {

@@ -150,7 +150,7 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	call.Whole = r.keepsResults()
 	call.CommitsNothing = r.commitsNothing()
 	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the query for the durability switches warnings on
-		call.MaySilence = q.stmt.SetsLocal && q.maySilence()
+		call.MaySilence = q.stmt.SetsLocal && q.stmt.Is(router.MaySilence)
 		call.RunsCode = q.maySetInCode()
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
@@ -30,6 +31,7 @@ type tx struct {
 	session   *session.State  // the session whose later reads must see the writes of the transaction
 	options   *Options        // routing options of the context of BeginTx; nil if there are none
 	begin     string          // the BEGIN with its options
+	level     pgx.TxIsoLevel  // in that BEGIN; "" for the default
 	readWrite bool            // whether it overrides default_transaction_read_only
 	begun     bool            // whether the BEGIN was sent
 	failed    bool            // whether the transaction has failed, so that only ROLLBACK is possible
@@ -86,41 +88,40 @@ var errInTx = errors.New("helios: a transaction is already open on this connecti
 // replayed what the session must see. It runs on the primary if its first statement requires that,
 // or if it is serializable, because standbys refuse that level.
 func (dc *Conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	level := sql.IsolationLevel(opts.Isolation)
-	isolation, err := isolationClause(level)
+	level, err := isolationLevel(sql.IsolationLevel(opts.Isolation))
 	if err != nil {
 		return nil, err
 	}
-	t := dc.newTx()
-	if isolation != "" {
-		t.begin += isolation
-	}
+	t := dc.newTx(level)
 	if opts.ReadOnly {
-		t.declareReadOnly(level == sql.LevelSerializable)
+		t.declareReadOnly()
 	}
 	t.readWrite = !opts.ReadOnly && dc.cluster.config.Dialect != nil && !dc.cluster.config.ReplicasOnly
 	return dc.open(ctx, t)
 }
 
-// newTx returns a transaction without options. It reuses an ended one if there is one.
-func (dc *Conn) newTx() *tx {
+// newTx returns a transaction with an isolation level, or with the default for "". It reuses an ended one if there is one.
+func (dc *Conn) newTx(level pgx.TxIsoLevel) *tx {
 	t := dc.freeTx
 	if t == nil {
 		t = new(tx)
 	}
 	dc.freeTx = nil
-	t.begin = "BEGIN"
+	t.begin, t.level = "BEGIN", level
+	if level != "" {
+		t.begin += " ISOLATION LEVEL " + strings.ToUpper(string(level))
+	}
 	return t
 }
 
 // declareReadOnly makes t a read-only transaction. It can run on a replica unless it is serializable,
 // because standbys refuse that level.
-func (t *tx) declareReadOnly(serializable bool) {
-	t.namesLevel = !serializable && strings.Contains(t.begin, "ISOLATION")
-	t.repeatableRead = strings.Contains(strings.ToUpper(t.begin), "REPEATABLE READ")
+func (t *tx) declareReadOnly() {
+	t.mayUseReplica = t.level != pgx.Serializable
+	t.namesLevel = t.mayUseReplica && t.level != ""
+	t.repeatableRead = t.level == pgx.RepeatableRead
 	t.begin += " READ ONLY"
 	t.declaredReadOnly = true
-	t.mayUseReplica = !serializable
 }
 
 // beginOn returns the BEGIN for conn. lib/pq always adds READ WRITE, which matters only with another default.
@@ -165,18 +166,18 @@ func (dc *Conn) open(ctx context.Context, t *tx) (Tx, error) {
 	return h, nil
 }
 
-func isolationClause(level sql.IsolationLevel) (string, error) {
+func isolationLevel(level sql.IsolationLevel) (pgx.TxIsoLevel, error) {
 	switch level {
 	case sql.LevelDefault:
 		return "", nil
 	case sql.LevelReadUncommitted:
-		return " ISOLATION LEVEL READ UNCOMMITTED", nil
+		return pgx.ReadUncommitted, nil
 	case sql.LevelReadCommitted:
-		return " ISOLATION LEVEL READ COMMITTED", nil
+		return pgx.ReadCommitted, nil
 	case sql.LevelRepeatableRead, sql.LevelSnapshot:
-		return " ISOLATION LEVEL REPEATABLE READ", nil
+		return pgx.RepeatableRead, nil
 	case sql.LevelSerializable:
-		return " ISOLATION LEVEL SERIALIZABLE", nil
+		return pgx.Serializable, nil
 	case sql.LevelWriteCommitted, sql.LevelLinearizable:
 		return "", fmt.Errorf("helios: PostgreSQL has no isolation level %q", level)
 	default:
@@ -193,7 +194,7 @@ func (t *tx) add(ctx context.Context, q *query) error {
 	}
 	q.readOnlyTx, q.writingTx, q.namesLevel = t.mayUseReplica, !t.mayUseReplica, t.namesLevel
 	if t.mayUseReplica {
-		if t.reads == 0 && q.stmt.Verb == "SET" && setsIsolation.MatchString(q.stmt.SQL) {
+		if t.reads == 0 && q.stmt.Verb == "SET" && q.stmt.Is(router.NamesIsolation) {
 			t.repeatableRead, t.setsLevel = false, true
 		}
 		q.snapshotPerStmt = !t.mayHaveOneSnapshot()
@@ -222,7 +223,7 @@ func (t *tx) chooseMode(ctx context.Context, first *query) {
 	t.anyMode = false
 	reads := first.stmt.Class == router.Read || first.stmt.EndsWithTx || first.hint() == router.HintReplica
 	if reads && t.dc.cluster.nodes.KnownRoutes(ctx).OnlyStandbys {
-		t.declareReadOnly(false)
+		t.declareReadOnly()
 	}
 }
 
@@ -277,7 +278,7 @@ func (t *tx) beforeSend(q *query) {
 func (t *tx) noteSettings(q *query) {
 	switch stmt := q.stmt; {
 	case stmt.Verb == "DO": // the server keeps its code nowhere, and does not list the settings of the application
-		t.setsSession = t.setsSession || setsUnlisted.MatchString(stmt.SQL)
+		t.setsSession = t.setsSession || stmt.Is(router.MaySetUnlisted)
 	case stmt.SetsLocal && stmt.UsesState:
 		t.setsSession = t.setsSession || stmt.Verb == "RESET" || stmt.NeedsSessionWith(q.args, true)
 	}
