@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/wal"
 )
@@ -74,15 +75,15 @@ func (f *follower) beginSearch(s *fileSearch, stream *tracker.Positions, takes f
 // continueSearch sends the next query of s. After the last one, the entries get their files.
 func (f *follower) continueSearch(s *fileSearch) {
 	begun, keys := f.now(), s.missing[:min(len(s.missing), keysPerQuery)]
-	objects, position, ok := f.replica.read(f.nodes.Context(), s.at.Timeline, keys, nil)
-	if ok {
-		s.take(keys, objects, position)
+	objects, result := f.replica.read(f.nodes.Context(), fresh.AnyPosition(s.at.Timeline), keys, nil)
+	if result.Fresh() {
+		s.take(keys, objects, result.ReplayLSN())
 	}
 	s.spent += f.now() - begun
-	if ok && len(s.missing) > 0 {
+	if result.Fresh() && len(s.missing) > 0 {
 		return
 	}
-	if ok {
+	if result.Fresh() {
 		s.publish(f.now())
 	}
 	*s = fileSearch{notBefore: f.now() + filesPauseFactor*s.spent}

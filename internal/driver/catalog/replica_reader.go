@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/wait"
 	"github.com/heliosdb/helios/wal"
@@ -113,15 +114,16 @@ const replayPause = 20 * time.Millisecond
 func (d *replicaReader) reaches(ctx context.Context, lsn wal.LSN, until time.Time) bool {
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Until(until)+queryLimit, errTimeout)
 	defer cancel()
-	for l := &d.link; l.node.Replayed() < lsn; {
+	l, need := &d.link, fresh.At(wal.Position{Timeline: d.nodes.View().Timeline, LSN: lsn})
+	for !fresh.Verify(need, l.node.Evidence()).Fresh() {
 		call := l.node.NewCall(l.conn)
-		call.Check, call.CommitsNothing = true, true
+		call.Check, call.CheckApart, call.CommitsNothing = true, true, true
 		if nodes.Exchange(ctx, l.conn) != nil {
 			d.fail()
 			return false
 		}
-		if call.Position >= lsn || !time.Now().Before(until) {
-			return call.Position >= lsn
+		if reached := fresh.Verify(need, l.node.Proof(l.conn, call)).Fresh(); reached || !time.Now().Before(until) {
+			return reached
 		}
 		if d.nodes.Pause(ctx, min(time.Until(until), replayPause), nil, errTimeout) != nil {
 			return false
@@ -137,32 +139,29 @@ func (d *replicaReader) confirms(ctx context.Context, at wal.Position, keys []ke
 		if time.Since(begun) > replicaLimit {
 			return false
 		}
-		found, position, ok := d.read(ctx, at.Timeline, some, known)
-		if !ok || position < at.LSN || slices.ContainsFunc(found, func(o *object) bool { return o != nil }) {
+		found, result := d.read(ctx, fresh.At(at), some, known)
+		if !result.Fresh() || slices.ContainsFunc(found, func(o *object) bool { return o != nil }) {
 			return false
 		}
 	}
 	return true
 }
 
-// read is like link.query. The result has all commits up to position, on the given timeline. ok is false if that is not proved.
-func (d *replicaReader) read(ctx context.Context, on wal.Timeline, keys []key, known map[key]*object) (found []*object, position wal.LSN, ok bool) {
+// read is like link.query. If the result is fresh, the objects have all commits up to its ReplayLSN.
+func (d *replicaReader) read(ctx context.Context, need fresh.Need, keys []key, known map[key]*object) ([]*object, fresh.Result) {
 	l := &d.link
 	if l.conn == nil { // it was closed between two steps of a search
-		return nil, 0, false
+		return nil, fresh.Result{}
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, queryLimit, errTimeout)
 	defer cancel()
 	found, err := l.query(ctx, keys, known)
 	if err != nil {
 		d.fail()
-		return nil, 0, false
+		return nil, fresh.Result{}
 	}
 	delete(d.troubles, l.node)
-	call, r := l.conn.Result(), d.nodes.Routes()
-	onTimeline := r.View.Timeline == on && slices.Contains(r.Current, l.node)
-	proves := call.HasPosition && call.Recovering && (call.CheckApart || !l.conn.OneSnapshot()) && l.node.Vouches(l.conn, call)
-	return found, call.Position, onTimeline && proves
+	return found, fresh.Verify(need, l.node.Proof(l.conn, l.conn.Result()))
 }
 
 func (d *replicaReader) fail() {

@@ -102,7 +102,7 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 	}
 	var check func(*pool.Call) bool
 	if f.Check && !r.conn.AllKnown(texts) {
-		check = func(call *pool.Call) bool { return r.provedFresh(ctx, call) }
+		check = func(call *pool.Call) bool { return r.provedEarly(ctx, call, f) }
 	}
 	prepared, err := r.conn.PrepareAll(ctx, texts, check)
 	switch {
@@ -110,9 +110,6 @@ func (r *run) prepareBatch(ctx context.Context, f *frame) error {
 		return errBehind
 	case err != nil:
 		return err
-	case check != nil && !r.conn.Pooled():
-		f.Check = false
-		r.place.mustProve = false
 	}
 	for i := range all {
 		if all[i] != nil {

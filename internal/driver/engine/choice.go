@@ -12,7 +12,7 @@ import (
 
 // This file has the rules by which a statement gets the primary or a replica. It does no I/O, and changes nothing. route.go
 // finds the facts, carries out each choice, and picks among replicas. A transaction keeps its node, see replica_tx.go. No rule
-// here decides whether the rows of a replica are fresh: see fresh.go.
+// here decides whether the rows of a replica are fresh: see package fresh.
 
 // A step is what the chooser does next for a statement.
 type step uint8

@@ -9,7 +9,6 @@ import (
 	"github.com/heliosdb/helios/internal/driver/offload"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
-	"github.com/heliosdb/helios/wal"
 )
 
 func TestChoices(t *testing.T) {
@@ -60,38 +59,6 @@ func TestChoices(t *testing.T) {
 		}
 		if got := s.choose(); got != tt.want {
 			t.Errorf("%s: choose() = %+v, want %+v", name, got, tt.want)
-		}
-	}
-}
-
-func TestWhatAGlobalReadRequires(t *testing.T) {
-	primary := wal.Position{Timeline: 2, LSN: 500}
-	for e, want := range map[evidence]wal.LSN{
-		{sessionLSN: 300}: 0,
-		{primary: wal.Position{Timeline: 1, LSN: 500}}: 0,
-		{primary: primary, sessionLSN: 300}:            500,
-		{primary, 600, false, 700, 100, 0}:             600,
-		{primary, 300, false, 499, 100, 0}:             500,
-		{primary, 300, false, 500, 100, 0}:             100,
-		{primary, 300, false, 700, 650, 0}:             500,
-	} {
-		if got, known := e.requiredLSN(2); got != want || known != (want != 0) {
-			t.Errorf("%+v: requiredLSN = %d, %t; want %d", e, got, known, want)
-		}
-	}
-}
-
-func TestUpToWhereAGlobalReadMustKnowTheDefaults(t *testing.T) {
-	primary := wal.Position{Timeline: 2, LSN: 500}
-	for e, want := range map[evidence]wal.LSN{
-		{primary: primary}:                        0,
-		{primary: primary, assumesDefaults: true}: 500,
-		{primary: primary, assumesDefaults: true, decodedLSN: 499, floorLSN: 100}: 500,
-		{primary: primary, assumesDefaults: true, decodedLSN: 500, floorLSN: 100}: 100,
-		{primary: primary, assumesDefaults: true, decodedLSN: 700, floorLSN: 600}: 500,
-	} {
-		if got := e.defaultsLSN(); got != want {
-			t.Errorf("%+v: defaultsLSN = %d, want %d", e, got, want)
 		}
 	}
 }

@@ -71,7 +71,7 @@ type situation struct {
 	identifies bool   // see tx.asksIdentity
 	inBlock    bool   // whether a transaction block is open on the connection
 
-	provesApart    bool // see run.checkApart
+	provesApart    bool // see nodes.Set.ProvesApart
 	mayMissPrimary bool // whether a pooler may pass a statement for the primary to a standby
 	hidesSet       bool // see query.hidesSet
 	ownSession     bool // whether the statement belongs to a session of the application
@@ -98,11 +98,11 @@ func (s *situation) frame() (f frame) {
 		// The transaction takes its snapshot with the first query after the BEGIN, so a proof needs its own Sync before it.
 		// If no read-only transaction located the writes of its session, all later ones would stay on the primary too.
 		locates := s.readOnlyTx && p.unlocated != 0
-		f = frame{Check: p.mustProve, CheckApart: true, ReadLSN: p.checkVisible || locates, Begin: s.begin, Identify: s.identifies, Look: s.tracked}
+		f = frame{Check: p.mustProve(), CheckApart: true, ReadLSN: p.checkVisible || locates, Begin: s.begin, Identify: s.identifies, Look: s.tracked}
 	case s.inBlock:
 		f = frame{Identify: s.identifies, Look: s.tracked}
 	case p.replica:
-		f = frame{Check: p.mustProve, CheckApart: s.provesApart, Look: s.tracked}
+		f = frame{Check: p.mustProve(), CheckApart: s.provesApart, Look: s.tracked}
 	case !s.writes:
 		f = frame{ReadLSN: p.unlocated != 0 || p.checkVisible, Look: s.tracked}
 		if s.guarded {

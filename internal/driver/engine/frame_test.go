@@ -29,7 +29,7 @@ func requested(f frame) string {
 func TestFrames(t *testing.T) {
 	const read, insert = "SELECT a FROM t", "INSERT INTO t VALUES (1)"
 	type with = func(s *situation)
-	proves := func(s *situation) { s.place.replica, s.place.mustProve = true, true }
+	proves := func(s *situation) { s.place.replica = true }
 	resolves := func(s *situation) { s.resolves, s.fitsBlock = true, true }
 	deferred := func(s *situation) { s.deferred = true }
 	begins := func(s *situation) { s.inTx, s.begin = true, "BEGIN" }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
@@ -26,12 +27,12 @@ const (
 	unanswered                    // the position query has failed
 )
 
-// A globalRead collects the evidence for one read with consistency=global, as ReadIndex does in Raft. fresh.go has the rule
-// that uses it, and choice.go decides which method is called. Only its methods change it. The zero value is unasked.
+// A globalRead finds out what one read with consistency=global needs, as ReadIndex does in Raft. Package fresh has the
+// rule, and choice.go decides which method is called. Only its methods change it. The zero value is unasked.
 type globalRead struct {
-	state    globalState
-	evidence evidence
-	pending  ledger.PendingPosition // while guessed or asked
+	state   globalState
+	known   fresh.Global
+	pending ledger.PendingPosition // while guessed or asked
 
 	// These are from before the position query. Times are values of nodes.Set.Elapsed.
 	begunAt       int64
@@ -47,7 +48,7 @@ type globalRead struct {
 	missed    bool     // whether a guessed replica has lacked a commit
 	batchSize int      // of the reads that have shared the position query
 
-	asksDefaults bool // whether the primary must look up the defaults of synchronous_commit, because no replica can
+	withDefaults bool // whether the primary must look up the defaults of synchronous_commit, because no replica can
 
 	unhelped trackerGap // only for the cause of a read on the primary
 }
@@ -71,7 +72,7 @@ func (g *globalRead) beginAgain() {
 
 // estimate sets guessLSN. It reports whether a tracker expects that a replica has all that the read needs.
 func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN wal.LSN) (trackedFresh bool) {
-	g.evidence = evidence{sessionLSN: sessionLSN}
+	g.known = fresh.Global{SessionLSN: sessionLSN}
 	if !g.inFlight() {
 		g.state = unasked
 		g.begunAt = c.nodes.Elapsed()
@@ -81,7 +82,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 		if !q.readOnlyTx && c.nodes.Proof() == front.ByWAL { // later statements of a transaction may read any table
 			g.tracker = c.trackers.Positions(r.View.SystemID, r.View.Timeline)
 		}
-		g.asksDefaults = g.asksDefaults || !c.nodes.ChecksDefaults()
+		g.withDefaults = g.withDefaults || !c.nodes.TellsDefaults()
 		if g.tracker != nil {
 			g.decodedBefore = g.tracker.Decoded()
 		}
@@ -104,7 +105,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 // ask sends the position query, unless it is in flight. Reads share only a query that is not sent yet.
 func (g *globalRead) ask(c *chooser) {
 	if !g.inFlight() {
-		g.pending = c.ledger.RequestPosition(g.asksDefaults)
+		g.pending = c.ledger.RequestPosition(g.withDefaults)
 		g.state = asked
 		if g.tracker != nil {
 			g.tracker.Ask()
@@ -120,69 +121,65 @@ func (g *globalRead) guess(c *chooser, doubtful bool) {
 	g.doubtful = doubtful
 }
 
-// checksDefaults reports whether the replica n must tell the defaults of synchronous_commit with a proof.
-func (g *globalRead) checksDefaults(n *nodes.Node) bool {
+// lacksDefaults reports whether the replica n should tell the defaults of synchronous_commit with a proof.
+func (g *globalRead) lacksDefaults(c *chooser, n *nodes.Node) bool {
+	var lacks bool
 	switch {
 	case g.state == confirmed:
-		return n.DefaultsLSN() < g.evidence.defaultsLSN()
-	case g.state != guessed || g.asksDefaults:
-		return false
-	default:
-		return g.tracker == nil || n.DefaultsLSN() < g.tracker.Floor()
+		lacks = n.Evidence().DefaultsLSN < g.known.Need(g.timeline).DefaultsLSN()
+	case g.state == guessed && !g.withDefaults:
+		lacks = g.tracker == nil || n.Evidence().DefaultsLSN < g.tracker.Floor()
 	}
+	return lacks && c.nodes.TellsDefaults()
 }
 
-// A proof is what a replica had before the read took its snapshot. The zero value stands for a read that is on no replica.
-type proof struct{ replayLSN, defaultsLSN wal.LSN }
-
-// settle returns the position that the read needs on the replica that has given p. If known is false, the rows must be dropped.
-func (g *globalRead) settle(ctx context.Context, c *chooser, q *query, p proof) (requiredLSN wal.LSN, known bool) {
+// settle returns what the read needs on a replica that has the evidence e. It waits for the primary if that is necessary.
+func (g *globalRead) settle(ctx context.Context, c *chooser, q *query, e fresh.Evidence) fresh.Need {
 	wasGuessed := g.state == guessed
 	if wasGuessed {
 		g.state = asked
 		// If the replica lacks even the guess, and the read will not wait for it, then the primary can answer at once.
-		if p.replayLSN >= g.guessLSN || c.waitPays(q) {
-			g.confirm(ctx, c, q, p)
+		if e.ReplayLSN >= g.guessLSN || c.waitPays(q) {
+			g.confirm(ctx, c, q, e)
 		}
 	}
-	requiredLSN, known = g.evidence.requiredLSN(c.nodes.View().Timeline)
-	if known && p.replayLSN >= requiredLSN && p.defaultsLSN < g.evidence.defaultsLSN() {
-		g.asksDefaults = true
-		g.confirm(ctx, c, q, p)
-		requiredLSN, known = g.evidence.requiredLSN(c.nodes.View().Timeline)
+	need := g.known.Need(c.nodes.View().Timeline)
+	if fresh.Verify(need, e).LacksOnlyDefaults() {
+		g.withDefaults = true
+		g.confirm(ctx, c, q, e)
+		need = g.known.Need(c.nodes.View().Timeline)
 	}
 	if wasGuessed {
-		g.missed = !known || p.replayLSN < requiredLSN
-		g.noteGuessResult(c, max(requiredLSN, g.guessLSN), p)
+		g.noteGuessResult(c, need, e.ReplayLSN)
 	}
-	return requiredLSN, known
+	return need
 }
 
-func (g *globalRead) noteGuessResult(c *chooser, neededLSN wal.LSN, p proof) {
+func (g *globalRead) noteGuessResult(c *chooser, need fresh.Need, replayLSN wal.LSN) {
+	g.missed = !need.Known() || replayLSN < need.LSN()
 	if g.doubtful {
 		g.guesses.noteResult(g.missed)
 	}
-	if g.missed && p.replayLSN < neededLSN {
-		c.waiters.Measure(c.nodes.Routes(), wal.Position{Timeline: g.timeline, LSN: neededLSN})
+	if lacked := max(need.LSN(), g.guessLSN); g.missed && replayLSN < lacked {
+		c.waiters.Measure(c.nodes.Routes(), wal.Position{Timeline: g.timeline, LSN: lacked})
 	}
 }
 
-// confirm waits for the primary's position, and for the tracker unless p is enough without it.
-func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, p proof) {
+// confirm waits for the primary's position, and for the tracker unless e is enough without it. e is zero for a read that is on no replica.
+func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, e fresh.Evidence) {
 	g.ask(c)
-	answer := c.ledger.AwaitPosition(ctx, g.pending)
-	g.batchSize = answer.Callers
-	g.evidence = evidence{sessionLSN: g.evidence.sessionLSN}
+	answer, callers := c.ledger.AwaitPrimary(ctx, g.pending)
+	g.batchSize = callers
+	g.known = fresh.Global{SessionLSN: g.known.SessionLSN}
 	switch {
-	case answer.Callers == 0:
+	case callers == 0:
 		g.state = unanswered
 	case answer.Timeline != g.timeline, c.nodes.DatabaseOID() != g.databaseOID: // the replica and the tracker were chosen on another one
 		g.state = unasked
 	default:
 		g.state = confirmed
-		g.evidence.primary, g.evidence.assumesDefaults = answer.Position, answer.AssumesDefaults
-		enough := p.replayLSN >= answer.LSN && p.defaultsLSN >= g.evidence.defaultsLSN()
-		if g.tracker != nil && !enough && g.evidence.sessionLSN <= answer.LSN {
+		g.known.Primary = answer
+		if g.tracker != nil && g.known.SessionLSN <= answer.LSN && !fresh.Verify(g.known.Need(g.timeline), e).Fresh() {
 			g.askTracker(ctx, c, q)
 		}
 	}
@@ -194,20 +191,20 @@ func (c *chooser) trackerPatience(q *query) time.Duration {
 	return min(least+q.expected.primary, most) + c.ledger.Trip()
 }
 
-// askTracker adds the last commit to the read's tables to the evidence.
+// askTracker adds the last commit to the read's tables to what is known.
 func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
-	if g.decodedBefore > g.evidence.primary.LSN { // it has WAL that the primary has not written
+	if g.decodedBefore > g.known.Primary.LSN { // it has WAL that the primary has not written
 		g.tracker.Distrust()
 		return
 	}
-	if !g.tracker.Await(ctx, g.evidence.primary.LSN, c.trackerPatience(q)) {
+	if !g.tracker.Await(ctx, g.known.Primary.LSN, c.trackerPatience(q)) {
 		g.unhelped = noPositions
 	}
 	decodedLSN := g.tracker.Decoded() // before LastCommit and Floor, which then cover at least that much
 	if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
-		g.evidence.decodedLSN = decodedLSN
-		g.evidence.lastCommitLSN = last
-		g.evidence.floorLSN = g.tracker.Floor()
+		g.known.DecodedLSN = decodedLSN
+		g.known.LastCommitLSN = last
+		g.known.FloorLSN = g.tracker.Floor()
 	} else {
 		g.unhelped = noFloor // it has risen since the estimate
 	}

@@ -139,6 +139,9 @@ func (dc *Conn) hold(r *run) {
 		dc.held, dc.heldNode, dc.busy = r.conn, r.place.node, true
 		dc.heldBy = origin{r.q.stmt, r.place.reason, r.place.cause}
 		dc.ownBlock = dc.tx == nil && r.conn.Result().Begin != ""
+		if dc.tx != nil {
+			dc.tx.replayed = r.place.result.ReplayLSN()
+		}
 	}
 	dc.pinned = dc.pinned || forSequences
 	dc.pin(r.q.stmt, r.q.args)

@@ -5,10 +5,10 @@ import (
 	"context"
 	"database/sql/driver"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/router"
 )
@@ -97,35 +97,32 @@ func (t *tx) chooseNodeAgain(ctx context.Context, q *query) error {
 // limit. It reports whether that has happened.
 func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 	c, n := t.dc.cluster, t.dc.heldNode
-	end := c.ledger.AwaitPosition(ctx, c.ledger.RequestPosition(true))
+	end, _ := c.ledger.AwaitPrimary(ctx, c.ledger.RequestPosition(true))
+	known := fresh.Global{Primary: end}
+	isFresh := func() bool {
+		e := n.Evidence()
+		e.ReplayLSN = max(e.ReplayLSN, t.replayed)
+		return fresh.Verify(known.Need(c.nodes.View().Timeline), e).Fresh()
+	}
 	var wait tries
 	wait.limitCatchUp(ctx, time.Now(), limit, t.reads == 0)
-	for end.Callers > 0 {
-		r := c.nodes.Routes()
-		if r.View.Timeline != end.Timeline || !slices.Contains(r.Current, n) {
-			break
-		}
-		if max(n.Replayed(), t.replayed) >= end.LSN {
-			return true
-		}
-		if t.dc.held.Pooled() { // the answers on other connections may come from another server, so a wait proves nothing
-			break
+	for !isFresh() {
+		// Behind a pooler, the answers on other connections may come from another server, so a wait proves nothing.
+		if end.LSN == 0 || n.Evidence().Timeline != end.Timeline || t.dc.held.Pooled() {
+			return false
 		}
 		c.ledger.CompleteRecord(end.LSN)
 		// Await ends when any replica has the position. A query inside the transaction would take its snapshot.
-		reached := c.chooser.waiters.Await(ctx, r, nodes.Wanted{LSN: end.LSN, Until: wait.catchUpBy, CatchUp: wait.catchUp})
-		if n.Replayed() >= end.LSN {
-			continue
+		reached := c.chooser.waiters.Await(ctx, c.nodes.Routes(), nodes.Wanted{LSN: end.LSN, Until: wait.catchUpBy, CatchUp: wait.catchUp})
+		if isFresh() {
+			break
 		}
 		n.Probe()
-		if !reached || time.Now().After(wait.catchUpBy) {
-			break
-		}
-		if err := c.nodes.Pause(ctx, 5*nodes.PollPause, nil, errAllBehind); err != nil {
-			break
+		if !reached || time.Now().After(wait.catchUpBy) || c.nodes.Pause(ctx, 5*nodes.PollPause, nil, errAllBehind) != nil {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 // restartOnPrimary begins the transaction again on the primary, and repeats its settings there. The

@@ -164,7 +164,7 @@ func (r *run) afterServerError(ctx context.Context, t *tries, refused *pgconn.Pg
 	case r.place.replica && fault.ConflictsWithRecovery(refused) && r.othersMayAnswer(t):
 		c.counts.conflicts.Add(1)
 		t.tried = append(t.tried, r.place.node)
-	case r.place.replica && r.place.mustProve && !r.conn.Result().HasPosition && !c.config.ReplicasOnly:
+	case r.place.mustProve() && !r.conn.Result().HasPosition && !c.config.ReplicasOnly:
 		t.toPrimary = true // the replica may lack an object that the session has just created
 	case r.refusedByFormerPrimary(ctx, refused, t):
 		t.repeated++

@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
@@ -32,22 +33,6 @@ type chooser struct {
 	longestLag offload.Peak // of the replicas; only for remedies
 
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
-}
-
-// A place is the node for a statement, with the reason. Only chooser.decide chooses nodes.
-type place struct {
-	node           *nodes.Node
-	replica        bool    // whether the node was chosen as a replica
-	mustProve      bool    // whether the node must prove before the read that it has replayed minLSN
-	checksDefaults bool    // with mustProve: whether it must also tell the defaults of synchronous_commit, see fresh.go
-	minLSN         wal.LSN // position the read must see; 0 for any; only a guess while a global read is in the state guessed
-	shownBy        uint64  // generation of the replica that has shown minLSN to the session, see run.attempt; 0 for none
-	unlocated      uint64  // number of the session's newest write whose position this read must also find out; 0 for none
-	unflushed      bool    // whether these writes may have been committed without waiting for their flush
-	checkVisible   bool    // whether the primary must first prove that it shows what the session has read on replicas
-	reason         string  // explains the choice, for Explain
-
-	cause offload.Reason // why the node is not a replica, for the counters
 }
 
 // tries holds the results of earlier attempts to execute the same statement.
@@ -159,8 +144,6 @@ func (c *chooser) decide(r *nodes.Routes, q *query, t *tries, p *place) (step, e
 		case useFreshReplica:
 			s.obstacle = c.pickFresh(r, p, q, t)
 			if s.obstacle == nil {
-				p.checksDefaults = q.global.checksDefaults(p.node)
-				p.mustProve = p.mustProve || p.checksDefaults
 				return next.step, nil
 			}
 		case useGuessedReplica:
@@ -257,14 +240,15 @@ func (c *chooser) decidePrimary(r *nodes.Routes, q *query, why string, p *place)
 	return nil
 }
 
-// findRequiredLSN sets p.minLSN to what a replica must have replayed at the level of the read. The error says why no replica can answer.
+// findRequiredLSN sets what a replica must have at the level of the read. The error says why no replica can answer.
 func (c *chooser) findRequiredLSN(s *routing, t *tries, p *place) (err error) {
-	r, q := s.routes, s.q
+	r, q, on := s.routes, s.q, s.routes.View.Timeline
 	lsn, known := t.awaited(r)
+	need := fresh.At(t.sees)
 	switch q.level.Kind {
 	case LevelEventual:
 		p.reason = "read"
-		lsn = c.catalog.MinLSN(r.View, q.stmt)
+		need = fresh.Eventual(on, c.catalog.MinLSN(r.View, q.stmt))
 	case LevelBounded:
 		p.reason = "bounded read"
 		if !known {
@@ -273,20 +257,20 @@ func (c *chooser) findRequiredLSN(s *routing, t *tries, p *place) (err error) {
 		if !known {
 			return errNoBound
 		}
-		lsn = max(lsn, c.catalog.MinLSN(r.View, q.stmt))
+		need = fresh.Bounded(on, lsn, c.catalog.MinLSN(r.View, q.stmt))
 	case LevelSession, LevelStrong:
 		p.reason = "session read"
 		if !known {
-			lsn, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx, Located: t.located})
+			need, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Alone: !q.readOnlyTx, Located: t.located})
 		}
 	case LevelGlobal:
 		p.reason = "global read"
-		lsn, known = q.global.evidence.requiredLSN(r.View.Timeline)
-		if !known {
-			lsn, err = c.describeUnconfirmed(s, t)
+		if need = q.global.known.Need(on); !need.Known() {
+			p.minLSN, err = c.describeUnconfirmed(s, t)
+			return err
 		}
 	}
-	p.minLSN = lsn
+	p.require(need)
 	return err
 }
 
@@ -298,7 +282,7 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 		return 0, fault.Unsent("", fmt.Errorf("consistency=global must ask the primary, which target_session_attrs=%s excludes", c.config.Target))
 	}
 	located := t.located || (!q.hasSession() && ledger.CoveredByPosition(q.session))
-	sessionLSN, err = c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: located})
+	ofSession, err := c.ledger.Required(r, ledger.Reader{Stmt: q.stmt, Session: q.session, OwnSession: q.hasSession(), Located: located})
 	switch {
 	case err != nil:
 		return 0, err
@@ -311,12 +295,12 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 	case r.Primary == nil || q.global.state == unanswered:
 		return 0, errUnanswered
 	}
-	s.trackedFresh = q.global.estimate(c, r, q, sessionLSN)
+	s.trackedFresh = q.global.estimate(c, r, q, ofSession.LSN())
 	knownBehind := c.waiters.Lacking() && !q.expected.costly // the polls of a busy replica are late
 	s.guessesPay = q.global.guesses.pay(q.global.begunAt) && !knownBehind
 	s.noGuess = t.behind > 0
 	s.forExplain = t.forExplain
-	return sessionLSN, nil
+	return ofSession.LSN(), nil
 }
 
 // expect gets the advice of the cost model, if q needs it. Other reads do not look at the clock.
@@ -346,14 +330,13 @@ func (c *chooser) pickGuessed(s *routing, t *tries, p *place) bool {
 	if !s.trackedFresh {
 		g.guesses.note(g.begunAt)
 	}
-	need := nodes.Need{OnTimeline: true, MinLSN: g.guessLSN, Prove: true, Reached: s.trackedFresh, FallsBack: true, Tried: t.tried}
-	n := c.nodes.Pick(s.routes, &need, s.q.seed)
+	filter := nodes.Filter{OnTimeline: true, MinLSN: g.guessLSN, Prove: true, Reached: s.trackedFresh, FallsBack: true, Tried: t.tried}
+	n := c.nodes.Pick(s.routes, &filter, s.q.seed)
 	if n == nil {
 		return false
 	}
-	*p = place{node: n, replica: true, mustProve: true, minLSN: max(g.guessLSN, 1), reason: p.reason}
+	*p = place{node: n, replica: true, minLSN: max(g.guessLSN, 1), reason: p.reason}
 	g.guess(c, !s.trackedFresh)
-	p.checksDefaults = g.checksDefaults(n)
 	return true
 }
 
@@ -362,7 +345,7 @@ func (c *chooser) pickForStrongRead(r *nodes.Routes, q *query, t *tries, p *plac
 	if t.toPrimary || !t.strong.Leads(r) {
 		return errNoneSuitable
 	}
-	p.minLSN = t.strong.Inserted()
+	p.require(fresh.At(wal.Position{Timeline: r.View.Timeline, LSN: t.strong.Inserted()}))
 	p.reason = "strong read"
 	return c.pickFresh(r, p, q, t)
 }
@@ -372,8 +355,8 @@ func (c *chooser) pickForStrongRead(r *nodes.Routes, q *query, t *tries, p *plac
 // must prove it.
 func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error {
 	// A tracked read needs the timeline of the data that it sees.
-	need := nodes.Need{OnTimeline: p.minLSN != 0 || (q.tracked && len(r.Current) > 0), MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
-	p.node = c.nodes.Pick(r, &need, q.seed)
+	filter := nodes.Filter{OnTimeline: p.minLSN != 0 || (q.tracked && len(r.Current) > 0), MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
+	p.node = c.nodes.Pick(r, &filter, q.seed)
 	if p.node == nil {
 		if p.minLSN == 0 {
 			return errNoneSuitable
@@ -384,10 +367,9 @@ func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error
 		c.pickSame(r, p, q, t)
 	}
 	if p.node == nil && t.behind < maxBehind {
-		p.mustProve = true
-		need.Prove = true
-		need.Reached = t.onlyReached || q.global.missed
-		p.node = c.nodes.Pick(r, &need, q.seed)
+		filter.Prove = true
+		filter.Reached = t.onlyReached || q.global.missed
+		p.node = c.nodes.Pick(r, &filter, q.seed)
 	}
 	if p.node == nil {
 		return errAllBehind
@@ -402,8 +384,8 @@ func (c *chooser) pickSame(r *nodes.Routes, p *place, q *query, t *tries) {
 	if shownBy == 0 {
 		return
 	}
-	p.node = c.nodes.Pick(r, &nodes.Need{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Generation: shownBy}, q.seed)
+	p.node = c.nodes.Pick(r, &nodes.Filter{OnTimeline: true, FallsBack: c.config.fallsBack(), Tried: t.tried, Generation: shownBy}, q.seed)
 	if p.node != nil {
-		p.shownBy = shownBy
+		p.need = p.need.ShownBy(shownBy)
 	}
 }

@@ -183,19 +183,11 @@ func (r *run) attempt(ctx context.Context, t *tries) (pool.Event, error) {
 	r.released = false
 	r.sentAt = 0
 	conn.AvoidSerializable = r.q.namesLevel && r.place.replica
-	conn.CheckDefaults = r.asksForDefaults()
+	conn.CheckDefaults = r.q.global.lacksDefaults(&r.dc.cluster.chooser, n)
 	conn.UseSchema(r.dc.cluster.catalog.Version())
-	// A session's position may be one byte after a replica's, for a record that it was replaying (pool.Sight). That same server shows no
-	// less now. The generation is read after acquire, because a new connection ends it.
-	if r.place.shownBy != 0 && r.place.shownBy == n.Generation() {
-		r.place.minLSN--
-	}
-	levelUnknown := r.dc.tx != nil && !r.dc.tx.repeatableRead
-	if levelUnknown && r.place.replica && r.q.level.Kind == LevelGlobal {
-		r.place.mustProve = true // the proof also tells the default isolation level
-	}
-	if r.place.replica && r.place.minLSN > n.Replayed() {
-		r.place.mustProve = true // a connection was made after decide, which voids the replay position that the node had proved
+	asksLevel := r.dc.tx != nil && !r.dc.tx.repeatableRead && r.q.level.Kind == LevelGlobal // a proof also tells the default isolation level
+	if r.place.replica && !asksLevel {
+		r.place.verify(n.Evidence())
 	}
 	r.place.checkVisible = !r.place.replica && r.dc.cluster.mustCheckVisible(&r.q)
 	if r.place.checkVisible && !r.q.repeatable() {

@@ -15,7 +15,6 @@ import (
 	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
-	"github.com/heliosdb/helios/wal"
 )
 
 // chooseFrame returns the frame of the statement on r.conn.
@@ -29,7 +28,7 @@ func (r *run) chooseFrame() frame {
 		guarded:        q.guarded,
 		writes:         q.writes(),
 		inBlock:        r.conn.TxStatus() != 'I',
-		provesApart:    r.place.mustProve && r.checkApart(),
+		provesApart:    r.place.mustProve() && c.nodes.ProvesApart(r.conn),
 		mayMissPrimary: r.conn.Pooled() && r.meantForPrimary() && !c.config.ReplicasOnly,
 		hidesSet:       q.hidesSet,
 		ownSession:     q.session != c.ledger.Shared(),
@@ -144,7 +143,7 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	r.generation = r.place.node.Generation()
 	call := r.place.node.NewCall(conn)
 	f.request(call)
-	call.CheckDefaults = f.Check && r.asksForDefaults()
+	call.CheckDefaults = f.Check && conn.CheckDefaults
 	// A slow statement would otherwise run to its end before a failed proof is known. A fast one would take a tenth longer.
 	call.CheckAtOnce = f.Check && (!q.global.isSafeBet() || !q.expected.wasFast)
 	call.Whole = r.keepsResults()
@@ -222,11 +221,7 @@ func (r *run) prepare(ctx context.Context, f *frame) (err error) {
 	case q.oneShot():
 		r.prepared = pool.OneShot(q.stmt.SQL)
 	case f.Check && !r.conn.Known(q.stmt.SQL):
-		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), func(call *pool.Call) bool { return r.provedFresh(ctx, call) })
-		if err == nil && !r.conn.Pooled() {
-			f.Check = false
-			r.place.mustProve = false
-		}
+		r.prepared, err = r.conn.PrepareIf(ctx, q.stmt.SQL, q.unnamed(), func(call *pool.Call) bool { return r.provedEarly(ctx, call, f) })
 	default:
 		r.prepared, err = r.conn.Prepare(ctx, q.stmt.SQL, q.unnamed())
 	}
@@ -277,7 +272,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 		if err := r.conn.AwaitPosition(ctx); err != nil {
 			return pool.EventEnd, err
 		}
-		if call.HasPosition && !r.provedFresh(ctx, call) {
+		if call.HasPosition && !r.proved(ctx, call) {
 			return pool.EventEnd, errBehind
 		}
 	}
@@ -292,7 +287,7 @@ func (r *run) firstEvent(ctx context.Context) (pool.Event, error) {
 		return event, err
 	}
 	onlyFailed := call.Err != nil && event == pool.EventEnd
-	if r.place.mustProve && !call.HasPosition && !onlyFailed {
+	if r.place.mustProve() && !onlyFailed {
 		return event, errBehind
 	}
 	if outcome.Failed(call) && (event == pool.EventEnd || (r.conn.Idle() && r.resultsAreVoid(call.Err))) {
@@ -314,59 +309,6 @@ func (r *run) resultsAreVoid(refused *pgconn.PgError) bool {
 	default:
 		return r.q.atomic()
 	}
-}
-
-// errBehind means that a replica has not replayed enough, so that its answer cannot be used.
-var errBehind = errors.New("replica is behind")
-
-// provedFresh reports whether the node has proved that it has replayed r.place.minLSN. A node that
-// has left recovery was promoted. Its position is on a newer timeline and proves nothing.
-func (r *run) provedFresh(ctx context.Context, call *pool.Call) bool {
-	n := r.place.node
-	if !call.HasPosition {
-		return false
-	}
-	if !call.Recovering {
-		n.Probe()
-		return false
-	}
-	sameServer := n.Vouches(r.conn, call)                     // a pooler may have passed the call to another one
-	olderSnapshot := r.conn.OneSnapshot() && !call.CheckApart // the read's snapshot was taken before the position was read
-	if !sameServer || olderSnapshot {
-		return false
-	}
-	known := r.settleMinLSN(ctx, call.Position)
-	enough := r.place.node.Proved(call.Position, r.place.minLSN)
-	return known && enough
-}
-
-// settleMinLSN sets what a global read needs after a guess or a check of the defaults, and reports whether that is known. The replica
-// had replayed replayLSN before the read.
-func (r *run) settleMinLSN(ctx context.Context, replayLSN wal.LSN) bool {
-	if !r.mustSettle() {
-		return true
-	}
-	requiredLSN, known := r.q.global.settle(ctx, &r.dc.cluster.chooser, &r.q, proof{replayLSN, r.place.node.DefaultsLSN()})
-	if known {
-		r.place.minLSN = requiredLSN
-	}
-	return known
-}
-
-// asksForDefaults reports whether the proof includes the defaults of synchronous_commit.
-func (r *run) asksForDefaults() bool {
-	return r.place.checksDefaults && r.dc.cluster.nodes.ChecksDefaults()
-}
-
-func (r *run) mustSettle() bool { return r.q.global.state == guessed || r.place.checksDefaults }
-
-// checkApart reports whether the query for the replica's position needs its own transaction.
-//
-// At isolation level repeatable read, a transaction takes one snapshot, with its first query. If that were the query for the
-// position, the statement would read older data than the answer promises. The driver assumes the isolation level that the prober
-// has seen. The answer contains the actual level, so that provedFresh notices a wrong assumption.
-func (r *run) checkApart() bool {
-	return r.conn.OneSnapshot() || !r.dc.cluster.nodes.View().Settings.SnapshotPerStmt
 }
 
 // commitsNothing reports whether the statement certainly commits no write, so that it can be cancelled

@@ -63,11 +63,10 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	a.dialect = r.dialect()
 	read, n, c := &a.read, r.place.node, r.dc.cluster
 	read.SQL = r.q.stmt.SQL
+	read.Need = r.place.need
 	read.MinLSN = r.place.minLSN
-	read.MustProve = r.place.mustProve
-	read.CheckDefaults = r.asksForDefaults()
+	read.CheckDefaults = r.q.global.lacksDefaults(&c.chooser, n)
 	read.Look = r.q.tracked
-	read.ShownBy = r.place.shownBy
 	read.OnPrimary = !r.place.replica
 	read.OneShot = r.q.oneShot()
 	read.Prepared = r.q.preparedAt
@@ -84,13 +83,14 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if result == share.Left {
 		return result
 	}
-	if result == share.Answered && r.mustSettle() { // the group has checked its proof only against the guess
-		if known := r.settleMinLSN(ctx, read.Proved); !known || read.Proved < r.place.minLSN {
+	if wasGuessed := r.q.global.state == guessed; result == share.Answered && r.place.replica && !r.verify(ctx, read.Evidence) {
+		if wasGuessed {
 			t.behind++
 			c.counts.behind.Add(1)
 			s.recycle(a)
 			return share.Behind
 		}
+		result = share.Failed
 	}
 	r.shared = a
 	a.answered = result == share.Answered
@@ -98,7 +98,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 		return result
 	}
 	if r.q.tracked {
-		c.ledger.Read(n, read.Generation, r.q.session, &read.Bound)
+		c.ledger.Read(n, read.Evidence.Generation, r.q.session, &read.Bound)
 	}
 	r.q.expected.stop(c.nodes, &r.place)
 	n.Executed(r.dc.number, false)

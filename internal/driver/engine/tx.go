@@ -238,7 +238,7 @@ func (t *tx) runsOnReplica(n *nodes.Node) bool {
 // place records the node of r if r begins the transaction. t may be nil.
 func (t *tx) place(r *run) {
 	if t != nil && !t.begun {
-		t.onReplica, t.replayed = r.place.replica, r.place.minLSN
+		t.onReplica = r.place.replica
 		r.q.onReplica = t.mayUseReplica && t.runsOnReplica(r.place.node)
 	}
 }

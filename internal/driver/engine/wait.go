@@ -8,6 +8,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/router"
@@ -28,10 +29,10 @@ func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) erro
 		next, err := c.decide(r, q, t, p)
 		switch {
 		case next == awaitPosition:
-			q.global.confirm(ctx, c, q, proof{})
+			q.global.confirm(ctx, c, q, fresh.Evidence{})
 			continue
 		case next == awaitReplica:
-			c.catchUp(ctx, r, q, t, p.minLSN, err)
+			c.catchUp(ctx, r, q, t, p.need, err)
 			continue
 		case err == nil:
 			return nil
@@ -131,10 +132,10 @@ func (t *tries) limitCatchUp(ctx context.Context, now time.Time, catchUp time.Du
 }
 
 // catchUp waits until a replica can answer q, for catch_up at most. The parameter why is the error
-// that decide has returned for q. The parameter lsn is the position that q must see; it is
+// that decide has returned for q. The parameter need is
 // ignored if why is ledger.ErrUnknownPosition. If the wait fails, catchUp sets t.doneWaiting, so that q does
 // not wait again.
-func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tries, lsn wal.LSN, why error) {
+func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tries, need fresh.Need, why error) {
 	now := time.Now()
 	if t.catchUpBy.IsZero() {
 		t.limitCatchUp(ctx, now, q.catchUp, c.config.fallsBack())
@@ -144,8 +145,8 @@ func (c *chooser) catchUp(ctx context.Context, r *nodes.Routes, q *query, t *tri
 		t.doneWaiting = !t.located
 		return
 	}
-	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: lsn}
-	t.doneWaiting = !c.waiters.Await(ctx, r, nodes.Wanted{LSN: lsn, Until: t.catchUpBy, CatchUp: t.catchUp, DefaultsLSN: q.global.evidence.defaultsLSN()})
+	t.sees = wal.Position{Timeline: r.View.Timeline, LSN: need.LSN()}
+	t.doneWaiting = !c.waiters.Await(ctx, r, nodes.Wanted{LSN: need.LSN(), DefaultsLSN: need.DefaultsLSN(), Until: t.catchUpBy, CatchUp: t.catchUp})
 	// Use only a replica that has told the position. Behind a pooler, it must still prove it.
 	t.onlyReached = true
 	t.behind = min(t.behind, maxBehind-1)

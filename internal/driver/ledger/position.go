@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
@@ -18,20 +18,13 @@ import (
 )
 
 // A positionQuery asks the primary for its WAL position when no statement does: for global reads, and for writes whose position
-// is unknown. A commit is flushed before it is acknowledged, so the flush position covers all commits before the query. Only
-// synchronous_commit = off needs the insert position. See "Global reads" in docs/internals/design.md.
+// is unknown. See "Global reads" in docs/internals/design.md.
 type positionQuery struct {
 	// Each kind of caller has its own queue, so that a connection that hangs does not hold up the other kind.
 	ofGlobalReads, ofSharedSession nodes.SharedQuery[position]
 
-	unflushed      atomic.Uint64                // grows with each commit of this process that may not have waited for its flush
-	defaultsDenied atomic.Bool                  // whether the user must not read the defaults of roles and databases
-	offByDefault   atomic.Bool                  // whether the last answer with these defaults had one that is off
-	last           atomic.Pointer[wal.Position] // the newest answer for global reads; nil before the first
-
-	mu       sync.Mutex
-	covered  uint64       // guarded by mu; the value of unflushed that inserted covers
-	inserted wal.Position // guarded by mu; the highest answer that was an insert position; later flush positions may be before it
+	commits fresh.Commits
+	last    atomic.Pointer[wal.Position] // the newest answer for global reads; nil before the first
 }
 
 // What the callers of a position query need.
@@ -44,11 +37,9 @@ const (
 // A position is the answer to a position query.
 type position struct {
 	node  *nodes.Node
-	end   wal.Position // with forGlobalReads: after all commits that the node had acknowledged when it was asked
+	end   fresh.Answer // with forGlobalReads: after all commits that the node had acknowledged when it was asked
 	call  *pool.Call   // without it: the whole answer
 	stamp QueryStamp
-
-	assumesDefaults bool // see Answer
 }
 
 // askPrimary sends one position query.
@@ -65,17 +56,15 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 	defer n.GiveBackOwn(conn) // after the last use of call, which belongs to the connection
 	defer n.Watch(conn).End()
 	answer := position{node: n, stamp: l.Stamp()}
-	unflushed := q.unflushed.Load()
 	global := flags&forGlobalReads != 0
-	relaxed := flags&forUnflushed != 0
+	asked := fresh.Query{Inserted: flags&forUnflushed != 0}
 	if global {
-		relaxed = relaxed || q.needsInsertLSN(unflushed) || l.cfg.HidesCommitMode
+		asked = q.commits.Query(flags&forDefaults != 0, l.cfg.HidesCommitMode)
 	}
-	ofOthers := global && !relaxed && (flags&forDefaults != 0 || q.offByDefault.Load())
 	ask := func(fastPath bool) (*pool.Call, error) {
 		call := n.NewCall(conn)
 		call.Committed, call.CommitsNothing = true, true
-		call.Relaxed, call.OfOthers, call.FastPath = relaxed, ofOthers, fastPath
+		call.Relaxed, call.OfOthers, call.FastPath = asked.Inserted, asked.Defaults, fastPath
 		begun := time.Now()
 		err := nodes.Exchange(ctx, conn)
 		l.nodes.Questions().Add(questionOf(call, global), begun)
@@ -99,11 +88,10 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		answer.call = new(*call)
 		return answer, nil
 	}
-	if call.OfOthers {
-		q.offByDefault.Store(call.OffByDefault)
-	}
-	answer.end = q.endOfCommits(call, unflushed)
-	answer.assumesDefaults = !call.OfOthers && !call.Inserted && l.nodes.Proof() == front.ByWAL
+	end := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
+	reply := fresh.Reply{Position: end, Inserted: call.Inserted, ByXID: l.nodes.Proof() != front.ByWAL, OffByDefault: call.OffByDefault}
+	answer.end = q.commits.Answer(asked, reply)
+	q.last.Store(new(answer.end.Position))
 	if answer.end.Timeline != l.nodes.View().Timeline {
 		l.nodes.ProbeAll()
 	}
@@ -124,45 +112,22 @@ func questionOf(call *pool.Call, global bool) offload.Question {
 	}
 }
 
-// needsInsertLSN reports whether a commit may be after the flush position, and after all earlier answers.
-func (q *positionQuery) needsInsertLSN(unflushed uint64) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return unflushed > q.covered || q.defaultsDenied.Load()
-}
-
 func (q *positionQuery) noteFailure(n *nodes.Node, call *pool.Call, err error) {
 	switch fault.ConnectCode(err) {
 	case fault.CodeNotPrerequisite: // recovery is in progress
 		n.Doubt(err)
 	case fault.CodeDenied:
 		if call.OfOthers {
-			q.defaultsDenied.Store(true)
+			q.commits.NoteDenied()
 		}
 	default:
 		n.Blame(err)
 	}
 }
 
-// endOfCommits returns the position in call, or an earlier insert position that is higher. unflushed was read before the query.
-func (q *positionQuery) endOfCommits(call *pool.Call, unflushed uint64) wal.Position {
-	end := wal.Position{Timeline: call.CommitTimeline, LSN: call.CommitLSN}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.inserted.Timeline == end.Timeline {
-		end.LSN = max(end.LSN, q.inserted.LSN)
-	}
-	if call.Inserted {
-		q.inserted = end
-		q.covered = max(q.covered, unflushed)
-	}
-	q.last.Store(&end)
-	return end
-}
-
 // noteUnflushed makes the global reads of all handles see a commit on n that may not have waited for its flush.
 func (l *Ledger) noteUnflushed(n *nodes.Node) {
-	note := func(o *Ledger) { o.query.unflushed.Add(1) }
+	note := func(o *Ledger) { o.query.commits.NoteUnflushed() }
 	note(l)
 	l.allOtherHandles(n, note)
 }
@@ -171,7 +136,7 @@ func (l *Ledger) noteUnflushed(n *nodes.Node) {
 type PendingPosition struct{ answer *nodes.Pending[position] }
 
 // RequestPosition asks for a position that covers every commit that was acknowledged to any program before the call. It does not wait.
-// Without withDefaults, the primary usually reads no catalog, see Answer.AssumesDefaults.
+// Without withDefaults, the primary usually reads no catalog, see fresh.Commits.
 func (l *Ledger) RequestPosition(withDefaults bool) PendingPosition {
 	flags := forGlobalReads
 	if withDefaults {
@@ -180,28 +145,19 @@ func (l *Ledger) RequestPosition(withDefaults bool) PendingPosition {
 	return PendingPosition{l.query.ofGlobalReads.Join(l.nodes, flags)}
 }
 
-// An Answer is the result of a position query for global reads.
-type Answer struct {
-	wal.Position
-	Callers int // how many have shared the query
-
-	// AssumesDefaults means that the position misses the unflushed commits of a role, a database or a subscription with
-	// synchronous_commit = off. The caller must rule out that there is one, see nodes.Node.DefaultsLSN.
-	AssumesDefaults bool
-}
-
-// AwaitPosition waits for the answer. The result is zero if there is none, or if the node that has answered is not the primary any more.
-func (l *Ledger) AwaitPosition(ctx context.Context, p PendingPosition) Answer {
+// AwaitPrimary waits for the answer, and also returns how many callers have shared the query. The results are zero if there is no
+// answer, or if the node that has answered is not the primary any more.
+func (l *Ledger) AwaitPrimary(ctx context.Context, p PendingPosition) (_ fresh.Answer, callers int) {
 	answer, callers, err := p.answer.Await(ctx)
 	r := l.nodes.Routes()
 	isCurrent := answer.node == r.Primary && answer.end.Timeline == r.View.Timeline && !r.Guess
 	if err != nil || !isCurrent {
-		return Answer{}
+		return fresh.Answer{}, 0
 	}
-	return Answer{answer.end, callers, answer.assumesDefaults}
+	return answer.end, callers
 }
 
-// LastPosition returns a recent result of AwaitPosition on a timeline; 0 if there is none.
+// LastPosition returns a recent result of AwaitPrimary on a timeline; 0 if there is none.
 func (l *Ledger) LastPosition(on wal.Timeline) wal.LSN {
 	if last := l.query.last.Load(); last != nil && last.Timeline == on {
 		return last.LSN

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/router"
@@ -33,50 +34,52 @@ type Reader struct {
 	Located    bool // whether Locate has succeeded for this statement; writes after that do not count
 }
 
-// Required returns the position that a replica must have replayed for a read. The error wraps
+// Required returns what a replica must have for a session read. The error wraps
 // fault.ErrNoReplica if the primary can answer the read.
-func (l *Ledger) Required(r *nodes.Routes, read Reader) (wal.LSN, error) {
+func (l *Ledger) Required(r *nodes.Routes, read Reader) (none fresh.Need, _ error) {
 	s := read.Session
 	if s == &l.shared {
 		if err := l.lostPending(r.View); err != nil {
-			return 0, err
+			return none, err
 		}
 	}
 	hasPrimary := r.HasPrimary()
 	if !l.followsCluster(r.View) || (hasPrimary && s.HasOpenRead()) {
-		return 0, errNoPosition
+		return none, errNoPosition
 	}
 	enough, unlocated := l.affecting(r.View, read)
 	var all wal.LSN
 	switch {
 	case !unlocated || read.Located:
 	case hasPrimary:
-		return 0, errNoPosition
+		return none, errNoPosition
 	case s.MustLocate() || (s == &l.shared && l.otherHandlesArePending()):
 		if all = l.lossCheck.allWrites(r.View); all == 0 {
-			return 0, errNoPosition
+			return none, errNoPosition
 		}
 	}
 	if s.Ahead(r.View) {
 		l.nodes.ProbeAll()
-		return 0, fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, ErrNewerTimeline))
+		return none, fault.Unsent("", fmt.Errorf("%w: %w", fault.ErrNoPrimary, ErrNewerTimeline))
 	}
 	if l.awaitsLossCheck(r.View, s) {
-		return 0, errLossUndecided
+		return none, errLossUndecided
 	}
 	lsn, kept, loss := s.RequiredLSN(r.View)
 	switch {
 	case kept == wal.Undecided:
-		return 0, errNoSwitchPoint
+		return none, errNoSwitchPoint
 	case kept == wal.Lost && (read.OwnSession || !loss.OnlyRead) && !l.lossCheck.excuses(r.View, s, loss):
 		// The shared session reports only the loss of its own writes: the others are those of other
 		// programs, or other handles report them.
-		return 0, l.report(loss)
+		return none, l.report(loss)
 	}
 	if l.nodes.Unseen() {
 		all = max(all, l.start.KeptLSN(r.View))
 	}
-	return max(min(lsn, enough), all, l.nodes.Floor(), l.baseline.KeptLSN(r.View), l.catalog.MinLSN(r.View, read.Stmt)), nil
+	all = max(all, l.nodes.Floor(), l.baseline.KeptLSN(r.View))
+	seen := fresh.Seen{LSN: lsn, AffectingLSN: enough, SharedLSN: all, SchemaLSN: l.catalog.MinLSN(r.View, read.Stmt)}
+	return fresh.Session(r.View.Timeline, seen), nil
 }
 
 // affecting returns an upper bound of the writes that can affect a read, and whether some have an unknown position.

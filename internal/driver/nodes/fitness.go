@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -57,7 +58,7 @@ type fitness struct {
 	refusal atomic.Pointer[refusal]   // nil if there was none since the last connection
 	listed  atomic.Pointer[listedLag] // nil unless a directory has told the lag
 
-	defaults commitDefaults
+	defaults fresh.Defaults
 
 	pooled     atomic.Bool   // whether each answer may come from another server, so that no position is kept
 	lastTold   atomic.Uint64 // wal.LSN; behind a pooler: the position in the last answer, see Node.Reached
@@ -106,7 +107,7 @@ func (f *fitness) forgetLocked() {
 	f.generation.Store(generations.Add(1))
 	f.load.ResetReplay(0)
 	f.lastTold.Store(0)
-	f.defaults.flushedLSN.Store(0)
+	f.defaults.Forget()
 }
 
 // viewed weighs a new view of the node. The parameter before is the node in the previous view, or
@@ -251,15 +252,14 @@ func (f *fitness) showed(generation uint64, replayed wal.LSN) {
 	}
 }
 
-// proved notes the position that the replica had just before a read, and reports whether it is the
-// needed one or more.
-func (f *fitness) proved(replayLSN, needed wal.LSN, now time.Time) bool {
+// proved notes the position that the replica had just before a read that needed another.
+func (f *fitness) proved(replayLSN, needed wal.LSN, now time.Time) {
 	if replayLSN >= needed {
 		if f.missedAt.Load() != 0 {
 			f.missedAt.Store(0)
 			f.restUntil.Store(0)
 		}
-		return true
+		return
 	}
 	if replayLSN == 0 {
 		needed = 0 // the replica proves nothing yet
@@ -272,7 +272,6 @@ func (f *fitness) proved(replayLSN, needed wal.LSN, now time.Time) bool {
 		rest = min(max(time.Duration(now.UnixNano()-first)/restShare, shortestRest), longestRest)
 	}
 	f.restUntil.Store(now.Add(rest).UnixNano())
-	return false
 }
 
 // rests reports whether reads must not ask the replica to prove lsn at present. The parameter now

@@ -103,11 +103,8 @@ func isOnTimeline(view *topology.View, n *Node) bool {
 	return v != nil && v.OnTimeline(view.Timeline)
 }
 
-// Proved records that the replica had a position when a read needed another, and reports whether that
-// was enough.
-func (n *Node) Proved(replayLSN, needed wal.LSN) bool {
-	return n.fitness.proved(replayLSN, needed, time.Now())
-}
+// Proved records that the replica had a position when a read needed another. Reads avoid it for a moment if that was too little.
+func (n *Node) Proved(replayLSN, needed wal.LSN) { n.fitness.proved(replayLSN, needed, time.Now()) }
 
 // Probe starts a probe of the node.
 func (n *Node) Probe() { n.set.prober.Kick(n.name) }

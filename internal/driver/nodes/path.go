@@ -27,7 +27,7 @@ type way struct {
 	started  atomic.Int64               // start time of the server of the last answer, in Unix microseconds
 	reached  atomic.Pointer[string]     // the address at which that server listens; nil before the first answer
 	astray   atomic.Bool                // whether the last connection has not reached the server through a balancer
-	askedAt  atomic.Int64               // when Vouches has last started a probe, as Set.Elapsed
+	askedAt  atomic.Int64               // when isKnownServer has last started a probe, as Set.Elapsed
 	plain    atomic.Bool                // whether a pooler has refused the driver's own startup parameters
 
 	trail       atomic.Pointer[front.Trail] // of the prober's last attempt to connect
@@ -200,44 +200,34 @@ func (n *Node) seenBehindPooler(started int64, system uint64, timeline wal.Timel
 		n.timelines = map[int64]wal.Timeline{}
 	}
 	if n.timelines[started] == 0 { // it may have been put back to a snapshot
-		n.fitness.defaults.flushedLSN.Store(0)
+		n.fitness.defaults.Forget()
 	}
 	if id == 0 || system == 0 || system == id {
 		n.timelines[started] = max(n.timelines[started], timeline)
 	}
 }
 
-// Vouches is called with the answer of a replica to the query for its position. It reports whether the position is
-// on the cluster's timeline and for the primary's database, and records it. Behind a pooler, a probe must have reached the same server.
-func (n *Node) Vouches(conn *pool.Conn, call *pool.Call) bool {
-	counts := n.takePosition(conn, call)
-	if counts && call.CheckDefaults {
-		n.noteDefaults(conn, call)
-	}
-	return counts
-}
-
-func (n *Node) takePosition(conn *pool.Conn, call *pool.Call) bool {
+// isKnownServer reports whether the answer of a replica is for the primary's database. Behind a pooler, a probe must also have
+// found the same server on the cluster's timeline.
+func (n *Node) isKnownServer(conn *pool.Conn, call *pool.Call) bool {
 	if !n.IsCurrent(conn) || !n.set.database.hasName(call.Database) {
 		return false
 	}
 	if !conn.Pooled() {
-		n.load.SawReplay(call.Position)
 		return true
 	}
 	n.way.mu.Lock()
 	timeline := n.timelines[call.Started]
 	n.way.mu.Unlock()
-	if timeline == 0 || timeline != n.set.View().Timeline {
-		if now := n.set.Elapsed(); now-n.askedAt.Load() > int64(longestRest) {
-			n.askedAt.Store(now)
-			n.Probe()
-		}
-		n.fitness.lastTold.Store(0)
-		return false
+	if timeline != 0 && timeline == n.set.View().Timeline {
+		return true
 	}
-	n.fitness.lastTold.Store(uint64(call.Position))
-	return true
+	if now := n.set.Elapsed(); now-n.askedAt.Load() > int64(longestRest) {
+		n.askedAt.Store(now)
+		n.Probe()
+	}
+	n.fitness.lastTold.Store(0)
+	return false
 }
 
 // Unseen reports whether reads may reach a server that was not behind its address when the first view was made.

@@ -11,8 +11,8 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// A Need says which replicas may answer a read.
-type Need struct {
+// A Filter says which replicas may answer a read.
+type Filter struct {
 	OnTimeline bool    // whether the replica must be known to be on the cluster's timeline
 	MinLSN     wal.LSN // position that the read must see; 0 for any
 	Prove      bool    // whether the replica will be asked for its position; otherwise it must be known to have MinLSN
@@ -23,7 +23,7 @@ type Need struct {
 }
 
 // Pick lets the balancer choose a replica. It returns nil if none is suitable.
-func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
+func (s *Set) Pick(r *Routes, want *Filter, seed *uint64) *Node {
 	if s.lockedReplicas.Load() == 0 {
 		return s.pick(r, want, seed)
 	}
@@ -35,7 +35,7 @@ func (s *Set) Pick(r *Routes, want *Need, seed *uint64) *Node {
 	return s.pick(r, want, seed) // the read may need none of the locked tables
 }
 
-func (s *Set) pick(r *Routes, want *Need, seed *uint64) *Node {
+func (s *Set) pick(r *Routes, want *Filter, seed *uint64) *Node {
 	nodes, loads := r.Replicas, r.loads
 	if want.OnTimeline {
 		nodes, loads = r.Current, r.currents
@@ -58,7 +58,7 @@ func (s *Set) pick(r *Routes, want *Need, seed *uint64) *Node {
 
 // exclude excludes replicas that the statement has already tried, that refuse connections, or that have another
 // generation. If the node must prove a position, it also excludes replicas that have just failed to do so.
-func (want *Need) exclude(nodes []*Node, need *router.Need) {
+func (want *Filter) exclude(nodes []*Node, need *router.Need) {
 	now := int64(0)
 	for i, n := range nodes {
 		unlikely := want.Prove && (n.fitness.rests(want.MinLSN, &now) || (want.Reached && n.Reached() < want.MinLSN))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
@@ -35,7 +36,7 @@ type ReplayWaiters struct {
 // A Wanted is what a read waits for.
 type Wanted struct {
 	LSN         wal.LSN
-	DefaultsLSN wal.LSN // the polls should also bring Node.DefaultsLSN up to here
+	DefaultsLSN wal.LSN // the polls should also bring fresh.Evidence.DefaultsLSN up to here
 	Until       time.Time
 	CatchUp     time.Duration
 }
@@ -261,7 +262,7 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	call := n.NewCall(conn)
 	call.Check, call.CheckApart = true, true // WAIT FOR must not run in a transaction that has a snapshot
 	next, defaultsLSN := p.needs()
-	call.CheckDefaults = n.DefaultsLSN() < defaultsLSN && p.set.ChecksDefaults()
+	call.CheckDefaults = n.fitness.defaults.LSN() < defaultsLSN && p.set.TellsDefaults()
 	if !p.waitsOnServer(n) || conn.Pooled() {
 		next = 0
 	}
@@ -279,11 +280,7 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 	if event != pool.EventEnd {
 		err = errors.Join(err, conn.Drain(ctx))
 	}
-	if err == nil && call.HasPosition && !call.Recovering {
-		n.Probe() // it was promoted
-	}
-	replays := err == nil && call.HasPosition && call.Recovering && call.Position != 0
-	if !replays || !n.Vouches(conn, call) {
+	if err != nil || !fresh.Verify(fresh.AnyPosition(p.set.View().Timeline), n.Proof(conn, call)).Fresh() {
 		return false
 	}
 	if reached {

@@ -17,6 +17,7 @@
 //     after each of its calls has begun.
 //   - A read gets an answer only if the whole transaction has succeeded. Otherwise its caller executes it
 //     alone. This package returns no error and repeats nothing.
+//   - An answer of a replica comes with its evidence. Whether the rows are fresh is left to the caller and package fresh.
 //   - One stall of a node keeps a text out of groups only until a few of its reads have been fast again.
 //   - The arguments of a read are not used after Sharer.Do has returned.
 //

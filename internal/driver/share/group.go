@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/heliosdb/helios/internal/driver/fault"
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -23,18 +25,18 @@ type group struct {
 	admitted bool          // likewise
 	turn     chan struct{} // capacity 1; gets an element when the group is admitted
 
-	line       *line
-	conn       *pool.Conn
-	limit      time.Duration    // for each round trip
-	prepared   []*pool.Prepared // for each of reads
-	sent       []*Read          // the reads whose arguments were encoded
-	batch      []*pool.Bound    // for each of sent
-	outcome    Outcome          // of the reads that are not spoilt
-	bound      pool.Sight
-	generation uint64
-	begun      time.Time // of the round trip with the reads; zero before it
-	took       time.Duration
-	timed      bool // whether took is set
+	line     *line
+	conn     *pool.Conn
+	limit    time.Duration    // for each round trip
+	prepared []*pool.Prepared // for each of reads
+	sent     []*Read          // the reads whose arguments were encoded
+	batch    []*pool.Bound    // for each of sent
+	outcome  Outcome          // of the reads that are not spoilt
+	bound    pool.Sight
+	evidence fresh.Evidence
+	begun    time.Time // of the round trip with the reads; zero before it
+	took     time.Duration
+	timed    bool // whether took is set
 }
 
 // newGroup returns an open group of l.
@@ -58,18 +60,12 @@ func (g *group) lead(ctx context.Context) {
 		}
 		return
 	}
-	g.limit, g.generation = pace.limit(), g.line.node.Generation() // after acquire, because a new connection ends the generation
-	if g.line.sharer.nodes.PathsDiffer() {                         // a plain table may be a view on this connection
+	g.limit, g.evidence = pace.limit(), g.line.node.Evidence()
+	if g.line.sharer.nodes.PathsDiffer() { // a plain table may be a view on this connection
 		return
 	}
-	isPrimary := g.line.sharer.nodes.Routes().Primary == g.line.node
-	for _, r := range g.reads {
-		if r.ShownBy == g.generation {
-			r.MinLSN--
-		}
-		if r.OnPrimary && !isPrimary {
-			return // the cluster has changed while the group waited
-		}
+	if g.line.sharer.nodes.Routes().Primary != g.line.node && slices.ContainsFunc(g.reads, func(r *Read) bool { return r.OnPrimary }) {
+		return // the cluster has changed while the group waited
 	}
 	if err = g.prepare(ctx); err == nil {
 		err = g.exchange(ctx)
@@ -98,17 +94,17 @@ func (g *group) acquire(ctx context.Context) (err error) {
 
 // Reasons for which a group has no answer.
 var (
-	errSlow     = errors.New("a group of reads has exceeded its time limit")
-	errLarge    = errors.New("a read in a group has a large answer")
-	errUnproved = errors.New("the node has not proved its position")
-	errColumns  = errors.New("a read in a group has other columns than when it was prepared")
-	errNotice   = errors.New("a read in a group has caused a notice")
-	errEmpty    = errors.New("no read of the group can be sent")
+	errSlow    = errors.New("a group of reads has exceeded its time limit")
+	errLarge   = errors.New("a read in a group has a large answer")
+	errColumns = errors.New("a read in a group has other columns than when it was prepared")
+	errNotice  = errors.New("a read in a group has caused a notice")
+	errEmpty   = errors.New("no read of the group can be sent")
 )
 
-// mustProve reports whether the replica must prove its position for r. A new connection voids the position
-// that was known when the replica was chosen.
-func (g *group) mustProve(r *Read) bool { return r.MustProve || r.MinLSN > g.line.node.Replayed() }
+// mustProve reports whether the replica must prove its position for r.
+func (g *group) mustProve(r *Read) bool {
+	return !r.OnPrimary && !fresh.Verify(r.Need, g.evidence).Fresh()
+}
 
 // prepare finds the prepared statement of each read. Those that the connection lacks cost one round trip.
 func (g *group) prepare(ctx context.Context) (err error) {
@@ -194,7 +190,7 @@ func (g *group) exchange(ctx context.Context) error {
 	// single reads cannot cause. The server must end the wait itself, because some proxies drop cancel requests.
 	call.LimitLocks = len(g.sent) > 1
 	call.OnPrimary = primary && conn.Pooled()
-	call.CheckApart = prove && (conn.OneSnapshot() || !g.line.sharer.nodes.View().Settings.SnapshotPerStmt)
+	call.CheckApart = prove && g.line.sharer.nodes.ProvesApart(conn)
 	conn.Limit(g.limit, errSlow)
 	err := conn.Send(ctx)
 	if err == nil {
@@ -203,7 +199,7 @@ func (g *group) exchange(ctx context.Context) error {
 	g.took, g.timed = time.Since(g.begun), err == nil || errors.Is(err, errSlow)
 	g.bound = call.Sight
 	if err == nil && prove {
-		return g.checkProof(call)
+		g.takeProof(call)
 	}
 	return err
 }
@@ -256,28 +252,15 @@ func rowSize(row [][]byte) int {
 	return size
 }
 
-// checkProof spoils the answers of the reads that need more than the replica has proved. The others keep theirs.
-func (g *group) checkProof(call *pool.Call) error {
-	n := g.line.node
-	switch {
-	case !call.HasPosition:
-		return errUnproved
-	case !call.Recovering: // it was promoted, so its position is on a newer timeline
-		n.Probe()
-		return errUnproved
+// takeProof replaces the evidence of the reads by the replica's answer.
+func (g *group) takeProof(call *pool.Call) {
+	generation := g.evidence.Generation
+	g.evidence = g.line.node.Proof(g.conn, call)
+	g.evidence.Generation = generation // the ledger needs the one from before the reads
+	lacks := func(r *Read) bool { return r.MinLSN > call.Position }
+	if g.evidence.Proof.Counts() && !slices.ContainsFunc(g.sent, lacks) { // a failure is recorded when the read is executed alone
+		g.line.node.Proved(call.Position, 0)
 	}
-	if !n.Vouches(g.conn, call) || (g.conn.OneSnapshot() && !call.CheckApart) {
-		return errUnproved // or the snapshot was taken before the position was read
-	}
-	var highest wal.LSN
-	for _, r := range g.sent {
-		r.Proved = call.Position
-		r.spoilt, highest = r.spoilt || r.MinLSN > call.Position, max(highest, r.MinLSN)
-	}
-	if highest <= call.Position { // the other case is recorded by the reads that are executed alone
-		n.Proved(call.Position, highest)
-	}
-	return nil
 }
 
 // failed records what err says about the texts, the connection and the node.
@@ -317,7 +300,7 @@ func (g *group) end() {
 		if r.spoilt {
 			outcome = Failed
 		}
-		r.Bound, r.Generation, r.Took = g.bound, g.generation, g.took
+		r.Bound, r.Evidence, r.Took = g.bound, g.evidence, g.took
 		r.done <- outcome
 	}
 	if len(g.turn) > 0 { // the context of the leader has ended
@@ -335,7 +318,8 @@ func (g *group) end() {
 // answered returns the number of reads that have their answer.
 func (g *group) answered() (n uint64) {
 	for _, r := range g.sent {
-		if g.outcome == Answered && !r.spoilt {
+		behind := r.Need.Known() && g.mustProve(r)
+		if g.outcome == Answered && !r.spoilt && !behind {
 			n++
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
@@ -62,22 +63,20 @@ type Caller interface {
 type Read struct {
 	Caller        Caller
 	SQL           string
-	MinLSN        wal.LSN // position that the replica must have replayed; 0 for any, and on the primary
-	OnPrimary     bool    // whether the node was chosen as the primary
-	ShownBy       uint64  // while the node has this generation, it need not have replayed the last byte of MinLSN; 0 for none
-	MustProve     bool    // whether the replica is not known to have MinLSN
-	CheckDefaults bool    // with MustProve: as in pool.Call
-	Look          bool    // whether the caller needs Bound
+	OnPrimary     bool       // whether the node was chosen as the primary
+	Need          fresh.Need // on a replica; the group asks for a proof unless the replica is known to meet it
+	MinLSN        wal.LSN    // the position in Need, or a guess of it; a replica that lacks it must not describe the statement
+	CheckDefaults bool       // with a proof: as in pool.Call
+	Look          bool       // whether the caller needs Bound
 
 	OneShot  bool      // whether the text is parsed for this execution only
 	Prepared time.Time // a statement that a connection has prepared before this time must not be used
 
 	// The answer, apart from the rows.
-	Proved     wal.LSN // with MustProve: the position that the replica had replayed
-	Bound      pool.Sight
-	Generation uint64        // of the node, before the read was sent
-	Tag        []byte        // the command tag
-	Took       time.Duration // the round trip of the group
+	Evidence fresh.Evidence // on a replica, the caller must verify it before it returns a row
+	Bound    pool.Sight
+	Tag      []byte        // the command tag
+	Took     time.Duration // the round trip of the group
 
 	Alone Stopwatch // for the execution without a group
 
@@ -96,7 +95,7 @@ type Outcome uint8
 const (
 	// Declined means that the read has not joined a group.
 	Declined Outcome = iota
-	// Answered means that the caller has all rows.
+	// Answered means that the caller has all rows. The group has not verified that they are fresh.
 	Answered
 	// Failed means that the read has no valid answer, although it may have been executed.
 	Failed
