@@ -1,9 +1,6 @@
 package router
 
-import (
-	"iter"
-	"strings"
-)
+import "strings"
 
 // operators are the operators of pg_catalog in PostgreSQL 13 to 19.
 var operators = operatorSet(`
@@ -32,62 +29,37 @@ func operatorName(s string) string {
 	return s
 }
 
-// A definitionReader finds names in the definition of an object.
-type definitionReader struct {
-	text string
-	pos  int
-	last byte // the last byte before the current token that is neither white space nor a quote
-	from bool // whether the last token is a word such as FROM
-}
-
-// namesIn yields the names in a definition that may mean functions, relations and operators. The
-// definition may be in any language. Quotes and comments have no meaning, because the text in
-// quotes may be SQL that the function executes. So namesIn also yields words that are no such names.
-// It misses names that the code puts together from parts.
-func namesIn(definition string) iter.Seq[Name] {
-	return func(yield func(Name) bool) {
-		r := definitionReader{text: definition}
-		for r.pos < len(r.text) {
-			start, class := r.pos, classes[r.text[r.pos]]
-			switch class {
-			case classLetter:
-				if !r.word(yield) {
-					return
-				}
-			case classOperator:
-				for r.pos < len(r.text) && classes[r.text[r.pos]] == classOperator {
-					r.pos++
-				}
-				if !yield(Name{OperatorName, operatorName(r.text[start:r.pos])}) {
-					return
-				}
-			default:
-				r.pos++
+// namesIn returns the names in a definition that may mean functions, relations and operators. The definition may be in any
+// language. So namesIn also returns words that are no such names. It misses names that the code puts together from parts.
+func namesIn(definition string) (names []Name) {
+	var last byte // the last byte before the piece that is neither white space nor a quote
+	var from bool // whether the last word is one such as FROM
+	for start, piece := range pieces(definition) {
+		switch end := start + len(piece); classes[piece[0]] {
+		case classQuote, classDoubleQuote:
+			continue
+		case classOperator:
+			names = append(names, Name{OperatorName, operatorName(piece)})
+		case classLetter:
+			w := lookupWord(definition, start, end)
+			switch {
+			case w >= listWord:
+			case strings.HasPrefix(strings.TrimLeft(definition[end:], "\" \t\r\n"), "("):
+				names = appendSpellings(names, FunctionName, piece)
+			case from || strings.IndexByte(",(.:", last) >= 0:
+				names = appendSpellings(names, RelationName, piece)
 			}
-			if class != classSpace && class != classQuote && class != classDoubleQuote {
-				r.last = r.text[r.pos-1]
-			}
+			from = w == wordFrom || w == wordTable || w == softWord
 		}
+		last = piece[len(piece)-1]
 	}
+	return names
 }
 
-// word yields the word at the current position, if it may be the name of a function or relation.
-func (r *definitionReader) word(yield func(Name) bool) bool {
-	start := r.pos
-	for r.pos < len(r.text) && inName[r.text[r.pos]] {
-		r.pos++
+// appendSpellings appends a word in lower case, and as it is, because it may stand in quotes.
+func appendSpellings(names []Name, kind NameKind, word string) []Name {
+	if lower := catalogName(word); lower != word {
+		names = append(names, Name{kind, lower})
 	}
-	named := r.from || strings.IndexByte(",(.:", r.last) >= 0
-	w := lookupWord(r.text, start, r.pos)
-	r.from = w == wordFrom || w == wordTable || w == softWord
-	kind := RelationName
-	if strings.HasPrefix(strings.TrimLeft(r.text[r.pos:], "\" \t\r\n"), "(") {
-		kind = FunctionName
-	}
-	if w >= listWord || (kind == RelationName && !named) {
-		return true
-	}
-	exact := r.text[start:r.pos]
-	lower := catalogName(exact)
-	return yield(Name{kind, lower}) && (lower == exact || yield(Name{kind, exact})) // it may stand in quotes
+	return append(names, Name{kind, word})
 }

@@ -108,7 +108,7 @@ func (o *Object) describe() string {
 
 // inspect finds the names in the definition, and judges those that are built in.
 func (o *inspected) inspect() {
-	for name := range namesIn(o.Definition) {
+	for _, name := range namesIn(o.Definition) {
 		h, builtIn := builtInHarm(name)
 		switch {
 		case !builtIn:

@@ -16,31 +16,19 @@ func (s *Statement) NeedsSessionWith(args []any, inTx bool) bool {
 	switch {
 	case !s.UsesState || s.EndsWithTx:
 		return false
-	case s.Count > 1:
-		return s.anyPart(func(part *Statement) bool {
-			needs := part.NeedsSessionWith(nil, inTx)
-			inTx = true
-			return needs
-		})
 	case len(s.SQL) > maxSQL:
 		return true
+	case s.Count > 1:
+		for part := range Split(s.SQL) {
+			if Classify(part).NeedsSessionWith(nil, inTx) {
+				return true
+			}
+			inTx = true
+		}
+		return false
 	}
 	tokens := slices.Collect(s.tokens())
 	return s.verbNeedsSession(tokens) || s.createsTemporary(tokens) || s.callNeedsSession(tokens, args) || (!inTx && s.onlyReadsLastValue())
-}
-
-// anyPart reports whether f returns true for one of the statements of the text, or if they cannot be told apart.
-func (s *Statement) anyPart(f func(*Statement) bool) bool {
-	var start int32
-	for t := range s.tokens() {
-		if t.kind == semicolon {
-			if f(Classify(s.SQL[start:t.start])) {
-				return true
-			}
-			start = t.end
-		}
-	}
-	return start == 0 || f(Classify(s.SQL[start:]))
 }
 
 // verbNeedsSession judges the kind of the statement. RESET, UNLISTEN and DISCARD leave nothing.

@@ -1,6 +1,9 @@
 package router
 
-import "strings"
+import (
+	"iter"
+	"strings"
+)
 
 // kind is the kind of a token. The classifier needs fewer kinds than a parser: all constants have
 // one kind, and so do all operators.
@@ -147,6 +150,22 @@ func (s *scanner) next() (t token) {
 	}
 	t.end = int32(s.pos) // Classify limits the length
 	return t
+}
+
+// pieces yields the names, the operators and the other single bytes of a text with their offsets, without white space. Quotes and
+// comments have no meaning here, because the text in quotes may be SQL that a function or a DO block executes.
+func pieces(text string) iter.Seq2[int, string] {
+	return func(yield func(int, string) bool) {
+		for s := (scanner{src: text}); s.pos < len(text); {
+			start, class := s.pos, classes[s.at(0)]
+			for s.pos++; (class == classLetter && inName[s.at(0)]) || (class == classOperator && classes[s.at(0)] == class); {
+				s.pos++
+			}
+			if class != classSpace && !yield(start, text[start:s.pos]) {
+				return
+			}
+		}
+	}
 }
 
 // skipComments moves to the next byte that is neither white space nor part of a comment, and

@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // searched has the traits that depend on words anywhere in the text: also in strings, in comments and in the body of a DO block.
@@ -15,9 +16,13 @@ func (s *Statement) searchedTraits() uint32 {
 		return found
 	}
 	all := traitsKnown
-	words := append(s.words(), "", "", "") // so each word has three after it
-	for i, word := range words[:len(words)-3] {
-		next := words[i+1:]
+	var window [5]string // a piece, and those after it
+	for _, last := range pieces(strings.Map(plainly, s.SQL) + ",,,,") {
+		if last == `"` && window[4] != "(" {
+			continue
+		}
+		window = [5]string{window[1], window[2], window[3], window[4], last}
+		word, next := window[0], window[1:]
 		all.set(MayEndReadOnly, endsReadOnly(word) || (s.TxControl && word == "chain"))
 		all.set(NamesPrepared, word == "prepared")
 		all.set(NamesIsolation, strings.Contains(word, "isolation"))
@@ -30,39 +35,15 @@ func (s *Statement) searchedTraits() uint32 {
 	return uint32(all)
 }
 
-// words returns the names in the text in lower case, and its other tokens. No string and no comment hides them.
-func (s *Statement) words() (words []string) {
-	opened := Statement{SQL: strings.Map(withoutMeaning, s.SQL)}
-	var last token
-	for t := range opened.tokens() {
-		if word := opened.SQL[t.start:t.end]; word != doubleQuote || last.kind == open {
-			words = append(words, word)
-		}
-		last = t
-	}
-	return words
-}
-
-// These words stand for quotes. A double quote is a word only after a parenthesis.
-const singleQuote, doubleQuote = "[", "]"
-
-// withoutMeaning replaces each character that could begin a string, a comment or a number.
-func withoutMeaning(r rune) rune {
+// plainly returns a letter in lower case. It makes a digit a part of a word, and lets a dollar quote end one.
+func plainly(r rune) rune {
 	switch {
-	case r == '\'':
-		return '['
-	case r == '"':
-		return ']'
-	case r >= 0x80:
+	case r == '$' || r > unicode.MaxASCII:
 		return ','
-	case classes[r] == classDigit:
+	case unicode.IsDigit(r):
 		return '_'
-	case 'A' <= r && r <= 'Z':
-		return r + 'a' - 'A'
-	case classes[r] == classLetter, classes[r] == classSpace, r == '.', r == '(':
-		return r
 	default:
-		return ','
+		return unicode.ToLower(r)
 	}
 }
 
@@ -78,7 +59,7 @@ func endsReadOnly(word string) bool {
 
 // isQualified reports whether the words after SET are a name with a dot.
 func isQualified(next []string) bool {
-	return beginsWith(next[1], ".") || (next[0] == "session" && beginsWith(next[2], "."))
+	return next[1] == "." || (next[0] == "session" && next[2] == ".")
 }
 
 // keepsWarnings reports whether client_min_messages is set to a level that includes warnings.
@@ -86,12 +67,12 @@ func keepsWarnings(word string, next []string) bool {
 	if next[0] == "to" {
 		next = next[1:]
 	}
-	level := next[slices.IndexFunc(next, func(word string) bool { return word != "," && word != singleQuote })]
-	return word == "client_min_messages" && beginsWith(level, "debug", "log", "info", "notice", "warning")
+	level := slices.IndexFunc(next, func(word string) bool { return classes[word[0]] == classLetter })
+	return word == "client_min_messages" && level >= 0 && beginsWith(next[level], "debug", "log", "info", "notice", "warning")
 }
 
 func showsLockTimeout(word string, next []string) bool {
-	anySetting := strings.HasSuffix(word, "current_setting") && next[0] == "(" && next[1] != singleQuote
+	anySetting := strings.HasSuffix(word, "current_setting") && next[0] == "(" && next[1] != "'"
 	allSettings := strings.Contains(word, "pg_settings") || strings.Contains(word, "pg_show_all_settings")
 	return anySetting || allSettings || strings.Contains(word, "lock_timeout")
 }

@@ -77,7 +77,7 @@ func (s *summarizer) token() bool {
 		s.begun, s.with, s.expects, s.depth, s.clauses[0] = false, false, false, 0, clause{}
 	case open:
 		if s.last.word == wordAs || equalsUpper(s.source(s.last), "MATERIALIZED") {
-			s.queries = append(s.queries, s.spelled(s.clauses[s.depth].named))
+			s.queries = append(s.queries, catalogName(s.source(s.clauses[s.depth].named)))
 		}
 		if s.depth++; s.depth == maxDepth {
 			return false
@@ -119,16 +119,8 @@ func (s *summarizer) target() bool {
 			text += "." + s.source(s.cur)
 		}
 	}
-	s.tables = append(s.tables, s.spelled(s.cur))
+	s.tables = append(s.tables, catalogName(s.source(s.cur)))
 	return s.add(text)
-}
-
-// spelled returns a name as the catalog has it.
-func (s *summarizer) spelled(t token) string {
-	if t.kind == name {
-		return strings.ToLower(s.source(t))
-	}
-	return strings.Trim(s.source(t), `"`)
 }
 
 // keyword reads a name that is not the name of a table.
