@@ -7,6 +7,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -66,7 +67,7 @@ type routing struct {
 
 	// findOutlook sets these.
 	hasOutlook bool
-	outlook    nodes.Outlook
+	outlook    speed.Outlook
 }
 
 // choose returns the next step.
@@ -135,7 +136,7 @@ func (s *routing) primaryStandsInForGlobal() bool {
 
 // spills reports whether the primary takes a read that a replica could answer. After a position query, the decision has been made.
 func (s *routing) spills() bool {
-	if !s.q.expected.spills || s.q.hint() == router.HintReplica || s.q.global.state != unasked {
+	if !s.q.expected.Spills || s.q.hint() == router.HintReplica || s.q.global.state != unasked {
 		return false
 	}
 	return s.routes.Primary != nil && !s.routes.Guess && !s.routes.View.Split
@@ -152,7 +153,7 @@ func (s *routing) beforePosition() choice {
 		return onPrimary(errStillBehind.Error(), offload.Behind)
 	}
 	// A poll serves all waiting reads. Each failed proof would waste a read, or a whole group of them.
-	return choice{step: awaitPosition, onlyReached: s.outlook == nodes.InTime && s.q.catchUp > 0}
+	return choice{step: awaitPosition, onlyReached: s.outlook == speed.InTime && s.q.catchUp > 0}
 }
 
 // mayGuess reports whether the read should be sent at the same time as its position query. That saves a round trip, but
@@ -163,7 +164,7 @@ func (s *routing) mayGuess() bool {
 		return false
 	case s.trackedFresh:
 		return true
-	case s.q.expected.costly && s.waitPays(): // reads that wait for one answer also share their round trip to the replica
+	case s.q.expected.Costly && s.waitPays(): // reads that wait for one answer also share their round trip to the replica
 		return false
 	default:
 		return s.guessesPay
@@ -177,7 +178,7 @@ func (s *routing) replicaIsWorthAsking() bool {
 	switch {
 	case s.trackedFresh || !s.config.fallsBack():
 		return true
-	case s.outlook == nodes.FarBehind:
+	case s.outlook == speed.FarBehind:
 		return false
 	default:
 		return s.forExplain || s.waitPays()
@@ -190,7 +191,7 @@ func (s *routing) waitPays() bool {
 	if callerWantsWait || !s.fallsBackFreely() {
 		return true
 	}
-	return s.q.expected.waits
+	return s.q.expected.Waits
 }
 
 // withoutReplica is for a read that no replica can answer now.

@@ -7,6 +7,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
 )
@@ -17,12 +18,12 @@ func TestChoices(t *testing.T) {
 	behind := func(s *routing) { s.lookedUp, s.obstacle = true, errAllBehind }
 	global := func(s *routing) { s.q.level.Kind, s.q.catchUp = LevelGlobal, time.Millisecond }
 	unconfirmed := func(s *routing) { s.lookedUp, s.unconfirmed, s.guessesPay, s.hasOutlook = true, true, true, true }
-	busy := func(s *routing) { s.q.expected.waits, s.q.expected.costly = true, true }
+	busy := func(s *routing) { s.q.expected.Waits, s.q.expected.Costly = true, true }
 	spill := func(s *routing) {
-		s.q.expected.spills, s.routes.Primary, s.routes.View = true, new(nodes.Node), new(topology.View)
+		s.q.expected.Spills, s.routes.Primary, s.routes.View = true, new(nodes.Node), new(topology.View)
 	}
 	missing := func(s *routing) { s.guessesPay = false }
-	farBehind := func(s *routing) { s.outlook = nodes.FarBehind }
+	farBehind := func(s *routing) { s.outlook = speed.FarBehind }
 	noFallback := func(s *routing) { s.config.NoFallback = true }
 	behindOnPrimary := onPrimary(errStillBehind.Error(), offload.Behind)
 	for name, tt := range map[string]struct {

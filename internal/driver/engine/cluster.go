@@ -17,6 +17,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/outcome"
 	"github.com/heliosdb/helios/internal/driver/session"
 	"github.com/heliosdb/helios/internal/driver/share"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/internal/driver/strong"
 	"github.com/heliosdb/helios/internal/dsn"
 	"github.com/heliosdb/helios/router"
@@ -140,10 +141,11 @@ func New(cfg *Config) *Cluster {
 	}
 	c.ledger = ledger.New(book, c.nodes, c.catalog)
 	c.chooser = chooser{config: cfg, nodes: c.nodes, catalog: c.catalog, ledger: c.ledger, waiters: nodes.NewReplayWaiters(c.nodes), trackers: c.nodes.NewTrackerFollower()}
+	c.chooser.times = new(speed.Statements)
 	c.strong = strong.New(c.nodes, cfg.crowd())
 	// The reads of a group would share one call of the hooks.
 	if cfg.ShareReads && cfg.PrepareConn == nil && cfg.AfterRelease == nil && !cfg.PrimaryOnly { // without a catalog, a view may write, and a group may execute it twice
-		c.sharing.Sharer = share.New(c.nodes, cfg.crowd(), c.catalog.Version)
+		c.sharing.Sharer = share.New(c.nodes, cfg.crowd(), c.chooser.times, c.catalog.Version)
 	}
 	c.lost = outcome.NewResolver(c.nodes, c.ledger, max(cfg.FailoverWait, cfg.ProbeTimeout), cfg.Log)
 	c.tally = offload.NewTally(cfg.Log, func() bool { return c.nodes.Routes().Healthy(cfg.MaxLag) > 0 })

@@ -8,12 +8,13 @@
 //	run.go     attempts follow each other until one succeeds or must not be repeated
 //	wait.go    the chooser names a node for each attempt, or waits for one
 //	choice.go  all rules by which it chooses; route.go finds their facts, and carries them out
+//	estimate.go package speed advises it, and learns the time of the read
 //	global.go  with consistency=global, the primary tells what a replica must have
 //	shared.go  on a crowded node, a read first tries to share a round trip with others
 //	acquire.go the attempt takes a pool.Conn of the node
 //	frame.go   the driver's own queries around the statement are chosen
 //	send.go    all of them are sent through the connection
-//	verify.go  package fresh decides whether the rows of a replica may be returned
+//	place.go   package fresh decides whether the rows of a replica may be returned
 //	locked.go  a read leaves a replica on which it waits for a lock
 //	retry.go   after an error, this decides whether there is another attempt
 //	rows.go    the application reads the rows, which decode.go converts

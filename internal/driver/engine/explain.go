@@ -38,18 +38,11 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Choice, error) {
 	if c.offloads(&q) {
 		t.strong = c.strong.CurrentState(ctx)
 	}
-	locate := func() error {
-		err := c.chooser.locate(ctx, &q, &t, &p)
-		if err == nil && p.replica {
-			p.verify(p.node.Evidence())
-		}
-		return err
-	}
-	err := locate()
-	for err == nil && p.mustProve() && c.config.fallsBack() && !c.chooser.waiters.HasReplayed(p.node, p.minLSN) {
+	err := c.chooser.locate(ctx, &q, &t, &p)
+	for err == nil && p.replica && !p.verify(p.node.Evidence()) && c.config.fallsBack() && !c.chooser.waiters.HasReplayed(p.node, p.minLSN) {
 		t.behind++
 		t.tried = append(t.tried, p.node)
-		err = locate()
+		err = c.chooser.locate(ctx, &q, &t, &p)
 	}
 	choice := Choice{Stmt: q.stmt, Node: p.node, Reason: p.reason, MustProve: p.mustProve(), MinLSN: p.minLSN}
 	if why, _ := q.primaryReason(&p); err == nil && why != offload.None {

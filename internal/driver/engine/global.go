@@ -8,6 +8,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/front"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/wal"
 )
@@ -42,11 +43,11 @@ type globalRead struct {
 	decodedBefore wal.LSN
 
 	// Only speed depends on the others.
-	guesses   *guesses // of the reads that are like this one
-	guessLSN  wal.LSN  // what the read will probably need
-	doubtful  bool     // whether no replica was known to have guessLSN
-	missed    bool     // whether a guessed replica has lacked a commit
-	batchSize int      // of the reads that have shared the position query
+	guesses   *speed.Guesses // of the reads that are like this one
+	guessLSN  wal.LSN        // what the read will probably need
+	doubtful  bool           // whether no replica was known to have guessLSN
+	missed    bool           // whether a guessed replica has lacked a commit
+	batchSize int            // of the reads that have shared the position query
 
 	withDefaults bool // whether the primary must look up the defaults of synchronous_commit, because no replica can
 
@@ -89,7 +90,7 @@ func (g *globalRead) estimate(c *chooser, r *nodes.Routes, q *query, sessionLSN 
 	}
 	if g.tracker != nil {
 		if last, known := c.catalog.LastCommit(q.stmt, g.tracker, g.begunAt); known {
-			g.guessLSN, g.guesses, g.unhelped = last, &q.expected.costs.guesses, noGap
+			g.guessLSN, g.guesses, g.unhelped = last, q.expected.Guesses, noGap
 			return r.HasReached(last)
 		}
 		g.unhelped = noFiles
@@ -158,7 +159,7 @@ func (g *globalRead) settle(ctx context.Context, c *chooser, q *query, e fresh.E
 func (g *globalRead) noteGuessResult(c *chooser, need fresh.Need, replayLSN wal.LSN) {
 	g.missed = !need.Known() || replayLSN < need.LSN()
 	if g.doubtful {
-		g.guesses.noteResult(g.missed)
+		g.guesses.NoteResult(g.missed)
 	}
 	if lacked := max(need.LSN(), g.guessLSN); g.missed && replayLSN < lacked {
 		c.waiters.Measure(c.nodes.Routes(), wal.Position{Timeline: g.timeline, LSN: lacked})
@@ -188,7 +189,7 @@ func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, e fresh.
 // trackerPatience returns how long q waits for the tracker after the answer of the primary. That is longer if the primary would need long.
 func (c *chooser) trackerPatience(q *query) time.Duration {
 	const least, most = 5 * time.Millisecond, 50 * time.Millisecond
-	return min(least+q.expected.primary, most) + c.ledger.Trip()
+	return min(least+q.expected.Primary, most) + c.nodes.PrimaryTrip()
 }
 
 // askTracker adds the last commit to the read's tables to what is known.

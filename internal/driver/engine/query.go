@@ -14,6 +14,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/catalog"
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/session"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -34,8 +35,8 @@ type query struct {
 	preparedAt   time.Time     // when the application has called Prepare of a dialect; zero if it has not
 	seed         *uint64       // state of the balancer's random numbers
 
-	global   globalRead  // its progress, if it is a read with consistency=global
-	expected expectation // its times, if they decide its node
+	global   globalRead        // its progress, if it is a read with consistency=global
+	expected speed.Expectation // its times, if they decide its node
 
 	snapshotPerStmt bool // whether each statement of its read-only transaction may take a new snapshot
 	defaultLevel    bool // whether the program has not asked for the level

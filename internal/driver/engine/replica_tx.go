@@ -10,6 +10,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/router"
 )
 
@@ -118,7 +119,7 @@ func (t *tx) awaitCommits(ctx context.Context, limit time.Duration) bool {
 			break
 		}
 		n.Probe()
-		if !reached || time.Now().After(wait.catchUpBy) || c.nodes.Pause(ctx, 5*nodes.PollPause, nil, errAllBehind) != nil {
+		if !reached || time.Now().After(wait.catchUpBy) || c.nodes.Pause(ctx, 5*speed.PollPause, nil, errAllBehind) != nil {
 			return false
 		}
 	}

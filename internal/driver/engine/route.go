@@ -13,6 +13,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/ledger"
 	"github.com/heliosdb/helios/internal/driver/nodes"
 	"github.com/heliosdb/helios/internal/driver/offload"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/internal/driver/strong"
 	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/topology"
@@ -27,10 +28,11 @@ type chooser struct {
 	ledger   *ledger.Ledger
 	waiters  *nodes.ReplayWaiters
 	trackers *tracker.Follower // nil if the DSN names none
-	costs    costModel
-	guesses  guesses // of the reads that need all commits
+	times    *speed.Statements
+	guesses  speed.Guesses // of the reads that need all commits
 
-	longestLag offload.Peak // of the replicas; only for remedies
+	globalReads atomic.Int32 // those that have no answer yet
+	longestLag  offload.Peak // of the replicas; only for remedies
 
 	serialUntil atomic.Int64 // until this Unix time in ns, sessions count as serializable by default; 0 if no time is set
 }
@@ -296,26 +298,11 @@ func (c *chooser) describeUnconfirmed(s *routing, t *tries) (sessionLSN wal.LSN,
 		return 0, errUnanswered
 	}
 	s.trackedFresh = q.global.estimate(c, r, q, ofSession.LSN())
-	knownBehind := c.waiters.Lacking() && !q.expected.costly // the polls of a busy replica are late
-	s.guessesPay = q.global.guesses.pay(q.global.begunAt) && !knownBehind
+	knownBehind := c.waiters.Lacking() && !q.expected.Costly // the polls of a busy replica are late
+	s.guessesPay = q.global.guesses.Pay(q.global.begunAt) && !knownBehind
 	s.noGuess = t.behind > 0
 	s.forExplain = t.forExplain
 	return ofSession.LSN(), nil
-}
-
-// expect gets the advice of the cost model, if q needs it. Other reads do not look at the clock.
-func (c *chooser) expect(q *query) {
-	if q.expected.costs != nil || (q.level.Kind != LevelGlobal && !c.config.Spill) {
-		return
-	}
-	now := circumstances{wait: max(min(c.waiters.UsualDelay(), q.catchUp), noticeable), spill: c.config.Spill}
-	if primary := c.nodes.Routes().Primary; primary != nil {
-		now.wait += 2 * primary.Trip() // the position query and a poll
-	}
-	if !now.spill { // with it, reads reach the primary, and measure its queue
-		now.queue = noticeable * time.Duration((int(c.costs.reads.Load())-1)/c.config.crowd())
-	}
-	q.expected = c.costs.expect(q.stmt.SQL, now)
 }
 
 // waitPays is [routing.waitPays] for a read that has its node.
@@ -328,7 +315,7 @@ func (c *chooser) waitPays(q *query) bool {
 func (c *chooser) pickGuessed(s *routing, t *tries, p *place) bool {
 	g := &s.q.global
 	if !s.trackedFresh {
-		g.guesses.note(g.begunAt)
+		g.guesses.Note(g.begunAt)
 	}
 	filter := nodes.Filter{OnTimeline: true, MinLSN: g.guessLSN, Prove: true, Reached: s.trackedFresh, FallsBack: true, Tried: t.tried}
 	n := c.nodes.Pick(s.routes, &filter, s.q.seed)

@@ -28,6 +28,7 @@ type run struct {
 	prepared      *pool.Prepared    // the prepared statement; nil for a text with several statements
 	released      bool              // whether the connection was given back
 	sentAt        int64             // Unix time in ns before sending; 0 if the balancer does not measure
+	placedAt      int64             // nodes.Set.Elapsed when the read got its node; 0 unless package speed needs its time
 	listedFrom    time.Time         // when a read was sent to the primary; zero for other statements
 	generation    uint64            // of the node, before the statement was sent
 	stamp         ledger.QueryStamp // about the WAL position, sent with this call
@@ -81,7 +82,7 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 	case r.q.level.Kind == LevelStrong && dc.cluster.offloads(&r.q):
 		return r.executeOffloaded(ctx)
 	case r.q.level.Kind == LevelGlobal && r.q.repeatable():
-		reads := &dc.cluster.chooser.costs.reads
+		reads := &dc.cluster.chooser.globalReads
 		reads.Add(1)
 		defer reads.Add(-1)
 		return r.tryNodes(ctx, &tries{})
@@ -108,7 +109,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			continue
 		}
 		r.q.placed(r.place.replica, dc.tx == nil && !r.distrustsCatalog())
-		r.q.expected.start(dc.cluster.nodes)
+		r.startEstimate()
 		mayJoinGroup := t.attempts == 0 && !t.alone && t.strong == nil
 		if s := &dc.cluster.sharing; mayJoinGroup && s.worthTrying(r) {
 			result := s.try(ctx, r, t)
@@ -282,7 +283,7 @@ func (r *run) release() {
 	}
 	r.place.node.End(took)
 	dc := r.dc
-	r.q.expected.stop(dc.cluster.nodes, &r.place)
+	r.stopEstimate()
 	if dc.held == r.conn {
 		dc.busy = false
 		dc.unpin(r.conn.Result())
@@ -304,7 +305,7 @@ func (r *run) executeOffloaded(ctx context.Context) (event pool.Event, err error
 func (r *run) attemptStrong(ctx context.Context, t *tries) (event pool.Event, err error) {
 	err = r.dc.cluster.strong.Confirm(ctx, r.place.node, t.strong, func() (err error) {
 		event, err = r.attempt(ctx, t)
-		r.q.expected.stop(r.dc.cluster.nodes, &r.place) // the checks say nothing about the replica's queue
+		r.stopEstimate() // the checks say nothing about the replica's queue
 		return err
 	})
 	return event, err

@@ -145,7 +145,7 @@ func (r *run) sendCall(ctx context.Context, f *frame) (pool.Event, error) {
 	f.request(call)
 	call.CheckDefaults = f.Check && conn.CheckDefaults
 	// A slow statement would otherwise run to its end before a failed proof is known. A fast one would take a tenth longer.
-	call.CheckAtOnce = f.Check && (!q.global.isSafeBet() || !q.expected.wasFast)
+	call.CheckAtOnce = f.Check && (!q.global.isSafeBet() || !q.expected.WasFast)
 	call.Whole = r.keepsResults()
 	call.CommitsNothing = r.commitsNothing()
 	if q.setsLocal() && !f.Durability && r.dc.tx == nil { // the query for the durability switches warnings on
@@ -332,15 +332,6 @@ func (r *run) resultFormats(p *pool.Prepared) []int16 {
 	if d := r.dialect(); d != nil {
 		return d.planFor(p, r.conn).formats
 	}
-	if !r.q.raw && r.q.formatsByOID == nil {
-		return nil
-	}
-	return r.chosenFormats(p)
-}
-
-// chosenFormats returns the result formats that the caller or pgx has chosen for an execution of p. It
-// remembers the choice of pgx.
-func (r *run) chosenFormats(p *pool.Prepared) []int16 {
 	if !r.q.pgxFormats() {
 		return r.q.resultFormats(p.Fields, r.conn.TypeMap())
 	}

@@ -62,7 +62,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	a.raw = r.q.raw
 	a.dialect = r.dialect()
 	read, n, c := &a.read, r.place.node, r.dc.cluster
-	read.SQL = r.q.stmt.SQL
+	read.Stmt = r.q.stmt
 	read.Need = r.place.need
 	read.MinLSN = r.place.minLSN
 	read.CheckDefaults = r.q.global.lacksDefaults(&c.chooser, n)
@@ -100,7 +100,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if r.q.tracked {
 		c.ledger.Read(n, read.Evidence.Generation, r.q.session, &read.Bound)
 	}
-	r.q.expected.stop(c.nodes, &r.place)
+	r.stopEstimate()
 	n.Executed(r.dc.number, false)
 	r.countRead()
 	if r.q.raw || r.trace != nil {

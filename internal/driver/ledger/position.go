@@ -67,6 +67,9 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		call.Relaxed, call.OfOthers, call.FastPath = asked.Inserted, asked.Defaults, fastPath
 		begun := time.Now()
 		err := nodes.Exchange(ctx, conn)
+		if err == nil {
+			n.Trip().Saw(time.Since(begun))
+		}
 		l.nodes.Questions().Add(questionOf(call, global), begun)
 		return call, err
 	}
@@ -164,9 +167,6 @@ func (l *Ledger) LastPosition(on wal.Timeline) wal.LSN {
 	}
 	return 0
 }
-
-// Trip returns the time of a round trip to the primary; 0 before the first position query.
-func (l *Ledger) Trip() time.Duration { return l.query.ofGlobalReads.Trip() }
 
 // CoveredByPosition reports whether a later call of RequestPosition covers all that s has seen at an unknown position.
 func CoveredByPosition(s *session.State) bool { return !s.HasOpenWrite() && !s.MayBeUnflushed() }

@@ -22,8 +22,7 @@ func (s *Set) heard(o *topology.Observation) {
 	if o.Err == nil {
 		n.blamed.Store(false)
 		s.database.probed(o, v.Role == topology.RolePrimary && v.State == topology.StateUp)
-		n.locks.trip.Store(int64(o.RTT))
-		n.trip.probed(o.RTT)
+		n.trip.Probed(o.RTT)
 		n.cancels.Needed.Store(o.Synchronous)
 	}
 	if o.Err == nil && v.Role == topology.RolePrimary {

@@ -21,10 +21,9 @@ import (
 // While the primary has the lock too, reads stay. They would wait there as well, and take the connections of writes.
 type replayLocks struct {
 	query   SharedQuery[lockWaits]
-	askedAt time.Time    // only the query uses it
-	waits   atomic.Bool  // whether replay was waiting in the last answer
-	polled  atomic.Bool  // whether pollLocks is running
-	trip    atomic.Int64 // the round trip of the last probe
+	askedAt time.Time   // only the query uses it
+	waits   atomic.Bool // whether replay was waiting in the last answer
+	polled  atomic.Bool // whether pollLocks is running
 }
 
 // lockWaits is the state of the locks on a replica.
@@ -77,7 +76,7 @@ func (n *Node) WatchLocks(conn *pool.Conn) {
 }
 
 func (n *Node) lockPatience() time.Duration {
-	return pool.LockPatience + 2*time.Duration(n.locks.trip.Load())
+	return pool.LockPatience + 2*n.trip.Shortest()
 }
 
 // A lockJudge and a lockWatcher are a Node as a pool.Judge.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/topology"
@@ -32,7 +33,7 @@ type server struct {
 	load    *router.Backend
 	fitness *fitness // decides which reads avoid the node
 	locks   replayLocks
-	trip    roundTrip
+	trip    speed.Trip
 	down    atomic.Bool // true while the node does not answer probes
 	queued  atomic.Bool // see queue.go; if the server has failed instead, waiting statements end when another node takes over
 	blamed  atomic.Bool // whether a connection has failed since the last answer to a probe
@@ -68,6 +69,19 @@ func (n *Node) End(took time.Duration) { n.load.End(took) }
 
 // Running returns the number of statements that run on the node, or wait for a connection to it.
 func (n *Node) Running() int { return n.load.Inflight() }
+
+// Trip returns the estimate of the round trip to n.
+func (n *Node) Trip() *speed.Trip { return &n.trip }
+
+// BeyondTrip takes the time of a statement on n, and returns the part in which it has waited or was executed. The round trip to
+// the primary does not count either: a read on the primary needs it too. A usual round trip may take twice as long as the shortest.
+func (n *Node) BeyondTrip(d time.Duration) time.Duration {
+	n.trip.Saw(d)
+	return max(d-2*max(n.trip.Shortest(), n.set.PrimaryTrip()), 0)
+}
+
+// HasQueue reports whether one of the last probes of n has waited, or whether statements wait for its pool.
+func (n *Node) HasQueue() bool { return n.trip.Queued() || n.Running() >= n.set.cfg.Pool.MaxConns }
 
 // Replayed returns the position that the node is known to have replayed. A new connection voids it.
 func (n *Node) Replayed() wal.LSN { return n.load.Replay() }

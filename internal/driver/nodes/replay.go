@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/front"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -29,8 +30,7 @@ type ReplayWaiters struct {
 	mu     sync.Mutex
 	waits  []*replayWait           // guarded by mu
 	polled map[*Node]chan struct{} // guarded by mu; replicas for which pollReplay is running, and what ends its pause
-	delay  replayDelay             // guarded by mu
-	plan   pollPlan                // guarded by mu
+	delay  speed.Delay             // guarded by mu
 }
 
 // A Wanted is what a read waits for.
@@ -49,8 +49,8 @@ type replayWait struct {
 	// ReplayWaiters.mu guards these. Times are values of Set.Elapsed.
 	reads        int
 	defaultsLSN  wal.LSN
-	begun, until int64 // when a read has first waited for lsn, and when the wait of these reads ends
-	late         bool  // whether the first planned poll was in vain
+	begun, until int64         // when a read has first waited for lsn, and when the wait of these reads ends
+	inVainAt     time.Duration // after begun: when the last poll was sent that has not ended the wait; negative for none
 }
 
 // NewReplayWaiters returns waiters for the replicas of s.
@@ -58,22 +58,8 @@ func NewReplayWaiters(s *Set) *ReplayWaiters {
 	return &ReplayWaiters{set: s, polled: map[*Node]chan struct{}{}}
 }
 
-// Times between two queries to a replica.
-const (
-	PollPause        = 500 * time.Microsecond // the shortest
-	longestPollPause = 25 * time.Millisecond
-	failedPollPause  = 50 * time.Millisecond // after an error
-)
-
-// An Outlook says what a read with a new position can expect of the replicas.
-type Outlook uint8
-
-// The outlooks, from the best to the worst.
-const (
-	InTime    Outlook = iota // a replica is likely to replay the position within catch_up
-	Slow                     // replicas usually need longer, but one may have the position already
-	FarBehind                // no replica has the position, and none is likely to get it within catch_up
-)
+// failedPollPause is the time between two queries to a replica after an error.
+const failedPollPause = 50 * time.Millisecond
 
 // UsualDelay returns how long the fastest replica has needed in the last measurements; 0 if there are too few.
 func (p *ReplayWaiters) UsualDelay() time.Duration {
@@ -90,21 +76,21 @@ func (p *ReplayWaiters) Measure(r *Routes, lacked wal.Position) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.delay.expects(lacked, p.set.Elapsed(), 0)
-	p.delay.lacked = true
+	p.delay.Expects(lacked, p.set.Elapsed(), 0)
+	p.delay.Lacked()
 	p.pollLocked(r)
 	p.lacking.Store(len(p.polled) > 0)
 }
 
 // Outlook returns the outlook for a position that the primary has not told yet.
-func (p *ReplayWaiters) Outlook(r *Routes, catchUp time.Duration) Outlook {
+func (p *ReplayWaiters) Outlook(r *Routes, catchUp time.Duration) speed.Outlook {
 	if !slices.ContainsFunc(r.Current, (*Node).mayAnswer) {
-		return FarBehind
+		return speed.FarBehind
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	outlook := p.delay.outlook(r.View.Timeline, p.set.Elapsed(), catchUp)
-	if outlook == FarBehind {
+	outlook := p.delay.Outlook(r.View.Timeline, p.set.Elapsed(), catchUp)
+	if outlook == speed.FarBehind {
 		p.pollLocked(r) // a replica may have joined
 	}
 	return outlook
@@ -139,7 +125,7 @@ func (p *ReplayWaiters) join(r *Routes, want Wanted, left time.Duration) *replay
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.set.Elapsed()
-	inTime := p.delay.expects(wal.Position{Timeline: r.View.Timeline, LSN: want.LSN}, now, want.CatchUp)
+	inTime := p.delay.Expects(wal.Position{Timeline: r.View.Timeline, LSN: want.LSN}, now, want.CatchUp)
 	p.pollLocked(r)
 	if !inTime || left <= 0 {
 		return nil
@@ -151,12 +137,12 @@ func (p *ReplayWaiters) join(r *Routes, want Wanted, left time.Duration) *replay
 			continue
 		}
 		begun = other.begun
-		if time.Duration(until-other.until).Abs() < PollPause {
+		if time.Duration(until-other.until).Abs() < speed.PollPause {
 			w = other
 		}
 	}
 	if w == nil {
-		w = &replayWait{lsn: want.LSN, ready: make(chan struct{}), begun: begun, until: until}
+		w = &replayWait{lsn: want.LSN, ready: make(chan struct{}), begun: begun, until: until, inVainAt: -1}
 		p.waits = append(p.waits, w)
 		for _, wake := range p.polled {
 			select {
@@ -191,7 +177,7 @@ func (p *ReplayWaiters) pollLocked(r *Routes) {
 
 // pollReplay asks n for its replay position again and again, as long as reads wait or the delay is measured.
 func (p *ReplayWaiters) pollReplay(n *Node, wake <-chan struct{}) {
-	for polledAt := int64(-PollPause); ; {
+	for polledAt := int64(-speed.PollPause); ; {
 		pause, needed := p.untilPoll(n, polledAt)
 		switch {
 		case !needed:
@@ -219,13 +205,13 @@ func (p *ReplayWaiters) untilPoll(n *Node, polledAt int64) (pause time.Duration,
 	due := int64(math.MaxInt64)
 	switch {
 	case len(p.waits) > 0 && p.waitsOnServer(n):
-		due = polledAt + int64(PollPause)
+		due = polledAt + int64(speed.PollPause)
 	case len(p.waits) > 0:
 		for _, w := range p.waits {
-			due = min(due, w.begun+int64(p.plan.next(time.Duration(polledAt-w.begun), p.delay.usual, time.Duration(w.until-w.begun))))
+			due = min(due, w.begun+int64(p.delay.NextPollOfWait(time.Duration(polledAt-w.begun), time.Duration(w.until-w.begun))))
 		}
-	case p.delay.target.LSN != 0:
-		due = p.delay.nextPoll(polledAt)
+	case p.delay.Measuring():
+		due = p.delay.NextPoll(polledAt)
 	default:
 		delete(p.polled, n)
 		p.lacking.Store(false)
@@ -309,7 +295,7 @@ func (p *ReplayWaiters) needs() (lowest, defaultsLSN wal.LSN) {
 func (p *ReplayWaiters) lacked() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.delay.lacked = true
+	p.delay.Lacked()
 }
 
 // told ends the wait of all reads that n can answer, after a poll that was sent at polledAt.
@@ -319,16 +305,16 @@ func (p *ReplayWaiters) told(n *Node, polledAt int64) {
 	reached := n.Reached()
 	p.waits = slices.DeleteFunc(p.waits, func(w *replayWait) bool {
 		if w.lsn > reached {
-			w.late = w.late || time.Duration(polledAt-w.begun) >= p.plan.first
+			w.inVainAt = max(w.inVainAt, time.Duration(polledAt-w.begun))
 			return false
 		}
-		p.plan.ended(max(time.Duration(polledAt-w.begun), 0), w.late)
+		p.delay.WaitEnded(max(time.Duration(polledAt-w.begun), 0), w.inVainAt)
 		close(w.ready)
 		return true
 	})
-	p.delay.saw(reached, p.set.Elapsed(), len(p.waits) > 0)
-	p.usual.Store(int64(p.delay.usual))
-	if p.delay.target.LSN == 0 {
+	p.delay.Saw(reached, p.set.Elapsed(), len(p.waits) > 0)
+	p.usual.Store(int64(p.delay.Usual()))
+	if !p.delay.Measuring() {
 		p.lacking.Store(false)
 	}
 }

@@ -272,3 +272,11 @@ func (s *Set) Trim(n int) bool {
 
 // Questions returns the totals of the driver's own queries for reads to the primary.
 func (s *Set) Questions() *offload.Questions { return &s.questions }
+
+// PrimaryTrip returns the shortest recent round trip to the primary; 0 if there is none.
+func (s *Set) PrimaryTrip() time.Duration {
+	if primary := s.Routes().Primary; primary != nil {
+		return primary.trip.Shortest()
+	}
+	return 0
+}

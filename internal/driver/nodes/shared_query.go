@@ -1,7 +1,6 @@
 package nodes
 
 import (
-	"cmp"
 	"context"
 	"runtime"
 	"sync"
@@ -12,15 +11,14 @@ import (
 // all transactions. A caller never gets the answer to a query that was begun before its call.
 type SharedQuery[A any] struct {
 	Ask func(context.Context, Flags) (A, error) // its context ends after probe_timeout
-	// Overlaps lets a query begin while earlier ones are in flight, if the node is far away. Ask must then be safe for
+	// Overlaps lets a query begin while earlier ones are in flight, if the primary is far away. Ask must then be safe for
 	// concurrent use.
 	Overlaps bool
 
 	mu      sync.Mutex
-	next    *Pending[A]   // guarded by mu; for callers whose query is not begun yet; nil if there are none
-	running int           // guarded by mu; calls of serve
-	asking  int           // guarded by mu; those of them that are in Ask
-	trip    time.Duration // guarded by mu; the shortest recent call of Ask
+	next    *Pending[A] // guarded by mu; for callers whose query is not begun yet; nil if there are none
+	running int         // guarded by mu; calls of serve
+	asking  int         // guarded by mu; those of them that are in Ask
 }
 
 // Flags are bits that the owner of a SharedQuery defines. Ask gets those of all callers that share the query.
@@ -62,7 +60,7 @@ func (s *SharedQuery[A]) Join(set *Set, flags Flags) *Pending[A] {
 	a.flags |= flags
 	limit := 1
 	if s.Overlaps {
-		limit = min(1+int(s.trip/tripPerQuery), maxInFlight)
+		limit = min(1+int(set.PrimaryTrip()/tripPerQuery), maxInFlight)
 	}
 	s.startAndUnlock(set, s.running < limit)
 	return a
@@ -89,26 +87,14 @@ func (s *SharedQuery[A]) startAndUnlock(set *Set, allowed bool) {
 	}
 }
 
-// Trip returns the shortest time that a recent query has taken; 0 before the first.
-func (s *SharedQuery[A]) Trip() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.trip
-}
-
 // serve sends one query after the other, as long as callers wait.
 func (s *SharedQuery[A]) serve(set *Set) {
 	for a := s.take(); a != nil; a = s.take() {
-		begun := time.Now()
 		ctx, cancel := set.ProbeContext()
 		a.value, a.err = s.Ask(ctx, a.flags)
 		cancel()
-		took := time.Since(begun)
 		s.mu.Lock()
 		s.asking--
-		if a.err == nil {
-			s.trip = min(took, cmp.Or(s.trip+s.trip/256, took))
-		}
 		s.mu.Unlock()
 		close(a.ready)
 	}

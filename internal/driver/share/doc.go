@@ -3,12 +3,11 @@
 // A node is crowded if it has more statements than connections, or concurrent ones behind a pooler. Reads
 // for such a node form a group. The first read is the leader: its caller waits for a connection, and then sends
 // all reads that have joined, with one Sync. A central sender would limit a machine with many processors, so several groups run at once.
+// Package speed says which texts have been fast enough for a group, and how large and how many the groups may be.
 //
 //	sharer.go     Sharer.Do, which a caller of a read calls
-//	texts.go      which texts have been fast and small
 //	arguments.go  which arguments need no code of the application
 //	line.go       the groups of one node
-//	pace.go       their size, number and time limit
 //	group.go      the round trip of one group
 //
 // # Invariants

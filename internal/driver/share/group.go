@@ -11,6 +11,7 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fault"
 	"github.com/heliosdb/helios/internal/driver/fresh"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/pool"
 	"github.com/heliosdb/helios/wal"
 )
@@ -53,14 +54,14 @@ func newGroup(l *line, leader *Read) *group {
 func (g *group) lead(ctx context.Context) {
 	defer g.end() // also after a panic in a callback of the application
 	err := g.acquire(ctx)
-	pace := g.line.close(g)
+	g.limit = g.line.close(g)
 	if err != nil {
 		if ctx.Err() != nil {
 			g.outcome = regroup
 		}
 		return
 	}
-	g.limit, g.evidence = pace.limit(), g.line.node.Evidence()
+	g.evidence = g.line.node.Evidence()
 	if g.line.sharer.nodes.PathsDiffer() { // a plain table may be a view on this connection
 		return
 	}
@@ -114,18 +115,18 @@ func (g *group) prepare(ctx context.Context) (err error) {
 	missing := false
 	for _, r := range g.reads {
 		if !r.Prepared.IsZero() {
-			conn.ForgetBefore(r.SQL, r.Prepared)
+			conn.ForgetBefore(r.Stmt.SQL, r.Prepared)
 		}
 	}
 	for i, r := range g.reads {
 		var p *pool.Prepared
 		switch {
-		case i > 0 && r.SQL == g.reads[i-1].SQL && r.OneShot == g.reads[i-1].OneShot:
+		case i > 0 && r.Stmt.SQL == g.reads[i-1].Stmt.SQL && r.OneShot == g.reads[i-1].OneShot:
 			p = g.prepared[i-1]
 		case r.OneShot:
-			p = pool.OneShot(r.SQL)
-		case conn.Known(r.SQL):
-			if p, err = conn.Prepare(ctx, r.SQL, false); err != nil {
+			p = pool.OneShot(r.Stmt.SQL)
+		case conn.Known(r.Stmt.SQL):
+			if p, err = conn.Prepare(ctx, r.Stmt.SQL, false); err != nil {
 				return err
 			}
 		default:
@@ -148,7 +149,7 @@ func (g *group) prepareMissing(ctx context.Context) error {
 		if g.prepared[i] != nil {
 			continue
 		}
-		texts = append(texts, r.SQL)
+		texts = append(texts, r.Stmt.SQL)
 		if g.mustProve(r) {
 			need = max(need, r.MinLSN)
 		}
@@ -223,7 +224,7 @@ func (g *group) receive(ctx context.Context, call *pool.Call) error {
 			return errColumns
 		case event == pool.EventRow:
 			if size += rowSize(g.conn.Row()); size > smallSize {
-				g.sent[at].text.addPenalty(penaltyForHarm)
+				g.sent[at].text.AddPenalty(speed.PenaltyForHarm)
 				return errLarge
 			}
 			g.sent[at].take(g.conn.Row())
@@ -232,7 +233,7 @@ func (g *group) receive(ctx context.Context, call *pool.Call) error {
 			at, size = at+1, 0
 		case call.Err != nil:
 			if call.ErrAt == pool.StageMain && at < len(g.sent) {
-				g.sent[at].text.addPenalty(penaltyForFailure)
+				g.sent[at].text.AddPenalty(speed.PenaltyForFailure)
 			}
 			return call.Err
 		case at < len(g.sent):
@@ -275,7 +276,7 @@ func (g *group) failed(err error) {
 		// are trusted again as soon as their reads have run alone.
 		incident := len(g.sent) > 0 && g.line.late(g.begun) // new connections are often slow to prepare
 		for _, r := range g.reads {
-			r.text.doubt(incident)
+			r.text.Doubt(incident)
 		}
 	case refused == nil:
 	case refused.Code == fault.CodeNoStatement:
@@ -312,7 +313,6 @@ func (g *group) end() {
 	clear(g.batch)
 	*g = group{turn: g.turn, reads: g.reads[:0], prepared: g.prepared[:0], sent: g.sent[:0], batch: g.batch[:0]}
 	l.sharer.groups.Put(g)
-	l.measureTrip()
 }
 
 // answered returns the number of reads that have their answer.
@@ -334,7 +334,7 @@ func (l *line) giveBack(conn *pool.Conn) {
 		return
 	}
 	conn.Result().CommitsNothing = true
-	conn.Limit(mostSlack, errSlow)
+	conn.Limit(speed.MostSlack, errSlow)
 	set := l.sharer.nodes
 	finish := func() {
 		conn.Drain(set.Context()) //nolint:errcheck // the pool resets or closes the connection

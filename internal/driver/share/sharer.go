@@ -11,7 +11,9 @@ import (
 
 	"github.com/heliosdb/helios/internal/driver/fresh"
 	"github.com/heliosdb/helios/internal/driver/nodes"
+	"github.com/heliosdb/helios/internal/driver/speed"
 	"github.com/heliosdb/helios/pool"
+	"github.com/heliosdb/helios/router"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -23,13 +25,13 @@ type Sharer struct {
 	lines  sync.Map      // from *nodes.Node to *line
 	groups sync.Pool     // of unused *group
 	shared atomic.Uint64 // reads that were answered together with others
-	texts  texts         // last, because the garbage collector scans a value up to its last pointer
+	times  *speed.Statements
 }
 
 // New returns a sharer for nodes with at most conns connections each. The result of schema changes when
 // prepared statements may have become invalid.
-func New(set *nodes.Set, conns int, schema func() uint64) *Sharer {
-	return &Sharer{nodes: set, conns: max(conns, 1), schema: schema}
+func New(set *nodes.Set, conns int, times *speed.Statements, schema func() uint64) *Sharer {
+	return &Sharer{nodes: set, conns: max(conns, 1), times: times, schema: schema}
 }
 
 // Crowded reports whether n has so many statements that one more would wait for a connection. Behind a
@@ -62,7 +64,7 @@ type Caller interface {
 // A Read is one statement that only reads. It can be used again, unless Do has returned Left.
 type Read struct {
 	Caller        Caller
-	SQL           string
+	Stmt          *router.Statement
 	OnPrimary     bool       // whether the node was chosen as the primary
 	Need          fresh.Need // on a replica; the group asks for a proof unless the replica is known to meet it
 	MinLSN        wal.LSN    // the position in Need, or a guess of it; a replica that lacks it must not describe the statement
@@ -80,7 +82,7 @@ type Read struct {
 
 	Alone Stopwatch // for the execution without a group
 
-	text   text
+	text   speed.Text
 	done   chan Outcome // capacity 1
 	bound  pool.Bound   // belongs to the leader
 	spoilt bool         // belongs to the leader; whether the answer cannot be used
@@ -107,21 +109,18 @@ const (
 	regroup // the leader has left before it had a connection
 )
 
-// longestText is the maximum length of a text in a group, in bytes. Connections rarely keep longer ones prepared.
-const longestText = 8 << 10
+// smallSize is the maximum size of the text of a read in a group, that of its arguments, and that of its answer, in bytes.
+// Connections rarely keep longer texts prepared.
+const smallSize = 8 << 10
 
 // Do executes r on n together with other reads, if its text has been fast and small so far.
 func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
-	r.text = s.texts.of(r.SQL)
-	r.Alone = Stopwatch{sharer: s, sql: r.SQL, text: r.text}
+	r.text = s.times.Of(r.Stmt.Fingerprint())
+	r.Alone = Stopwatch{sharer: s, stmt: r.Stmt, text: r.text}
+	if s.nodes.PathsDiffer() || len(r.Stmt.SQL) > smallSize || !r.text.Trusted() {
+		return Declined
+	}
 	l := s.line(n)
-	if s.nodes.PathsDiffer() {
-		return Declined
-	}
-	if len(r.SQL) > longestText || !r.text.trusted() || !l.known.Load() {
-		l.measureTrip()
-		return Declined
-	}
 	if r.done == nil {
 		r.done = make(chan Outcome, 1)
 	}
@@ -139,7 +138,7 @@ func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
 		}
 	}
 	if outcome == Answered {
-		r.text.answered()
+		r.text.Answered()
 	}
 	return outcome
 }
@@ -172,7 +171,7 @@ func (r *Read) bind(conn *pool.Conn, p *pool.Prepared) (ok bool) {
 	defer func() {
 		if recover(); !ok { //nolint:errcheck // see above
 			r.bound = pool.Bound{} // it may be large
-			r.text.addPenalty(penaltyForFailure)
+			r.text.AddPenalty(speed.PenaltyForFailure)
 		}
 	}()
 	return r.Caller.Bind(conn, p, &r.bound) == nil && r.bound.Size() <= smallSize
@@ -192,7 +191,7 @@ func (s *Sharer) line(n *nodes.Node) *line {
 	l, ok := s.lines.Load(n)
 	if !ok {
 		s.forgetRemoved()
-		l, _ = s.lines.LoadOrStore(n, &line{sharer: s, node: n, procs: runtime.GOMAXPROCS(0)})
+		l, _ = s.lines.LoadOrStore(n, &line{sharer: s, node: n, pace: speed.NewPace(n.Trip()), procs: runtime.GOMAXPROCS(0)})
 	}
 	return l.(*line) //nolint:forcetypeassert // lines contains nothing else
 }
@@ -210,8 +209,8 @@ func (s *Sharer) forgetRemoved() {
 // A Stopwatch measures a read that is executed alone. Only such executions make a text trusted.
 type Stopwatch struct {
 	sharer   *Sharer
-	sql      string
-	text     text
+	stmt     *router.Statement
+	text     speed.Text
 	begun    time.Time     // zero unless an execution is being measured
 	took     time.Duration // until the first answer
 	answered bool
@@ -238,10 +237,10 @@ func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
 	w.begun = time.Time{}
 	switch fast, slow := w.sharer.line(n).judge(w.took); {
 	case conn.Received()-w.received > smallSize:
-		w.text.addPenalty(penaltyForHarm)
+		w.text.AddPenalty(speed.PenaltyForHarm)
 	case slow:
-		w.text.delayed()
-	case fast && w.answered && !readsSettings.MatchString(w.sql):
-		w.text.addPenalty(-1)
+		w.text.Delayed()
+	case fast && w.answered && !w.stmt.Is(router.MayShowLockTimeout): // in a group, it would show that of the group
+		w.text.AddPenalty(-1)
 	}
 }

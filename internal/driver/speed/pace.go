@@ -31,18 +31,15 @@ const (
 // SawAlone records the time of a read without a group. Most reads are fast or slow, but some are neither. On an overloaded
 // machine all reads take long now and then, which says nothing about their texts.
 func (p *Pace) SawAlone(took time.Duration) (fast, slow bool) {
-	if !p.trip.WasPinged() {
-		return false, false
-	}
-	beyond, noise := took-p.trip.Shortest(), p.trip.Noise()
+	beyond, noise := p.trip.Saw(took), p.trip.Noise()
 	limit := 4*noise + min(leastSlack+5*p.alone, 2*MostSlack)
-	p.alone += (max(min(beyond, limit), 0) - p.alone) / 256
+	p.alone += (min(beyond, limit) - p.alone) / 256
 	return beyond <= noise+Noticeable, beyond > limit
 }
 
 // SawGroup records the time of a group with n reads.
 func (p *Pace) SawGroup(took time.Duration, n int) {
-	excess := max(min(took, p.Limit())-p.trip.Shortest(), 0)
+	excess := p.trip.Saw(min(took, p.Limit()))
 	// With an average, frequent slow reads would raise the limit until their groups wait for them.
 	step := p.excess/32 + time.Microsecond
 	p.excess += min(max(excess-p.excess, -step), step)

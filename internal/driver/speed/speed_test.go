@@ -45,7 +45,7 @@ func TestATextIsTrustedWhenItOwesNothing(t *testing.T) {
 
 func TestFrequentSlowGroupsDoNotRaiseTheLimit(t *testing.T) {
 	p := NewPace(new(Trip))
-	p.trip.Pinged(time.Millisecond, time.Millisecond)
+	p.trip.Probed(time.Millisecond)
 	for i := range 1000 {
 		took := p.trip.Shortest() + 200*time.Microsecond
 		if i%3 == 0 {
@@ -68,7 +68,7 @@ func TestGroupsOfCostlyReadsAreSmallAndMany(t *testing.T) {
 		"half a millisecond": {500 * time.Microsecond, 2, 5, 64, 100},
 	} {
 		p := NewPace(new(Trip))
-		p.trip.Pinged(time.Millisecond, time.Millisecond)
+		p.trip.Probed(time.Millisecond)
 		for range 1000 {
 			p.SawGroup(p.trip.Shortest()+time.Duration(p.Width())*tt.cost, p.Width())
 		}

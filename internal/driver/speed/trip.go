@@ -12,51 +12,39 @@ const Noticeable = time.Millisecond
 // for concurrent use.
 type Trip struct {
 	shortest atomic.Int64 // the shortest recent time of an answer
-	noise    atomic.Int64 // what an average empty round trip takes longer, because of the network or a busy machine
-	pinged   atomic.Bool  // whether noise was measured
+	noise    atomic.Int64 // what an average probe takes longer, because of the network or a busy machine
 	queuedIn atomic.Int32 // a bit for each probe that was noticeably slower; the lowest is for the last one
 }
 
-// Shortest returns the shortest recent round trip; 0 before the first.
+// Shortest returns the shortest recent round trip; 0 before the first probe.
 func (t *Trip) Shortest() time.Duration { return time.Duration(t.shortest.Load()) }
 
-// Saw takes the time of any answer.
-func (t *Trip) Saw(d time.Duration) {
-	if d < t.Shortest() {
-		t.shortest.Store(int64(max(d, 1)))
-	}
-}
-
-// Probed takes the time of a probe. It raises the shortest time only slowly, so that a queue does not count as distance.
-func (t *Trip) Probed(d time.Duration) {
-	shortest, queuedIn := d, t.queuedIn.Load()<<1
-	if old := t.Shortest(); old != 0 {
-		shortest = min(d, old+old/8+1)
-	}
-	if d-shortest > 2*Noticeable { // the probe itself may take one
-		queuedIn |= 1
-	}
-	t.shortest.Store(int64(shortest))
-	t.queuedIn.Store(queuedIn)
-}
+// Noise returns what an average round trip takes longer than the shortest.
+func (t *Trip) Noise() time.Duration { return time.Duration(t.noise.Load()) }
 
 // Queued reports whether one of the last three probes has waited.
 func (t *Trip) Queued() bool { return t.queuedIn.Load()&0b111 != 0 }
 
-// Pinged takes the times of several empty round trips. A measurement that is much slower than the last has little effect.
-func (t *Trip) Pinged(shortest, average time.Duration) {
-	noise := average - shortest
-	if old := t.Noise(); t.pinged.Load() {
-		shortest = min(shortest, 2*t.Shortest()+Noticeable/10)
-		noise = (old + min(average-shortest, 4*old+Noticeable)) / 2
+// Saw takes the time of any answer, and returns the part beyond the round trip.
+func (t *Trip) Saw(d time.Duration) (beyond time.Duration) {
+	if d < t.Shortest() {
+		t.shortest.Store(int64(max(d, 1)))
 	}
-	t.shortest.Store(int64(shortest))
-	t.noise.Store(int64(noise))
-	t.pinged.Store(true)
+	return max(d-t.Shortest(), 0)
 }
 
-// WasPinged reports whether Pinged was called.
-func (t *Trip) WasPinged() bool { return t.pinged.Load() }
-
-// Noise returns what an average round trip takes longer than the shortest.
-func (t *Trip) Noise() time.Duration { return time.Duration(t.noise.Load()) }
+// Probed takes the time of a probe. Only probes raise the shortest time, because the time of a read does not tell a slow statement from a
+// distant server. They do so slowly, so that a queue does not count as distance.
+func (t *Trip) Probed(d time.Duration) {
+	shortest, queuedIn := max(d, 1), t.queuedIn.Load()<<1
+	if old := t.Shortest(); old != 0 {
+		shortest = min(shortest, old+old/8+1)
+	}
+	beyond := max(d-shortest, 0)
+	if beyond > 2*Noticeable { // the probe itself may take one
+		queuedIn |= 1
+	}
+	t.shortest.Store(int64(shortest))
+	t.noise.Store(int64(t.Noise()+min(beyond, 4*t.Noise()+Noticeable)) / 2)
+	t.queuedIn.Store(queuedIn)
+}
