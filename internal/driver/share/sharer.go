@@ -116,8 +116,9 @@ const smallSize = 8 << 10
 // Do executes r on n together with other reads, if its text has been fast and small so far.
 func (s *Sharer) Do(ctx context.Context, n *nodes.Node, r *Read) Outcome {
 	r.text = s.times.Of(r.Stmt.Fingerprint())
-	r.Alone = Stopwatch{sharer: s, stmt: r.Stmt, text: r.text}
-	if s.nodes.PathsDiffer() || len(r.Stmt.SQL) > smallSize || !r.text.Trusted() {
+	r.Alone = Stopwatch{sharer: s, text: r.text}
+	fits := r.text.Trusted() && len(r.Stmt.SQL) <= smallSize
+	if !fits || s.nodes.PathsDiffer() || r.Stmt.Is(router.MayShowLockTimeout) { // a group has its own lock_timeout
 		return Declined
 	}
 	l := s.line(n)
@@ -209,7 +210,6 @@ func (s *Sharer) forgetRemoved() {
 // A Stopwatch measures a read that is executed alone. Only such executions make a text trusted.
 type Stopwatch struct {
 	sharer   *Sharer
-	stmt     *router.Statement
 	text     speed.Text
 	begun    time.Time     // zero unless an execution is being measured
 	took     time.Duration // until the first answer
@@ -240,7 +240,7 @@ func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {
 		w.text.AddPenalty(speed.PenaltyForHarm)
 	case slow:
 		w.text.Delayed()
-	case fast && w.answered && !w.stmt.Is(router.MayShowLockTimeout): // in a group, it would show that of the group
+	case fast && w.answered:
 		w.text.AddPenalty(-1)
 	}
 }

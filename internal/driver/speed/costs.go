@@ -86,9 +86,7 @@ type Circumstances struct {
 }
 
 // Expect returns the expectation for one execution.
-func (t Text) Expect(now Circumstances) Expectation { return t.set.costs.expect(now) }
-
-func (t *costs) expect(now Circumstances) Expectation {
+func (t *costs) Expect(now Circumstances) Expectation {
 	primary, replica, last := t.primary.get(), t.replica.get(), time.Duration(t.replica.last.Load())
 	e := Expectation{
 		Waits: t.waiting.includes(), Spills: now.Spill && t.spilling.includes(),

@@ -29,7 +29,7 @@ func TestAFleetWithSpillDoesNotSwing(t *testing.T) {
 				}
 				return a.at <= now
 			})
-			e, server := models[random.IntN(instances)].expect(Circumstances{Spill: true}), 1
+			e, server := models[random.IntN(instances)].Expect(Circumstances{Spill: true}), 1
 			e.costs.queued.Store(true)
 			if e.Spills {
 				server = 0

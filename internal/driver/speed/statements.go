@@ -1,9 +1,6 @@
 package speed
 
-import (
-	"math/rand/v2"
-	"sync/atomic"
-)
+import "sync/atomic"
 
 // The penalty of a text is the number of fast and small executions that it needs without a group. It is trusted at 0.
 const (
@@ -27,87 +24,69 @@ type Statements [1024]textSet
 
 // A textSet has what is known about the texts whose hashes have the same remainder.
 type textSet struct {
-	costs costs
-	// Each entry has the high bits of a hash, and a record in the low bits. A text that has no entry has penaltyAtFirst.
-	entries [4]atomic.Uint64
+	costs   costs
+	records [4]record
+	added   atomic.Uint32 // number of texts that have got a record
 }
 
-// A record is what decides whether a text may join a group. Each number fits in 16 bits.
-type record struct{ penalty, suspicion int }
-
-const recordMask = 1<<32 - 1
-
-func (r record) pack() uint64 { return uint64(r.suspicion<<16 | r.penalty) }
-
-func unpack(value uint64) record { return record{int(uint16(value)), int(uint16(value >> 16))} }
+// A record decides whether a text may join a group.
+type record struct {
+	hash               atomic.Uint64
+	penalty, suspicion atomic.Int32
+}
 
 // A Text stands for one statement in Statements.
 type Text struct {
-	set *textSet
-	tag uint64 // never 0
+	*costs
+	*record
 }
 
-// Of returns the text with the given router.Statement.Fingerprint.
+// Of returns the text with the given router.Statement.Fingerprint. A new one replaces the oldest record of its set.
 func (s *Statements) Of(hash uint64) Text {
-	return Text{&s[hash%uint64(len(s))], hash&^recordMask | 1<<63}
-}
-
-// find returns the entry of t with its value. If there is none, it returns one to replace.
-func (t Text) find() (entry *atomic.Uint64, value uint64, r record) {
-	for i := range t.set.entries {
-		if value = t.set.entries[i].Load(); value&^recordMask == t.tag {
-			return &t.set.entries[i], value, unpack(value)
-		} else if value == 0 {
-			return &t.set.entries[i], 0, record{penalty: penaltyAtFirst} // entries are filled in order, and never emptied
+	set := &s[hash%uint64(len(s))]
+	for i := range set.records {
+		if r := &set.records[i]; r.hash.Load() == hash {
+			return Text{&set.costs, r}
 		}
 	}
-	entry = &t.set.entries[rand.IntN(len(t.set.entries))]
-	return entry, entry.Load(), record{penalty: penaltyAtFirst}
+	r := &set.records[set.added.Add(1)%uint32(len(set.records))]
+	r.penalty.Store(penaltyAtFirst)
+	r.suspicion.Store(0)
+	r.hash.Store(hash)
+	return Text{&set.costs, r}
 }
 
 // Trusted reports whether the text may join a group.
-func (t Text) Trusted() bool {
-	_, _, r := t.find()
-	return r.penalty == 0
-}
+func (r *record) Trusted() bool { return r.penalty.Load() == 0 }
 
 // AddPenalty adds n, which may be negative, to the penalty of the text.
-func (t Text) AddPenalty(n int) {
-	t.change(func(r record) record { return record{min(max(r.penalty+n, 0), maxPenalty), r.suspicion} })
-}
+func (r *record) AddPenalty(n int32) { addWithin(&r.penalty, n, maxPenalty) }
 
 // Doubt gives the text at least the penalty of a new one. If it was trusted, an incident raises its suspicion.
 // So a group counts once, however many of its reads have this text.
-func (t Text) Doubt(incident bool) {
-	t.change(func(r record) record {
-		if incident && r.penalty == 0 {
-			r.suspicion = min(r.suspicion+suspicionPerIncident, maxSuspicion)
-		}
-		return record{max(r.penalty, penaltyAtFirst), r.suspicion}
-	})
+func (r *record) Doubt(incident bool) {
+	if incident && r.Trusted() {
+		addWithin(&r.suspicion, suspicionPerIncident, maxSuspicion)
+	}
+	r.penalty.Store(max(r.penalty.Load(), penaltyAtFirst))
 }
 
 // Answered records a read that a group has answered.
-func (t Text) Answered() {
-	t.change(func(r record) record { return record{r.penalty, max(r.suspicion-1, 0)} })
-}
+func (r *record) Answered() { addWithin(&r.suspicion, -1, maxSuspicion) }
 
 // Delayed records a slow execution without a group. The penalties of several do not add up, because a stall delays
 // all connections. A text that is slow once in a hundred times keeps its high suspicion, and so stays out of groups.
-func (t Text) Delayed() {
-	t.change(func(r record) record {
-		if r.suspicion >= highSuspicion {
-			r.penalty = max(r.penalty, PenaltyForHarm)
-		}
-		return record{max(r.penalty, penaltyAtFirst), r.suspicion}
-	})
+func (r *record) Delayed() {
+	r.Doubt(false)
+	if r.suspicion.Load() >= highSuspicion {
+		r.penalty.Store(max(r.penalty.Load(), PenaltyForHarm))
+	}
 }
 
-func (t Text) change(f func(record) record) {
-	for {
-		entry, old, r := t.find()
-		if next := t.tag | f(r).pack(); next == old || entry.CompareAndSwap(old, next) {
-			return
-		}
+// addWithin adds n to v, and keeps it between 0 and most. It writes nothing if v stays the same, as it does for most reads.
+func addWithin(v *atomic.Int32, n, most int32) {
+	old := v.Load()
+	if next := min(max(old+n, 0), most); next != old {
+		v.CompareAndSwap(old, next)
 	}
 }
