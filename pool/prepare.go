@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -421,12 +422,7 @@ func (c *Conn) prepareAll(ctx context.Context, texts []string, wanted func(*Call
 
 // AllKnown reports whether all statements of a batch are already prepared on this connection.
 func (c *Conn) AllKnown(texts []string) bool {
-	for _, sql := range texts {
-		if !c.Known(sql) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(texts, func(sql string) bool { return !c.Known(sql) })
 }
 
 // keepFresh moves the statements of PrepareAll to the cache. This may remove other statements from

@@ -27,13 +27,8 @@ func (s *scanner) leadingComment() (string, bool) {
 		s.pos++
 	}
 	start := s.pos + 2
-	switch {
-	case s.at(0) == '-' && s.at(1) == '-':
-		s.skipLine()
-		return s.src[start:s.pos], true
-	case s.at(0) == '/' && s.at(1) == '*':
-		s.skipBlock()
-		return strings.TrimSuffix(s.src[start:s.pos], "*/"), !s.unterminated
+	if !s.skipComment() || s.unterminated {
+		return "", false
 	}
-	return "", false
+	return strings.TrimSuffix(s.src[start:s.pos], "*/"), true
 }

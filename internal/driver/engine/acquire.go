@@ -12,22 +12,14 @@ import (
 	"github.com/heliosdb/helios/pool"
 )
 
-// acquirePrepared is like acquire, but also calls the function of WithPrepareConn.
-func (r *run) acquirePrepared(ctx context.Context, t *tries) (*pool.Conn, error) {
-	if r.dc.cluster.config.PrepareConn == nil {
-		return r.acquire(ctx, t)
-	}
-	return r.acquireAccepted(ctx, t)
-}
-
-// acquireAccepted takes connections until the function of WithPrepareConn accepts one. The results of this
+// acquirePrepared is like acquire, but takes connections until the function of WithPrepareConn accepts one. The results of this
 // function and the number of attempts are those of Pool.Acquire in pgxpool.
-func (r *run) acquireAccepted(ctx context.Context, t *tries) (*pool.Conn, error) {
+func (r *run) acquirePrepared(ctx context.Context, t *tries) (*pool.Conn, error) {
 	config, n := r.dc.cluster.config, r.place.node
 	for range config.crowd() + 1 {
 		conn, err := r.acquire(ctx, t)
-		if err != nil {
-			return nil, err
+		if err != nil || config.PrepareConn == nil {
+			return conn, err
 		}
 		usable, err := r.prepareConn(ctx, conn)
 		if usable && err == nil {

@@ -71,13 +71,8 @@ func (dc *Conn) SendBatch(ctx context.Context, b *pgx.Batch) (*RawBatch, error) 
 	if err = dc.newQuery(ctx, &cur.run.q, all.text(), nil); err == nil && cur.run.q.stmt.Is(router.CopiesWithClient) {
 		err = pool.ErrCopy
 	}
+	event, err := cur.execute(err)
 	if err != nil {
-		cur.release()
-		return nil, err
-	}
-	event, err := cur.run.execute(ctx)
-	if err != nil {
-		cur.release()
 		return nil, err
 	}
 	r := &RawBatch{cursor: cur, types: cur.run.conn.TypeMap(), begun: time.Now()}

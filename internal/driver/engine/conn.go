@@ -95,13 +95,8 @@ func (u uncounted) RowsAffected() (int64, error) { return 0, u.err }
 func (dc *Conn) QueryContext(ctx context.Context, sql string, args []driver.NamedValue) (driver.Rows, error) {
 	c := dc.newCursor(ctx)
 	c.run.q.forRows = true
-	if err := dc.newQueryByName(ctx, &c.run.q, sql, dc.values(args)); err != nil {
-		c.release()
-		return nil, err
-	}
-	event, err := c.run.execute(ctx)
+	event, err := c.execute(dc.newQueryByName(ctx, &c.run.q, sql, dc.values(args)))
 	if err != nil {
-		c.release()
 		return nil, err
 	}
 	c.begin(event)

@@ -37,13 +37,8 @@ func (dc *Conn) Exec(ctx context.Context, sql string, args []any) (pgconn.Comman
 func (dc *Conn) Query(ctx context.Context, sql string, args []any) (*RawRows, error) {
 	cur := dc.newCursor(ctx)
 	cur.run.q.raw, cur.run.q.forRows = true, true
-	if err := dc.newQueryByName(ctx, &cur.run.q, sql, args); err != nil {
-		cur.release()
-		return nil, err
-	}
-	event, err := cur.run.execute(ctx)
+	event, err := cur.execute(dc.newQueryByName(ctx, &cur.run.q, sql, args))
 	if err != nil {
-		cur.release()
 		return nil, err
 	}
 	if a := cur.takeAnswer(); a != nil {

@@ -64,6 +64,17 @@ func (dc *Conn) newCursor(ctx context.Context) *cursor {
 	return c
 }
 
+// execute executes the query of the cursor, unless making it has failed with err. After an error, the cursor is released.
+func (r *cursor) execute(err error) (event pool.Event, _ error) {
+	if err == nil {
+		event, err = r.run.execute(r.ctx)
+	}
+	if err != nil {
+		r.release()
+	}
+	return event, err
+}
+
 // release empties the cursor and keeps it in the Conn for reuse.
 func (r *cursor) release() {
 	dc := r.run.dc

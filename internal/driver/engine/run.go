@@ -85,10 +85,8 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 		reads := &dc.cluster.chooser.globalReads
 		reads.Add(1)
 		defer reads.Add(-1)
-		return r.tryNodes(ctx, &tries{})
-	default:
-		return r.tryNodes(ctx, &tries{})
 	}
+	return r.tryNodes(ctx, &tries{})
 }
 
 // tryNodes chooses a node and sends the statement, until an attempt succeeds or must not be repeated.
