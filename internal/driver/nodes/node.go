@@ -107,14 +107,9 @@ func (n *Node) Showed(generation uint64, replayed wal.LSN) {
 	if replayed <= n.load.Replay() {
 		return
 	}
-	if isOnTimeline(n.set.View(), n) {
+	if n.Evidence().Timeline != 0 {
 		n.fitness.showed(generation, replayed)
 	}
-}
-
-func isOnTimeline(view *topology.View, n *Node) bool {
-	v := In(view, n.name)
-	return v != nil && v.OnTimeline(view.Timeline)
 }
 
 // Proved records that the replica had a position when a read needed another. Reads avoid it for a moment if that was too little.

@@ -23,9 +23,7 @@ import (
 type ReplayWaiters struct {
 	set *Set
 
-	// Copies from delay, which each global read needs. They are written under mu.
-	usual   atomic.Int64
-	lacking atomic.Bool
+	lacking atomic.Bool // see Lacking; written under mu
 
 	mu     sync.Mutex
 	waits  []*replayWait           // guarded by mu
@@ -62,9 +60,7 @@ func NewReplayWaiters(s *Set) *ReplayWaiters {
 const failedPollPause = 50 * time.Millisecond
 
 // UsualDelay returns how long the fastest replica has needed in the last measurements; 0 if there are too few.
-func (p *ReplayWaiters) UsualDelay() time.Duration {
-	return time.Duration(p.usual.Load())
-}
+func (p *ReplayWaiters) UsualDelay() time.Duration { return p.delay.Usual() }
 
 // Lacking reports whether the replicas have lacked a position that a read has needed, and no poll has shown it since.
 func (p *ReplayWaiters) Lacking() bool { return p.lacking.Load() }
@@ -273,7 +269,7 @@ func (p *ReplayWaiters) askReplay(n *Node) bool {
 		n.load.SawReplay(next)
 	}
 	if next != 0 && call.Position < next {
-		p.lacked()
+		p.delay.Lacked() // before the server has waited for it
 	}
 	return true
 }
@@ -291,13 +287,6 @@ func (p *ReplayWaiters) needs() (lowest, defaultsLSN wal.LSN) {
 	return lowest, defaultsLSN
 }
 
-// lacked notes that a replica has not had a position before the server waited for it.
-func (p *ReplayWaiters) lacked() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.delay.Lacked()
-}
-
 // told ends the wait of all reads that n can answer, after a poll that was sent at polledAt.
 func (p *ReplayWaiters) told(n *Node, polledAt int64) {
 	p.mu.Lock()
@@ -313,7 +302,6 @@ func (p *ReplayWaiters) told(n *Node, polledAt int64) {
 		return true
 	})
 	p.delay.Saw(reached, p.set.Elapsed(), len(p.waits) > 0)
-	p.usual.Store(int64(p.delay.Usual()))
 	if !p.delay.Measuring() {
 		p.lacking.Store(false)
 	}

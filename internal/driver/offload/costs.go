@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/heliosdb/helios/internal/sqlshape"
+	"github.com/heliosdb/helios/router"
 )
 
 // A Cost converts to helios.PrimaryRead, which describes the fields.
@@ -159,4 +160,11 @@ func (c *Costs) List() []Cost {
 		return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(a.SQL, b.SQL), cmp.Compare(a.Reason, b.Reason))
 	})
 	return list
+}
+
+// summarize returns the command and the tables of a read, and the tables alone.
+func summarize(sql string) (summary, tables string) {
+	command, names := router.Outline(sql)
+	tables = strings.ToValidUTF8(strings.Join(names, ", "), "\uFFFD")
+	return strings.TrimSpace(strings.ToValidUTF8(command, "\uFFFD") + " " + tables), cmp.Or(tables, noTable)
 }

@@ -156,7 +156,8 @@ func (g *group) prepareMissing(ctx context.Context) error {
 	}
 	var wanted func(*pool.Call) bool
 	if need != 0 {
-		wanted = func(call *pool.Call) bool { return call.Recovering && call.Position >= need }
+		at := fresh.At(wal.Position{Timeline: g.evidence.Timeline, LSN: need})
+		wanted = func(call *pool.Call) bool { return fresh.Verify(at, g.line.node.Proof(g.conn, call)).Fresh() }
 	}
 	g.conn.Limit(g.limit, errSlow)
 	made, err := g.conn.PrepareGroup(ctx, texts, wanted)

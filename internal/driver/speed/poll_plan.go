@@ -21,7 +21,7 @@ const (
 func (d *Delay) NextPollOfWait(last, end time.Duration) time.Duration {
 	at := min(d.first, max(last, 0)+longestPlannedPause)
 	if last >= d.first {
-		at = last + min(max(last/4, d.usual/2), longestPollPause)
+		at = last + min(max(last/4, d.Usual()/2), longestPollPause)
 	}
 	if at > end-end/16 {
 		at = min(at, (max(last, 0)+end)/2)
