@@ -28,7 +28,17 @@ func (r *run) startEstimate() {
 	}
 }
 
-// stopEstimate is called when the node has answered.
+// noteAnswer is called when the first row or the end has arrived without an error.
+func (r *run) noteAnswer() {
+	switch n := r.place.node; {
+	case r.shared != nil:
+		r.shared.read.Alone.Answered(n)
+	case r.placedAt != 0:
+		n.Trip().Saw(time.Duration(r.dc.cluster.nodes.Elapsed() - r.placedAt))
+	}
+}
+
+// stopEstimate is called when the node has answered, or the read has failed.
 func (r *run) stopEstimate() {
 	if n := r.place.node; r.placedAt != 0 {
 		took := time.Duration(r.dc.cluster.nodes.Elapsed() - r.placedAt)

@@ -125,9 +125,7 @@ func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err err
 			event, err = r.attempt(ctx, t)
 		}
 		if err == nil {
-			if r.shared != nil {
-				r.shared.read.Alone.Answered()
-			}
+			r.noteAnswer()
 			r.conn.Callbacks.Deliver()
 			dc.hold(r)
 			return event, nil

@@ -76,7 +76,6 @@ func (n *Node) Trip() *speed.Trip { return &n.trip }
 // BeyondTrip takes the time of a statement on n, and returns the part in which it has waited or was executed. The round trip to
 // the primary does not count either: a read on the primary needs it too. A usual round trip may take twice as long as the shortest.
 func (n *Node) BeyondTrip(d time.Duration) time.Duration {
-	n.trip.Saw(d)
 	return max(d-2*max(n.trip.Shortest(), n.set.PrimaryTrip()), 0)
 }
 

@@ -224,7 +224,10 @@ func (w *Stopwatch) Start(conn *pool.Conn) {
 
 // Answered is called when the first row or the end has arrived without an error. The time after it
 // depends on the application.
-func (w *Stopwatch) Answered() { w.took, w.answered = time.Since(w.begun), true }
+func (w *Stopwatch) Answered(n *nodes.Node) {
+	w.took, w.answered = time.Since(w.begun), true
+	n.Trip().Saw(w.took)
+}
 
 // Stop is called before the connection is given back to n.
 func (w *Stopwatch) Stop(n *nodes.Node, conn *pool.Conn) {

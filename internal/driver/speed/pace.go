@@ -31,7 +31,7 @@ const (
 // SawAlone records the time of a read without a group. Most reads are fast or slow, but some are neither. On an overloaded
 // machine all reads take long now and then, which says nothing about their texts.
 func (p *Pace) SawAlone(took time.Duration) (fast, slow bool) {
-	beyond, noise := p.trip.Saw(took), p.trip.Noise()
+	beyond, noise := max(took-p.trip.Shortest(), 0), p.trip.Noise()
 	limit := 4*noise + min(leastSlack+5*p.alone, 2*MostSlack)
 	p.alone += (min(beyond, limit) - p.alone) / 256
 	return beyond <= noise+Noticeable, beyond > limit
@@ -39,7 +39,7 @@ func (p *Pace) SawAlone(took time.Duration) (fast, slow bool) {
 
 // SawGroup records the time of a group with n reads.
 func (p *Pace) SawGroup(took time.Duration, n int) {
-	excess := p.trip.Saw(min(took, p.Limit()))
+	excess := max(min(took, p.Limit())-p.trip.Shortest(), 0)
 	// With an average, frequent slow reads would raise the limit until their groups wait for them.
 	step := p.excess/32 + time.Microsecond
 	p.excess += min(max(excess-p.excess, -step), step)

@@ -25,12 +25,11 @@ func (t *Trip) Noise() time.Duration { return time.Duration(t.noise.Load()) }
 // Queued reports whether one of the last three probes has waited.
 func (t *Trip) Queued() bool { return t.queuedIn.Load()&0b111 != 0 }
 
-// Saw takes the time of any answer, and returns the part beyond the round trip.
-func (t *Trip) Saw(d time.Duration) (beyond time.Duration) {
+// Saw takes the time until an answer. A statement that has failed or was cancelled may have taken less than a round trip.
+func (t *Trip) Saw(d time.Duration) {
 	if d < t.Shortest() {
 		t.shortest.Store(int64(max(d, 1)))
 	}
-	return max(d-t.Shortest(), 0)
 }
 
 // Probed takes the time of a probe. Only probes raise the shortest time, because the time of a read does not tell a slow statement from a
