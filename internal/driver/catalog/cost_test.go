@@ -136,7 +136,7 @@ func TestObjectsAreNotReadAgainWhileNoTransactionEnds(t *testing.T) {
 		if repeat(10*time.Second, 100*time.Millisecond, read); asked.count("") != 0 {
 			s.Errorf("the objects were read %d times with the same snapshot, want never", asked.count(""))
 		}
-		answerObjects(s, map[string][7]string{"r 20001": {"public", "node", "rU"}})
+		s.AnswerObjects(map[string][7]string{"r 20001": {"public", "node", "rU"}})
 		xmax.Add(1)
 		s.Pass(time.Second)
 		wantRead(s, "a second after the table has become unlogged", "n1")
@@ -154,7 +154,7 @@ func TestAReplicaWithAllCommitsChecksKnownNames(t *testing.T) {
 		}
 		s.Node(2).StopReplay()
 		s.CommitElsewhere()
-		answerObjects(s, map[string][7]string{"r 20001": {"public", "node", "rU"}})
+		s.AnswerObjects(map[string][7]string{"r 20001": {"public", "node", "rU"}})
 		s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
 			return pgfake.CatalogReply(), pgfake.IsCatalogQuery(q.SQL) && q.Node.Name == "n2"
 		})
@@ -257,7 +257,7 @@ func TestAReadHasTheTablesOfEarlierWritesChecked(t *testing.T) {
 				s.ReadNode(s.Context(), s.DB)
 				s.Pass(time.Second)
 				s.Node(2).StopReplay()
-				answerObjects(s, scriptedTables(onChange))
+				s.AnswerObjects(scriptedTables(onChange))
 				repeat(2*time.Second, 100*time.Millisecond, func() { wantRead(s, handles+", before the write", "n2") })
 				s.Exec(s.Context(), writer, stage.Insert)
 				if handles == "a closed handle" {

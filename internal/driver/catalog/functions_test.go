@@ -1,7 +1,6 @@
 package catalog_test
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -21,31 +20,12 @@ type scriptedFunction struct {
 	body     string
 }
 
-// answerObjects makes the catalog contain the objects. The key is the kind with the name or OID, such as "F price" or
-// "f 20000". The value has the columns after the stamp. A later call replaces all objects.
-func answerObjects(s *stage.Stage, objects map[string][7]string) {
-	s.HandleQuery(func(q pgfake.Query) (pgfake.Reply, bool) {
-		if !pgfake.IsCatalogQuery(q.SQL) || q.Describing {
-			return pgfake.Reply{}, false
-		}
-		reply := pgfake.CatalogReply()
-		for item := range strings.FieldsFuncSeq(string(q.Args[0].Data), func(r rune) bool { return r == 1 }) {
-			f := strings.Split(item, "\x02") // number, kind, schema, name, OID, stamp
-			o, found := objects[f[1][:1]+" "+cmp.Or(f[3], f[4])]
-			if stamp := fmt.Sprint(o); found && stamp != f[5] {
-				reply.Rows = append(reply.Rows, []any{f[0], stamp, o[0], o[1], o[2], o[3], o[4], o[5], o[6]})
-			}
-		}
-		return reply, true
-	})
-}
-
 // answerPrice registers the function price, and the answer to a call of it.
 func answerPrice(s *stage.Stage, f scriptedFunction) {
 	s.Handle("SELECT price()", pgfake.Row(1))
 	s.Handle("ALTER *", pgfake.Reply{})
 	flags := map[bool]string{true: "v", false: "s"}[f.volatile]
-	answerObjects(s, map[string][7]string{
+	s.AnswerObjects(map[string][7]string{
 		"F price": {3: ":funcid 20000"}, "f 20000": {"app", "price", flags, "", "", "sql", f.body},
 		"F pg_advisory_lock": {3: ":funcid 2880"}, "f 2880": {"pg_catalog", "pg_advisory_lock", "v", "", "", "internal", ""},
 	})

@@ -24,7 +24,7 @@ func scriptedTables(onChange string) map[string][7]string {
 func playTables(t *testing.T, params string, f func(s *stage.Stage)) {
 	t.Helper()
 	stage.Play(t, 2, params, func(s *stage.Stage) {
-		answerObjects(s, scriptedTables(""))
+		s.AnswerObjects(scriptedTables(""))
 		s.Handle("UPDATE *", pgfake.Reply{Columns: []pgfake.Column{{Name: "i", OID: 20}}, Writes: true})
 		s.Exec(s.Context(), s.DB, stage.Insert)
 		s.Pass(time.Second)
@@ -86,7 +86,7 @@ func TestASessionReadWaitsOnlyForItsTablesIfTheDefaultIsGlobal(t *testing.T) {
 
 func TestATriggerOfAnotherProgramCountsForEarlierWrites(t *testing.T) {
 	playTables(t, "", func(s *stage.Stage) {
-		answerObjects(s, scriptedTables(":relid 20001"))
+		s.AnswerObjects(scriptedTables(":relid 20001"))
 		s.Exec(s.Context(), s.DB, stage.Insert) // before the driver knows
 		s.Pass(time.Second)
 		wantRead(s, "a second after the change", "n1")

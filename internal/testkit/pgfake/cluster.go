@@ -22,7 +22,8 @@ type Cluster struct {
 	SyncCommit   string        // synchronous_commit of new connections; default "on"
 	SyncStandbys string        // synchronous_standby_names of new connections
 
-	RoleSetsSyncCommit bool // whether another role has its own default for synchronous_commit
+	RoleSetsSyncCommit bool        // whether another role has its own default for synchronous_commit
+	TellsDatabase      atomic.Bool // whether probes get the name and the OID of the database; it may change at any time
 
 	running sync.WaitGroup // every goroutine that serves a connection
 
