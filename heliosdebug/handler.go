@@ -55,7 +55,7 @@ type report struct {
 	offload.Load
 }
 
-// Total returns the primary's time for reads, with that for the driver's questions.
+// Total returns the primary's time for reads, with that for the driver's own queries.
 func (r *report) Total() (total time.Duration) {
 	for _, cause := range r.Causes {
 		total += cause.Time

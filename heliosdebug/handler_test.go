@@ -36,7 +36,7 @@ func TestThePageShowsStatementsAsTextWithoutTheirData(t *testing.T) {
 		}
 		_, err := helios.Fresh(s.Context(), s.DB)
 		if page := get(s, "/").Body.String(); err != nil || !strings.Contains(page, "1 of 4 reads") || !strings.Contains(page, "for helios.Fresh") {
-			s.Errorf("Fresh (%v) must count as a question, and as no read:\n%s", err, page)
+			s.Errorf("Fresh (%v) must count as a query, and as no read:\n%s", err, page)
 		}
 		s.Pass(2 * time.Minute)
 		if sums, _, _ := strings.Cut(get(s, "/").Body.String(), "By table"); strings.Contains(sums, "remedy") {

@@ -245,7 +245,7 @@ func (c *Conn) ReadOnlyByRole() bool { return c.readOnlyByRole }
 // It costs a round trip, unless the server has already reported that it is in recovery or
 // read-only. It rolls back a failed transaction.
 func (c *Conn) AskRole(ctx context.Context) error {
-	if c.pooled && c.inRecovery && c.call.ErrAt == StageBefore { // helperPrimary has failed; a question may reach another server
+	if c.pooled && c.inRecovery && c.call.ErrAt == StageBefore { // helperPrimary has failed; a query may reach another server
 		return nil
 	}
 	if !c.pooled && c.pg.ParameterStatus("in_hot_standby") != "" && (c.inRecovery || c.readOnly) {

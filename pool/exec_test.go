@@ -166,7 +166,7 @@ func TestErrAtIsTheStageOfTheError(t *testing.T) {
 
 // If no COMMIT follows a statement, its Sync commits it.
 func TestErrorOfTheImplicitCommitIsTheStatements(t *testing.T) {
-	for name, apart := range map[string]bool{"alone": false, "a question behind it": true} {
+	for name, apart := range map[string]bool{"alone": false, "a query behind it": true} {
 		t.Run(name, func(t *testing.T) {
 			onWire(t, func(w *wired) {
 				p := w.prepare(insert)
@@ -176,7 +176,7 @@ func TestErrorOfTheImplicitCommitIsTheStatements(t *testing.T) {
 					w.Errorf("error %v at stage %d, want 23503 at %d", call.Err, call.ErrAt, StageMain)
 				}
 				if apart && call.CommitLSN == 0 {
-					w.Error("there is no answer to the question after the statement's Sync")
+					w.Error("there is no answer to the query after the statement's Sync")
 				}
 			})
 		})

@@ -83,9 +83,9 @@ const (
 	// helperStandbys or helperSilentCode has returned true.
 	helperMessage
 
-	// helperLockPatience is like helperLockTimeout, see Conn.SetLockTimeout.
-	helperLockPatience
-	// helperDefaults asks only the further question of helperOfOthers. It follows HelperPosition, so its snapshot is newer.
+	// helperLongLockTimeout is like helperLockTimeout, see Conn.SetLockTimeout.
+	helperLongLockTimeout
+	// helperDefaults asks only the further query of helperOfOthers. It follows HelperPosition, so its snapshot is newer.
 	helperDefaults
 	helperCount
 )
@@ -119,15 +119,15 @@ var helperSQL = [helperCount]string{
 		` CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_last_wal_receive_lsn() END,` +
 		` CASE WHEN NOT pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END,` +
 		` pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()), pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())`,
-	HelperBegin:         `BEGIN`,
-	HelperCommit:        `COMMIT`,
-	HelperRollback:      `ROLLBACK`,
-	helperEnd:           `END`,
-	helperPrimary:       `SELECT 1 OPERATOR(pg_catalog./) (NOT ` + front.NotPrimarySQL + `)::pg_catalog.int4`,
-	helperLockTimeout:   `SELECT pg_catalog.set_config('lock_timeout', '20', true)`,
-	helperLockPatience:  `SELECT pg_catalog.set_config('lock_timeout', '50', true)`,
-	helperReadCommitted: `SET transaction_isolation = 'read committed'`,
-	helperStandbys:      standbysSQL,
+	HelperBegin:           `BEGIN`,
+	HelperCommit:          `COMMIT`,
+	HelperRollback:        `ROLLBACK`,
+	helperEnd:             `END`,
+	helperPrimary:         `SELECT 1 OPERATOR(pg_catalog./) (NOT ` + front.NotPrimarySQL + `)::pg_catalog.int4`,
+	helperLockTimeout:     `SELECT pg_catalog.set_config('lock_timeout', '20', true)`,
+	helperLongLockTimeout: `SELECT pg_catalog.set_config('lock_timeout', '50', true)`,
+	helperReadCommitted:   `SET transaction_isolation = 'read committed'`,
+	helperStandbys:        standbysSQL,
 	helperSilentCode: standbysSQL + ` AND EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ILIKE '%client_min_messages%'` +
 		` AND prosrc ~* $$client_min_messages(?!\W*(to\W+)?(debug|log|info|notice|warning))$$)`,
 	helperMessage:          `SELECT pg_catalog.pg_logical_emit_message(true, 'helios', pg_catalog.set_config('client_min_messages', 'warning', true))`,
@@ -165,7 +165,7 @@ type helpers struct {
 	silent        bool                // the last answer has shown that warnings are off, and that there are synchronous standbys
 	commit        CommitMode          // of the connection, unless a session has changed it
 	sendsWarnings bool                // the server sends warnings, unless a session has changed client_min_messages
-	silence       Helper              // the question whether the current transaction may have had no warnings; HelperNone if it had them
+	silence       Helper              // the query whether the current transaction may have had no warnings; HelperNone if it had them
 }
 
 // noteSilence follows Call.MaySilence and Call.RunsCode until the end of their transaction.

@@ -116,7 +116,7 @@ func (l *limit) check() {
 	l.checkLocked(time.Since(l.born))
 }
 
-// longestJudgePause is the longest time between two questions to a Judge.
+// longestJudgePause is the longest time between two queries to a Judge.
 const longestJudgePause = time.Second
 
 // askJudgeLocked postpones the limit unless its judge agrees. It releases the lock meanwhile.

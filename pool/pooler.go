@@ -18,7 +18,7 @@ import (
 // connection may continue in another session, on another server:
 //
 //   - A flush has one Sync. The next part of a call is sent when the last one was answered.
-//   - A question and the statement that relies on its answer are not separated by a Sync.
+//   - A query and the statement that relies on its answer are not separated by a Sync.
 //   - An unnamed statement is parsed in the flush that binds it. Unless the pooler keeps track of names, all
 //     statements are unnamed.
 //

@@ -127,7 +127,7 @@ func (c *Conn) describeAll(ctx context.Context, all []*Prepared, wanted func(*Ca
 		c.sendStep(r, helperLockTimeout)
 	}
 	if c.lockTimeout {
-		c.sendStep(r, helperLockPatience)
+		c.sendStep(r, helperLongLockTimeout)
 	}
 	for _, p := range all {
 		name := p.desc.Name

@@ -419,7 +419,7 @@ func (c *Conn) takeHelperRow(h Helper, row [][]byte) {
 		}
 	case HelperLocks:
 		c.call.Unlocked = len(row) == 1 && len(row[0]) == 1 && row[0][0] != 0
-	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperPrimary, helperEnd, helperDiscardSequences, helperMessage, helperLockTimeout, helperLockPatience, helperCount:
+	case HelperNone, HelperBegin, HelperCommit, HelperRollback, helperReadCommitted, helperPrimary, helperEnd, helperDiscardSequences, helperMessage, helperLockTimeout, helperLongLockTimeout, helperCount:
 	}
 }
 

@@ -69,11 +69,11 @@ const resetOrigin = `SELECT pg_catalog.pg_replication_origin_session_reset() WHE
 // errLasting is the reason to close a connection instead of resetting it.
 var errLasting = errors.New("the session has state that cannot be reset")
 
-// patience is the time limit for the remaining answers after a cancel request.
-const patience = 2 * time.Second
+// drainLimit is the time limit for the remaining answers after a cancel request.
+const drainLimit = 2 * time.Second
 
 // cancelAgain is the time until the second cancel request. The time doubles with each further
-// request, until patience ends.
+// request, until drainLimit ends.
 const cancelAgain = 100 * time.Millisecond
 
 // Restore prepares the connection for another session. It cancels a running statement, reads the
@@ -196,8 +196,8 @@ func (c *Conn) Settle(ctx context.Context) error {
 	if c.broken.Load() {
 		return errors.New("the connection is closed")
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, patience,
-		fmt.Errorf("the server did not answer a cancel request within %v", patience))
+	ctx, cancel := context.WithTimeoutCause(ctx, drainLimit,
+		fmt.Errorf("the server did not answer a cancel request within %v", drainLimit))
 	defer cancel()
 	if err := c.cancelRunning(ctx); err != nil {
 		return err
@@ -224,11 +224,11 @@ func (c *Conn) cancelRunning(ctx context.Context) error {
 		if refusal != nil && !errors.Is(refusal, safecancel.ErrCommitting) {
 			return fmt.Errorf("cancel request: %s", strings.ReplaceAll(refusal.Error(), "\n", " "))
 		}
-		pause := wait.Backoff{First: cancelAgain, Longest: patience}.After(requests)
+		pause := wait.Backoff{First: cancelAgain, Longest: drainLimit}.After(requests)
 		err := c.drainFor(ctx, pause)
 		_, early := errors.AsType[*InterruptedError](err)
 		switch {
-		case early && refusal != nil && (ctx.Err() != nil || pause >= patience/8):
+		case early && refusal != nil && (ctx.Err() != nil || pause >= drainLimit/8):
 			return c.awaitCommit(ctx)
 		case !early || ctx.Err() != nil:
 			return err
@@ -239,7 +239,7 @@ func (c *Conn) cancelRunning(ctx context.Context) error {
 // awaitCommit reads the answers of a call that must not be cancelled. If ctx ends first, it returns
 // safecancel.ErrCommitting, and may be called again.
 func (c *Conn) awaitCommit(ctx context.Context) error {
-	err := c.drainFor(ctx, patience)
+	err := c.drainFor(ctx, drainLimit)
 	if _, early := errors.AsType[*InterruptedError](err); early {
 		return safecancel.ErrCommitting
 	}

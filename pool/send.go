@@ -54,12 +54,12 @@ func (c *Conn) Result() *Call { return &c.call }
 
 // sendBefore sends the helpers before the statement.
 func (c *Conn) sendBefore(r *Call) {
-	question := HelperPosition
+	query := HelperPosition
 	if r.OnPrimary {
-		question = helperPrimary
+		query = helperPrimary
 	}
 	ask := func() {
-		c.sendStep(r, question)
+		c.sendStep(r, query)
 		if r.CheckDefaults {
 			c.sendStep(r, helperDefaults)
 		}
@@ -109,7 +109,7 @@ func (c *Conn) sendMain(r *Call) {
 		return
 	}
 	if c.lockTimeout {
-		c.sendStep(r, helperLockPatience)
+		c.sendStep(r, helperLongLockTimeout)
 	}
 	if r.Batch != nil {
 		if r.LimitLocks {

@@ -30,7 +30,7 @@ func (c *Conn) AskState(ctx context.Context, all bool) (locks, other bool, err e
 	case err != nil:
 		return false, false, err
 	case len(row) != 3:
-		return false, false, fmt.Errorf("the server answered the question for the state of a session with %q", row)
+		return false, false, fmt.Errorf("the server answered the query for the state of a session with %q", row)
 	}
 	return row[0] == "f", all && (row[2] == "t" || row[1] != c.user), nil
 }

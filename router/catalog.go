@@ -39,8 +39,8 @@ const (
 	mayWrite             // it may write, or may use state of the server session
 )
 
-// A verdict is what a Catalog knows of a name.
-type verdict struct {
+// A assessment is what a Catalog knows of a name.
+type assessment struct {
 	harm   harm
 	reason string // for Statement.Reason; "" if harmless or absent
 }
@@ -51,8 +51,8 @@ type verdict struct {
 // A name may mean several objects, because functions can be overloaded and the search_path is not
 // known. The Catalog keeps the worst of them. The driver uses [Catalog.With] instead of an Inquiry.
 type Catalog struct {
-	reads, writes map[string]bool               // names from the configuration, in lower case, with or without a schema
-	known         [nameKinds]map[string]verdict // by name, and by schema.name
+	reads, writes map[string]bool                  // names from the configuration, in lower case, with or without a schema
+	known         [nameKinds]map[string]assessment // by name, and by schema.name
 
 	generation uint64
 	facts      func(Use) (Fact, bool) // replaces known; nil unless the catalog is a result of With
@@ -89,14 +89,14 @@ func (c *Catalog) Doubt() *Catalog {
 	doubtful := &Catalog{reads: c.reads, writes: c.writes}
 	for kind, known := range c.known {
 		doubtful.known[kind] = maps.Clone(known)
-		maps.DeleteFunc(doubtful.known[kind], func(_ string, v verdict) bool { return v.harm <= harmless })
+		maps.DeleteFunc(doubtful.known[kind], func(_ string, v assessment) bool { return v.harm <= harmless })
 	}
 	return doubtful
 }
 
 // find returns what is known of a name. schema is "" if the text has none. The result is false if
 // the database was not asked for the name yet.
-func (c *Catalog) find(kind NameKind, schema, name string) (verdict, bool) {
+func (c *Catalog) find(kind NameKind, schema, name string) (assessment, bool) {
 	v, asked := c.known[kind][name]
 	if schema != "" && asked {
 		v = c.known[kind][schema+"."+name]
@@ -104,21 +104,21 @@ func (c *Catalog) find(kind NameKind, schema, name string) (verdict, bool) {
 	return v, asked
 }
 
-// configured returns the verdict of the configuration on a function. If the text has no schema, the
+// configured returns the assessment of the configuration on a function. If the text has no schema, the
 // name may mean a function in any schema. It then counts as writing if write_functions has the name
 // in any schema.
-func (c *Catalog) configured(schema, name string) (verdict, bool) {
+func (c *Catalog) configured(schema, name string) (assessment, bool) {
 	if len(c.reads) == 0 && len(c.writes) == 0 {
-		return verdict{}, false
+		return assessment{}, false
 	}
 	name, qualified := strings.ToLower(name), strings.ToLower(schema+"."+name)
 	switch {
 	case c.writes[qualified], c.writes[name], schema == "" && hasSuffix(c.writes, "."+name):
-		return verdict{mayWrite, "function " + name + " is in write_functions"}, true
+		return assessment{mayWrite, "function " + name + " is in write_functions"}, true
 	case c.reads[qualified], c.reads[name]:
-		return verdict{harm: harmless}, true
+		return assessment{harm: harmless}, true
 	}
-	return verdict{}, false
+	return assessment{}, false
 }
 
 // hasSuffix reports whether a name in set ends with suffix.
@@ -131,10 +131,10 @@ func hasSuffix(set map[string]bool, suffix string) bool {
 	return false
 }
 
-// note adds what is known of an object. If the name is already known, the worse verdict counts.
-func (c *Catalog) note(kind NameKind, name string, v verdict) {
+// note adds what is known of an object. If the name is already known, the worse assessment counts.
+func (c *Catalog) note(kind NameKind, name string, v assessment) {
 	if c.known[kind] == nil {
-		c.known[kind] = make(map[string]verdict)
+		c.known[kind] = make(map[string]assessment)
 	}
 	if old, known := c.known[kind][name]; !known || v.harm > old.harm {
 		c.known[kind][name] = v

@@ -146,7 +146,7 @@ func TestConfiguredFunctionsOverrideTheCatalog(t *testing.T) {
 		"SELECT log($1)":       router.Write, // although pg_catalog has a function with this name
 	} {
 		if got := base.Classify(sql); got.Class != want || got.TakeUnknown() != nil {
-			t.Errorf("%s is a %v (%s), want %v without a question to the database", sql, got.Class, got.Reason, want)
+			t.Errorf("%s is a %v (%s), want %v without a query to the database", sql, got.Class, got.Reason, want)
 		}
 	}
 	for _, sql := range []string{"SELECT * FROM logged", "SELECT python()"} {
@@ -198,15 +198,15 @@ func TestCachedStatementsFollowTheCatalog(t *testing.T) {
 func TestDeepInquiriesEnd(t *testing.T) {
 	base := router.NewCatalog(nil, nil)
 	inquiry := base.Inquire([]router.Name{{Kind: router.FunctionName, Text: "f"}})
-	questions := 0
+	queries := 0
 	for names := inquiry.Next(); len(names) > 0; names = inquiry.Next() {
-		questions++
+		queries++
 		for _, name := range names {
 			inquiry.Add(function("app", name.Text, name.Text+"a() "+name.Text+"b()"))
 		}
 	}
 	if got := inquiry.Catalog().Classify("SELECT f()"); got.Class != router.Write {
-		t.Errorf("after %d questions f is a %v, want write: it calls more functions than the inquiry follows", questions, got.Class)
+		t.Errorf("after %d queries f is a %v, want write: it calls more functions than the inquiry follows", queries, got.Class)
 	}
 }
 

@@ -117,17 +117,17 @@ func (h harm) class() Class {
 	return [...]Class{absent: Read, harmless: Read, perNode: PrimaryRead, mayWrite: Write}[h]
 }
 
-// verdict returns f in the terms of the classifier.
-func (f *Fact) verdict() verdict {
+// assessment returns f in the terms of the classifier.
+func (f *Fact) assessment() assessment {
 	switch {
 	case f.Class >= Write:
-		return verdict{mayWrite, f.Reason}
+		return assessment{mayWrite, f.Reason}
 	case f.Class == PrimaryRead:
-		return verdict{perNode, f.Reason}
+		return assessment{perNode, f.Reason}
 	case f.Exists:
-		return verdict{harm: harmless}
+		return assessment{harm: harmless}
 	default:
-		return verdict{}
+		return assessment{}
 	}
 }
 
@@ -183,10 +183,10 @@ func (c *classifier) applyFact(use Use) Fact {
 	case c.class >= Write && c.lasting: // only the state that a view may leave is still of interest
 		c.s.SetsLocal = c.s.SetsLocal || (use.Kind != FunctionName && f.Class >= Write && f.Use.Sets)
 	case use.Kind != FunctionName:
-		c.use(f.verdict())
+		c.use(f.assessment())
 		c.s.ByCatalog = c.s.ByCatalog || (use.Kind == AttributeName && f.Exists)
 	case use.Schema == "" && lookupFunction(use.Text, true) != nil: // the application may have a function with this name too
-		c.use(f.verdict())
+		c.use(f.assessment())
 		c.s.ByCatalog = c.s.ByCatalog || f.Use.Derived
 	}
 	return f

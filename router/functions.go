@@ -118,7 +118,7 @@ var functionGroups = []struct {
 	{acts, "", writingFunctions},
 	{acts | perServer, "acts on one server", serverFunctions},
 	{acts | perServer, "each server has its own locks", transactionLockFunctions},
-	{asks | perServer, "each server has its own locks", lockQuestionFunctions},
+	{asks | perServer, "each server has its own locks", lockQueryFunctions},
 	{asks | perServer, "a standby does not see which transactions run on the primary", transactionFunctions},
 	{asks | perServer, "a standby is up to 32 values ahead", "pg_get_sequence_data pg_sequence_last_value"},
 	{asks | perServer, "each server has its own files", fileFunctions},
@@ -327,7 +327,7 @@ pg_stat_have_stats`
 const transactionLockFunctions = `
 pg_advisory_xact_lock pg_advisory_xact_lock_shared pg_try_advisory_xact_lock pg_try_advisory_xact_lock_shared`
 
-const lockQuestionFunctions = `
+const lockQueryFunctions = `
 pg_blocking_pids pg_isolation_test_session_is_blocked pg_lock_status pg_safe_snapshot_blocking_pids`
 
 // Functions about the position at which WAL is written. A standby refuses them.

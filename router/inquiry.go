@@ -32,7 +32,7 @@ type Inquiry struct {
 // An inspected object is an object with the result of reading its definition.
 type inspected struct {
 	Object
-	verdict
+	assessment
 	uses []Name
 }
 
@@ -56,7 +56,7 @@ func (c *Catalog) Inquire(names []Name) *Inquiry {
 	return q
 }
 
-// want adds names to the next question, unless they were asked for already.
+// want adds names to the next query, unless they were asked for already.
 func (q *Inquiry) want(names []Name) {
 	for _, name := range names {
 		if !q.asked[name] && len(q.asked) < maxAsked {
@@ -67,7 +67,7 @@ func (q *Inquiry) want(names []Name) {
 	}
 }
 
-// Next returns the names for the next question to the database. There are none if the inquiry is
+// Next returns the names for the next query to the database. There are none if the inquiry is
 // complete.
 func (q *Inquiry) Next() []Name {
 	next := q.next
@@ -75,23 +75,23 @@ func (q *Inquiry) Next() []Name {
 	return next
 }
 
-// Add adds objects that the database has for the names of the last question.
+// Add adds objects that the database has for the names of the last query.
 func (q *Inquiry) Add(objects ...Object) {
 	for _, o := range objects {
-		found := inspected{Object: o, verdict: verdict{harm: harmless}}
-		configured, fixed := verdict{}, false
+		found := inspected{Object: o, assessment: assessment{harm: harmless}}
+		configured, fixed := assessment{}, false
 		if o.Kind == FunctionName {
 			configured, fixed = q.base.configured(o.Schema, o.Text)
 		}
 		switch {
 		case fixed:
-			found.verdict = configured
+			found.assessment = configured
 		case o.Volatile:
-			found.verdict = verdict{mayWrite, o.describe() + " is volatile"}
+			found.assessment = assessment{mayWrite, o.describe() + " is volatile"}
 		case o.PerNode:
-			found.verdict = verdict{perNode, o.describe() + ": a standby is up to 32 values ahead"}
+			found.assessment = assessment{perNode, o.describe() + ": a standby is up to 32 values ahead"}
 		case len(o.Definition) >= MaxDefinition:
-			found.verdict = verdict{mayWrite, o.describe() + " is too long to check"}
+			found.assessment = assessment{mayWrite, o.describe() + " is too long to check"}
 		default:
 			found.inspect()
 			q.want(found.uses)
@@ -114,7 +114,7 @@ func (o *inspected) inspect() {
 		case !builtIn:
 			o.uses = append(o.uses, name)
 		case h > o.harm:
-			o.verdict = verdict{h, o.describe() + " uses " + name.Text}
+			o.assessment = assessment{h, o.describe() + " uses " + name.Text}
 		}
 	}
 }
@@ -125,16 +125,16 @@ func (q *Inquiry) Catalog() *Catalog {
 	}
 	c := &Catalog{reads: q.base.reads, writes: q.base.writes}
 	for name := range q.asked {
-		v := verdict{}
+		v := assessment{}
 		if q.crowded(name) {
-			v = verdict{mayWrite, "function " + name.Text + " has too many variants to check"}
+			v = assessment{mayWrite, "function " + name.Text + " has too many variants to check"}
 		}
 		c.note(name.Kind, name.Text, v)
 	}
 	for i := range q.objects {
 		o := &q.objects[i]
-		c.note(o.Kind, o.Text, o.verdict)
-		c.note(o.Kind, o.Schema+"."+o.Text, o.verdict)
+		c.note(o.Kind, o.Text, o.assessment)
+		c.note(o.Kind, o.Schema+"."+o.Text, o.assessment)
 	}
 	return c
 }
@@ -147,7 +147,7 @@ func (q *Inquiry) spread() bool {
 		o := &q.objects[i]
 		for _, name := range o.uses {
 			if h := q.harmOf(name); h > o.harm {
-				o.verdict, changed = verdict{h, o.describe() + " uses " + name.Text}, true
+				o.assessment, changed = assessment{h, o.describe() + " uses " + name.Text}, true
 			}
 		}
 	}

@@ -2,9 +2,9 @@ package router
 
 // find returns what the catalog knows of the name that ends with cur. If the database was not asked
 // about this name yet, find adds it to the unknown names of the statement.
-func (c *classifier) find(kind NameKind) verdict {
+func (c *classifier) find(kind NameKind) assessment {
 	if c.catalog == nil || c.parts == 0 {
-		return verdict{}
+		return assessment{}
 	}
 	schema := ""
 	if c.parts > 1 {
@@ -13,7 +13,7 @@ func (c *classifier) find(kind NameKind) verdict {
 	return c.findNamed(kind, schema, catalogName(c.text(c.cur)))
 }
 
-func (c *classifier) findNamed(kind NameKind, schema, name string) verdict {
+func (c *classifier) findNamed(kind NameKind, schema, name string) assessment {
 	if kind == FunctionName {
 		if v, found := c.catalog.configured(schema, name); found {
 			return v
@@ -21,7 +21,7 @@ func (c *classifier) findNamed(kind NameKind, schema, name string) verdict {
 	}
 	if c.catalog.facts != nil {
 		f, _ := c.fact(Use{Reference: Reference{Name{kind, name}, schema}})
-		return f.verdict() // applyFacts notes unknown names
+		return f.assessment() // applyFacts notes unknown names
 	}
 	v, asked := c.catalog.find(kind, schema, name)
 	if !asked {
@@ -57,7 +57,7 @@ func (c *classifier) operator() {
 
 // use notes the effect of a relation or an operator. A relation or operator that writes may also
 // change settings, like a function of the application.
-func (c *classifier) use(v verdict) {
+func (c *classifier) use(v assessment) {
 	switch v.harm {
 	case perNode:
 		c.raise(PrimaryRead, v.reason)

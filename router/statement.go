@@ -140,7 +140,7 @@ type unknownNames struct {
 const maxUnknown = 64
 
 // TakeUnknown returns the names that may change the class when the [Catalog] knows them. It returns
-// them only once, because one question to the database is enough.
+// them only once, because one query to the database is enough.
 func (s *Statement) TakeUnknown() []Name {
 	if s.unknown == nil || s.unknown.taken.Load() || s.unknown.taken.Swap(true) {
 		return nil

@@ -192,7 +192,8 @@ func (s *summarizer) endsFrom() bool {
 
 // add adds a command or a name. It returns false if there is no room for it.
 func (s *summarizer) add(text string) bool {
-	if s.length += len(text) + len(" "); s.length > longestSummary+len(" ") {
+	s.length += len(text) + len(" ")
+	if s.length > longestSummary+len(" ") {
 		return false
 	}
 	s.words = append(s.words, text)

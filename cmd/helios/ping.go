@@ -74,7 +74,7 @@ func (p *ping) run(ctx context.Context, s cli.Streams, args []string) error {
 	if err := answer.write(s.Out, p.asJSON); err != nil {
 		return err
 	}
-	return answer.verdict()
+	return answer.check()
 }
 
 // ask returns the answers of the nodes within the timeout. If there is a primary, it tries global reads for as long again.
@@ -222,8 +222,8 @@ func nodeAnswerOf(n *helios.NodeStatus) nodeAnswer {
 	return a
 }
 
-// verdict returns an error if the cluster takes no writes.
-func (a *answer) verdict() error {
+// check returns an error if the cluster takes no writes.
+func (a *answer) check() error {
 	switch {
 	case a.Split:
 		return cli.Failed(errors.New("ping: two nodes are primaries on the same timeline"), "stop one of them; until then the driver refuses writes")

@@ -17,7 +17,7 @@ import (
 func (s *setUp) answer() *globalAnswer {
 	a := &globalAnswer{Level: s.cfg.Consistency.String(), Cost: s.cost(), Tracker: s.tracker, Next: s.next()}
 	if s.asked.Calls > 0 {
-		a.QuestionMS = new(cli.Milliseconds(s.asked.Time) / float64(s.asked.Calls))
+		a.PositionQueryMS = new(cli.Milliseconds(s.asked.Time) / float64(s.asked.Calls))
 	}
 	if s.isMeasured() {
 		a.LagMS = new(cli.Milliseconds(s.lag))
@@ -37,11 +37,11 @@ func (s *setUp) answer() *globalAnswer {
 	return a
 }
 
-// questionCosts compare each question with a read. "The primary's load" in docs/internals/benchmarks.md has the figures.
-var questionCosts = map[offload.Question]string{
-	offload.PositionByCall:       "one question, a little less than a read of one row",
-	offload.PositionByStatement:  "one question as a statement, more than a read of one row",
-	offload.PositionWithDefaults: "one question that also reads the catalog, more than a read of one row",
+// queryCosts compare each position query with a read. "The primary's load" in docs/internals/benchmarks.md has the figures.
+var queryCosts = map[offload.OwnQuery]string{
+	offload.PositionByCall:       "one position query, a little less than a read of one row",
+	offload.PositionByStatement:  "one position query as a statement, more than a read of one row",
+	offload.PositionWithDefaults: "one position query that also reads the catalog, more than a read of one row",
 }
 
 // cost says what a global read costs the primary.
@@ -62,7 +62,7 @@ func (s *setUp) cost() string {
 	case !s.isMeasured():
 		return "not known, because the time was too short"
 	}
-	text := "a read on a replica costs the primary " + questionCosts[s.question]
+	text := "a read on a replica costs the primary " + queryCosts[s.query]
 	switch {
 	case s.waitsEnough():
 		return text + ". After a commit, reads wait for a replica"
@@ -73,7 +73,7 @@ func (s *setUp) cost() string {
 	}
 }
 
-// isMeasured reports whether replicas answer reads, so that the lag and the question are known.
+// isMeasured reports whether replicas answer reads, so that the lag and the position query are known.
 func (s *setUp) isMeasured() bool { return s.lag > 0 && s.kept == nil && s.failure == nil }
 
 func (s *setUp) isBehind() bool {

@@ -39,7 +39,7 @@ func TestPingNamesOneStepThatCanWork(t *testing.T) {
 		"a tracker":            {global, func(s *setUp) { s.tracker = helps }, "", "the tracker at db1:7102 helps"},
 		"a hot table":          {global, func(s *setUp) { s.tracker, s.lag = helps, 20*time.Millisecond }, "", "all the time, set catch_up=50ms"},
 		"a wrong token":        {global + "&catch_up=1s", func(s *setUp) { s.tracker = refuses }, "copy its token", "token: it refuses the token"},
-		"a pooler":             {global + "&catch_up=1s", func(s *setUp) { s.question = offload.PositionByStatement }, "", "more than a read of one row"},
+		"a pooler":             {global + "&catch_up=1s", func(s *setUp) { s.query = offload.PositionByStatement }, "", "more than a read of one row"},
 	} {
 		cfg, err := helios.ParseDSN("helios://app@db1,db2/shop?" + tt.keys)
 		must.OK(t, err)

@@ -22,9 +22,9 @@ type setUp struct {
 	hasWAL   bool                  // whether the servers offer the WAL functions
 	tracker  *helios.TrackerStatus // nil if the connection string names none
 
-	question offload.Question // that most reads have sent to the primary
-	asked    offload.Sum      // its totals; zero if no read has asked
-	failure  error            // of a read
+	query   offload.OwnQuery // that most reads have sent to the primary
+	asked   offload.Sum      // its totals; zero if no read has asked
+	failure error            // of a read
 
 	// These are about the reads that need all commits.
 	lag      time.Duration       // their longest time on a replica; 0 if that was not measured
@@ -74,9 +74,9 @@ func trySetUp(ctx context.Context, db *sql.DB, cluster *helios.Cluster, cfg *hel
 	s.read(ctx, db, cluster)
 	nodes := (*engine.Cluster)(cluster).Nodes()
 	s.unproven = s.kept != nil && s.kept.Reason == offload.Behind.String() && nodes.Routes().Unproven()
-	for _, q := range []offload.Question{offload.PositionByCall, offload.PositionByStatement, offload.PositionWithDefaults} {
-		if sum := nodes.Questions().Sum(q); sum.Calls > s.asked.Calls {
-			s.question, s.asked = q, sum
+	for _, q := range []offload.OwnQuery{offload.PositionByCall, offload.PositionByStatement, offload.PositionWithDefaults} {
+		if sum := nodes.OwnQueries().Sum(q); sum.Calls > s.asked.Calls {
+			s.query, s.asked = q, sum
 		}
 	}
 	return s
@@ -154,11 +154,11 @@ func whyKept(cluster *helios.Cluster) *helios.PrimaryRead {
 
 // globalAnswer is the output about global reads.
 type globalAnswer struct {
-	Level      string                `json:"consistency"`           // of the connection string
-	Cost       string                `json:"cost"`                  // for people: what a global read costs the primary
-	QuestionMS *float64              `json:"question_ms,omitempty"` // the mean time of the question to the primary, with its round trip
-	Tracker    *helios.TrackerStatus `json:"tracker,omitempty"`     // omitted if the connection string names none
-	Next       string                `json:"next,omitempty"`        // for people: the next step; omitted if the set-up is complete
+	Level           string                `json:"consistency"`           // of the connection string
+	Cost            string                `json:"cost"`                  // for people: what a global read costs the primary
+	PositionQueryMS *float64              `json:"question_ms,omitempty"` // the mean time of the position query to the primary, with its round trip
+	Tracker         *helios.TrackerStatus `json:"tracker,omitempty"`     // omitted if the connection string names none
+	Next            string                `json:"next,omitempty"`        // for people: the next step; omitted if the set-up is complete
 
 	LagMS *float64 `json:"lag_ms,omitempty"` // the longest time of a read that waited for a replica
 

@@ -109,9 +109,9 @@ func TestPingFailsWithoutAPrimary(t *testing.T) {
 		"two primaries": {answer{Split: true}, "two nodes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := tt.answer.verdict()
+			err := tt.answer.check()
 			if (err == nil) != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
-				t.Errorf("verdict() = %v, want %q", err, tt.want)
+				t.Errorf("check() = %v, want %q", err, tt.want)
 			}
 		})
 	}

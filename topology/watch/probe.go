@@ -175,14 +175,14 @@ type watcher struct {
 	failed bool      // the last probe failed
 	crisis time.Time // start of the time without a primary; zero while there is one
 
-	peers     peering
-	refusal   refusal
-	place     place
-	questions sync.WaitGroup
+	peers   peering
+	refusal refusal
+	place   place
+	queries sync.WaitGroup
 }
 
 func (w *watcher) run(ctx context.Context) {
-	defer w.questions.Wait()
+	defer w.queries.Wait()
 	defer w.leave()
 	defer w.hangUp()
 	defer w.join("")
@@ -248,7 +248,7 @@ func orDefault(d, otherwise time.Duration) time.Duration {
 // probe sends one probe, and adds the result to the board.
 func (w *watcher) probe(ctx context.Context) {
 	o, err := topology.Observation{}, errAskAgain
-	if w.place.question != nil {
+	if w.place.query != nil {
 		o, err = w.keepPlace(ctx)
 	}
 	if errors.Is(err, errAskAgain) {

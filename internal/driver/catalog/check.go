@@ -250,7 +250,7 @@ func (c *Catalog) want(stmt *router.Statement) {
 
 // request wakes the goroutine through c.wake or c.wakeForFiles. The first call starts it.
 func (c *Catalog) request(wake chan<- struct{}) {
-	c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c, link: link{asked: c.nodes.Questions()}}).run) })
+	c.begin.Do(func() { c.nodes.Go((&follower{Catalog: c, link: link{asked: c.nodes.OwnQueries()}}).run) })
 	select {
 	case wake <- struct{}{}:
 	default:

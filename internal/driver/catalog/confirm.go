@@ -30,15 +30,15 @@ func (c *replicaCheck) covers(later *replicaCheck) bool {
 }
 
 // askOthers reports whether a tracker or a replica confirms the entries of a round, for the position in f.link. They
-// get the time patience to reach it.
-func (f *follower) askOthers(ctx context.Context, due *round, patience time.Duration) bool {
+// get the time limit to reach it.
+func (f *follower) askOthers(ctx context.Context, due *round, limit time.Duration) bool {
 	// The replica compares the objects, which a round for other names may have replaced since an entry got its fact.
 	if f.link.at.LSN == 0 || slices.ContainsFunc(due.entries, func(e *entry) bool { return e.confirmed.get() < f.changedAt }) {
 		return false
 	}
-	until := time.Now().Add(patience)
+	until := time.Now().Add(limit)
 	check := replicaCheck{stream: f.stream.Load(), at: f.link.at, path: f.link.path, begun: due.begun}
-	if f.trackerReaches(ctx, check.stream, patience) {
+	if f.trackerReaches(ctx, check.stream, limit) {
 		check.at.LSN = min(check.at.LSN, check.stream.Floor()) // no DDL has followed
 		if !slices.ContainsFunc(due.entries, func(e *entry) bool { return !e.replicaCheck.covers(&check) }) {
 			return true
@@ -58,8 +58,8 @@ func (f *follower) askOthers(ctx context.Context, due *round, patience time.Dura
 }
 
 // trackerReaches waits until a stream has the position in f.link. stream may be nil.
-func (f *follower) trackerReaches(ctx context.Context, stream *tracker.Positions, patience time.Duration) bool {
+func (f *follower) trackerReaches(ctx context.Context, stream *tracker.Positions, limit time.Duration) bool {
 	at := f.link.at
-	patience += 2 * time.Millisecond // about the time of the query for objects, which the wait may save
-	return stream != nil && stream.IsFor(f.nodes.View().SystemID, at.Timeline, f.nodes.DatabaseOID()) && stream.Reaches(ctx, at.LSN, patience)
+	limit += 2 * time.Millisecond // about the time of the query for objects, which the wait may save
+	return stream != nil && stream.IsFor(f.nodes.View().SystemID, at.Timeline, f.nodes.DatabaseOID()) && stream.Reaches(ctx, at.LSN, limit)
 }

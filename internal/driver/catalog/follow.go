@@ -263,11 +263,11 @@ func (f *follower) confirm(ctx context.Context, due *round) (done bool, err erro
 	}
 	needed = min(needed, f.written.get())
 	took := f.now() - due.begun
-	patience := took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
+	limit := took + 3*f.link.node.BeyondTrip(took) // a busy machine delays the others too
 	if needed > f.doubted.get() {
-		patience = max(patience, trustedFor-replayMargin-(f.now()-needed))
+		limit = max(limit, trustedFor-replayMargin-(f.now()-needed))
 	}
-	if earliest < f.stateSince && !f.askOthers(ctx, due, min(patience, optionalCheckTimeout/2)) {
+	if earliest < f.stateSince && !f.askOthers(ctx, due, min(limit, optionalCheckTimeout/2)) {
 		return false, nil
 	}
 	f.mu.Lock()

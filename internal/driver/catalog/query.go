@@ -37,7 +37,7 @@ var errAnswerSize = fmt.Errorf("the definitions of functions and views have more
 // A link is the connection on which the catalog is read. It is not one of the pool, because the checks must
 // also be in time when statements wait for the pool.
 type link struct {
-	asked *offload.Questions // counts the queries to the primary; nil for a link to replicas only
+	asked *offload.OwnQueries // counts the queries to the primary; nil for a link to replicas only
 
 	node     *nodes.Node
 	primary  bool

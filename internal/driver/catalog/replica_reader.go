@@ -107,10 +107,10 @@ func (d *replicaReader) dial(n *nodes.Node) link {
 	return l
 }
 
-// replayPause is the time between two questions whether the replica has reached a position.
+// replayPause is the time between two queries whether the replica has reached a position.
 const replayPause = 20 * time.Millisecond
 
-// reaches waits until the replica has replayed lsn. That question costs it a twentieth of a query that comes too early.
+// reaches waits until the replica has replayed lsn. That query costs it a twentieth of a query that comes too early.
 func (d *replicaReader) reaches(ctx context.Context, lsn wal.LSN, until time.Time) bool {
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Until(until)+queryLimit, errTimeout)
 	defer cancel()

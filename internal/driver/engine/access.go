@@ -99,7 +99,7 @@ func (q *query) placed(onReplica, mayRepeat bool) {
 	plain := q.stmt.Class == router.Read && !q.stmt.Is(router.TouchesState) // others may ask for transaction_read_only
 	q.guarded = plain && mayRepeat && !q.treatAsWrite
 	if !q.guarded {
-		q.treatAsWrite, q.tracked = true, false
+		q.treatAsWrite, q.monotonic = true, false
 	}
 }
 

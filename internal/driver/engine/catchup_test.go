@@ -149,7 +149,7 @@ func TestAFailedReplicaIsRarelyAskedWhileReadsWait(t *testing.T) {
 }
 
 // After a read with a long catch_up has waited in vain, reads with a shorter one still wait.
-func TestReadsWaitAlthoughAMorePatientReadHasWaitedInVain(t *testing.T) {
+func TestReadsWaitAlthoughAReadWithMoreTimeHasWaitedInVain(t *testing.T) {
 	t.Parallel() // one of the slowest tests
 	stage.Play(t, 2, "catch_up=10ms", func(s *stage.Stage) {
 		s.SetLatency(200 * time.Microsecond)

@@ -232,7 +232,7 @@ func (c *Cluster) AwaitPrimary(ctx context.Context) (*nodes.Node, error) {
 	// A strong read needs a node that accepts writes. Unlike a write, it ignores min_replicas.
 	q := query{stmt: c.catalog.Classify("SELECT", false), session: new(session.State), level: Level{Kind: LevelStrong}, options: Options{Hint: router.HintPrimary}}
 	var p place
-	err := c.chooser.locate(ctx, &q, &tries{}, &p)
+	err := c.chooser.awaitNode(ctx, &q, &tries{}, &p)
 	return p.node, err
 }
 

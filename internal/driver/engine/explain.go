@@ -38,11 +38,11 @@ func (c *Cluster) Explain(ctx context.Context, sql string) (Choice, error) {
 	if c.offloads(&q) {
 		t.strong = c.strong.CurrentState(ctx)
 	}
-	err := c.chooser.locate(ctx, &q, &t, &p)
+	err := c.chooser.awaitNode(ctx, &q, &t, &p)
 	for err == nil && p.replica && !p.verify(p.node.Evidence()) && c.config.fallsBack() && !c.chooser.waiters.HasReplayed(p.node, p.minLSN) {
 		t.behind++
 		t.tried = append(t.tried, p.node)
-		err = c.chooser.locate(ctx, &q, &t, &p)
+		err = c.chooser.awaitNode(ctx, &q, &t, &p)
 	}
 	choice := Choice{Stmt: q.stmt, Node: p.node, Reason: p.reason, MustProve: p.mustProve(), MinLSN: p.minLSN}
 	if why, _ := q.primaryReason(&p); err == nil && why != offload.None {

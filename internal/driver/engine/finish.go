@@ -19,7 +19,7 @@ import (
 // announce is called before the application gets the first result of a call. From then on, it may know of a
 // write or a row, and expect to read it elsewhere.
 func (r *run) announce() {
-	if r.q.tracked && !r.released {
+	if r.q.monotonic && !r.released {
 		r.announceRead()
 	}
 	switch {
@@ -275,7 +275,7 @@ func (r *run) mayShowData(call *pool.Call) bool {
 		return !slices.Contains([]string{fault.CodeReadOnly, fault.CodeCanceled, fault.CodeAdminShutdown}, call.Err.Code)
 	default: // cardinality, data, constraints and PL/pgSQL
 		inClass := func(class string) bool { return strings.HasPrefix(call.Err.Code, class) }
-		return (q.tracked || q.treatAsWrite) && slices.ContainsFunc([]string{"21", "22", "23", "P0"}, inClass)
+		return (q.monotonic || q.treatAsWrite) && slices.ContainsFunc([]string{"21", "22", "23", "P0"}, inClass)
 	}
 }
 

@@ -58,12 +58,12 @@ func (f *frame) request(call *pool.Call) {
 
 // A situation has all that decides the frame of a statement.
 type situation struct {
-	stmt    *router.Statement
-	place   *place
-	batch   bool
-	tracked bool // see query.tracked
-	guarded bool // see query.guarded
-	writes  bool // see query.writes
+	stmt      *router.Statement
+	place     *place
+	batch     bool
+	monotonic bool // see query.monotonic
+	guarded   bool // see query.guarded
+	writes    bool // see query.writes
 
 	inTx       bool   // whether the statement belongs to a transaction of database/sql
 	begin      string // the BEGIN of that transaction if this is its first statement; else ""
@@ -98,13 +98,13 @@ func (s *situation) frame() (f frame) {
 		// The transaction takes its snapshot with the first query after the BEGIN, so a proof needs its own Sync before it.
 		// If no read-only transaction located the writes of its session, all later ones would stay on the primary too.
 		locates := s.readOnlyTx && p.unlocated != 0
-		f = frame{Check: p.mustProve(), CheckApart: true, ReadLSN: p.checkVisible || locates, Begin: s.begin, Identify: s.identifies, Look: s.tracked}
+		f = frame{Check: p.mustProve(), CheckApart: true, ReadLSN: p.checkVisible || locates, Begin: s.begin, Identify: s.identifies, Look: s.monotonic}
 	case s.inBlock:
-		f = frame{Identify: s.identifies, Look: s.tracked}
+		f = frame{Identify: s.identifies, Look: s.monotonic}
 	case p.replica:
-		f = frame{Check: p.mustProve(), CheckApart: s.provesApart, Look: s.tracked}
+		f = frame{Check: p.mustProve(), CheckApart: s.provesApart, Look: s.monotonic}
 	case !s.writes:
-		f = frame{ReadLSN: p.unlocated != 0 || p.checkVisible, Look: s.tracked}
+		f = frame{ReadLSN: p.unlocated != 0 || p.checkVisible, Look: s.monotonic}
 		if s.guarded {
 			f.Begin, f.End = "BEGIN READ ONLY", pool.HelperCommit
 		}

@@ -42,7 +42,7 @@ func TestFrames(t *testing.T) {
 		"a read":                         {read, nil, ""},
 		"a read with a proof":            {read, []with{proves}, "Check"},
 		"a proof with its own Sync":      {read, []with{proves, func(s *situation) { s.provesApart = true }}, "Check CheckApart"},
-		"a read of a session":            {read, []with{func(s *situation) { s.tracked = true }}, "Look"},
+		"a read of a session":            {read, []with{func(s *situation) { s.monotonic = true }}, "Look"},
 		"a read that locates writes":     {read, []with{func(s *situation) { s.place.unlocated = 1 }}, "ReadLSN"},
 		"the same for unflushed writes":  {read, []with{func(s *situation) { s.place.unlocated, s.place.unflushed = 1, true }}, "ReadLSN Relaxed"},
 		"a read after one on a replica":  {read, []with{func(s *situation) { s.place.checkVisible = true }}, "ReadLSN Shown"},

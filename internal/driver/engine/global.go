@@ -186,8 +186,8 @@ func (g *globalRead) confirm(ctx context.Context, c *chooser, q *query, e fresh.
 	}
 }
 
-// trackerPatience returns how long q waits for the tracker after the answer of the primary. That is longer if the primary would need long.
-func (c *chooser) trackerPatience(q *query) time.Duration {
+// trackerTimeout returns how long q waits for the tracker after the answer of the primary. That is longer if the primary would need long.
+func (c *chooser) trackerTimeout(q *query) time.Duration {
 	const least, most = 5 * time.Millisecond, 50 * time.Millisecond
 	return min(least+q.expected.Primary, most) + c.nodes.PrimaryTrip()
 }
@@ -198,7 +198,7 @@ func (g *globalRead) askTracker(ctx context.Context, c *chooser, q *query) {
 		g.tracker.Distrust()
 		return
 	}
-	if !g.tracker.Await(ctx, g.known.Primary.LSN, c.trackerPatience(q)) {
+	if !g.tracker.Await(ctx, g.known.Primary.LSN, c.trackerTimeout(q)) {
 		g.unhelped = noPositions
 	}
 	decodedLSN := g.tracker.Decoded() // before LastCommit and Floor, which then cover at least that much

@@ -43,7 +43,7 @@ type Options struct {
 	Session *session.State
 	ID      string // name of the session; "" if it has none
 
-	ForFresh bool // whether the statement is the question of helios.Fresh, which counts as no read
+	ForFresh bool // whether the statement is the position query of helios.Fresh, which counts as no read
 }
 
 // follow replaces options of a statement by those of its transaction, which are in tx. tx is

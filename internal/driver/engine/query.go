@@ -50,7 +50,7 @@ type query struct {
 	namesLevel   bool // whether that transaction names its isolation level, so that the default does not matter
 	onReplica    bool // whether that transaction runs on a replica, or has no node yet
 	writingTx    bool // whether the statement is part of a transaction that cannot run on a replica
-	tracked      bool // whether later reads of the session must see what this statement has read
+	monotonic    bool // whether later reads of the session must see what this statement has read
 }
 
 // newQuery fills the empty q. The routing options come from the transaction, from helios.Option arguments
@@ -99,7 +99,7 @@ func (dc *Conn) newQuery(ctx context.Context, q *query, sql string, args []any) 
 		}
 	}
 	// The shared session does not track reads: each would have to wait for the data that any other has seen.
-	q.tracked = q.hasSession() && c.config.LSN != ledger.Off && q.readsInSession()
+	q.monotonic = q.hasSession() && c.config.LSN != ledger.Off && q.readsInSession()
 	return nil
 }
 

@@ -341,8 +341,8 @@ func (c *chooser) pickForStrongRead(r *nodes.Routes, q *query, t *tries, p *plac
 // have replayed it, and then the one that has shown it to the session. Otherwise it chooses one that
 // must prove it.
 func (c *chooser) pickFresh(r *nodes.Routes, p *place, q *query, t *tries) error {
-	// A tracked read needs the timeline of the data that it sees.
-	filter := nodes.Filter{OnTimeline: p.minLSN != 0 || (q.tracked && len(r.Current) > 0), MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
+	// A monotonic read needs the timeline of the data that it sees.
+	filter := nodes.Filter{OnTimeline: p.minLSN != 0 || (q.monotonic && len(r.Current) > 0), MinLSN: p.minLSN, FallsBack: c.config.fallsBack(), Tried: t.tried}
 	p.node = c.nodes.Pick(r, &filter, q.seed)
 	if p.node == nil {
 		if p.minLSN == 0 {

@@ -93,7 +93,7 @@ func (r *run) untilFirstEvent(ctx context.Context) (pool.Event, error) {
 func (r *run) tryNodes(ctx context.Context, t *tries) (event pool.Event, err error) {
 	dc := r.dc
 	for {
-		if err := dc.cluster.chooser.locate(ctx, &r.q, t, &r.place); err != nil {
+		if err := dc.cluster.chooser.awaitNode(ctx, &r.q, t, &r.place); err != nil {
 			return pool.EventEnd, err
 		}
 		if n := r.place.node; r.absentFrom != nil && !r.absentFrom.Matches(n, dc.cluster.nodes.Routes()) {

@@ -24,7 +24,7 @@ func (r *run) chooseFrame() frame {
 		stmt:           q.stmt,
 		place:          &r.place,
 		batch:          q.batch != nil,
-		tracked:        q.tracked,
+		monotonic:      q.monotonic,
 		guarded:        q.guarded,
 		writes:         q.writes(),
 		inBlock:        r.conn.TxStatus() != 'I',

@@ -66,7 +66,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	read.Need = r.place.need
 	read.MinLSN = r.place.minLSN
 	read.CheckDefaults = r.q.global.lacksDefaults(&c.chooser, n)
-	read.Look = r.q.tracked
+	read.Look = r.q.monotonic
 	read.OnPrimary = !r.place.replica
 	read.OneShot = r.q.oneShot()
 	read.Prepared = r.q.preparedAt
@@ -97,7 +97,7 @@ func (s *sharing) try(ctx context.Context, r *run, t *tries) share.Outcome {
 	if !a.answered {
 		return result
 	}
-	if r.q.tracked {
+	if r.q.monotonic {
 		c.ledger.Read(n, read.Evidence.Generation, r.q.session, &read.Bound)
 	}
 	r.stopEstimate()

@@ -15,7 +15,7 @@ func (r *run) countRead() {
 	}
 	if r.q.options.ForFresh {
 		if !r.listedFrom.IsZero() {
-			c.nodes.Questions().Add(offload.PositionForFresh, r.listedFrom)
+			c.nodes.OwnQueries().Add(offload.PositionForFresh, r.listedFrom)
 		}
 		return
 	}
@@ -59,7 +59,7 @@ func (c *Cluster) Reads() (onReplicas uint64, onPrimary map[string]uint64) { ret
 func (c *Cluster) CostliestReads() []offload.Cost { return c.costs.List() }
 
 // Load returns the primary's time for reads, by cause and by table.
-func (c *Cluster) Load() offload.Load { return c.costs.Load(c.nodes.Questions()) }
+func (c *Cluster) Load() offload.Load { return c.costs.Load(c.nodes.OwnQueries()) }
 
 // SharedReads returns the number of reads that were answered in a round trip with others.
 func (c *Cluster) SharedReads() uint64 { return c.sharing.Shared() }

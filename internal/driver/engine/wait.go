@@ -15,9 +15,9 @@ import (
 	"github.com/heliosdb/helios/wal"
 )
 
-// locate chooses a node for q and stores it in p. If there is none, it waits until there is one, failover_wait has
+// awaitNode chooses a node for q and stores it in p. If there is none, it waits until there is one, failover_wait has
 // passed, or ctx ends.
-func (c *chooser) locate(ctx context.Context, q *query, t *tries, p *place) error {
+func (c *chooser) awaitNode(ctx context.Context, q *query, t *tries, p *place) error {
 	for {
 		r := c.nodes.Routes()
 		if !c.nodes.IsKnown(r) {

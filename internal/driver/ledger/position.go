@@ -70,7 +70,7 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 		if err == nil {
 			n.Trip().Saw(time.Since(begun))
 		}
-		l.nodes.Questions().Add(questionOf(call, global), begun)
+		l.nodes.OwnQueries().Add(kindOf(call, global), begun)
 		return call, err
 	}
 	call, err := ask(global)
@@ -101,8 +101,8 @@ func (l *Ledger) askPrimary(ctx context.Context, flags nodes.Flags) (position, e
 	return answer, nil
 }
 
-// questionOf returns the kind of a position query that was sent.
-func questionOf(call *pool.Call, global bool) offload.Question {
+// kindOf returns the kind of a position query that was sent.
+func kindOf(call *pool.Call, global bool) offload.OwnQuery {
 	switch {
 	case !global:
 		return offload.PositionOfWrites

@@ -62,7 +62,7 @@ var (
 func (n *Node) LimitLockWaits(conn *pool.Conn, plain bool) {
 	switch p := conn.Path(); {
 	case p == nil || !p.Pooler.Found:
-		conn.LimitIf(n.lockPatience(), ErrLocked, (*lockJudge)(n))
+		conn.LimitIf(n.lockWaitLimit(), ErrLocked, (*lockJudge)(n))
 	case plain:
 		conn.SetLockTimeout()
 	default:
@@ -72,10 +72,10 @@ func (n *Node) LimitLockWaits(conn *pool.Conn, plain bool) {
 
 // WatchLocks is like LimitLockWaits, but the statement goes on in any case. Later reads then avoid a replica whose replay waits.
 func (n *Node) WatchLocks(conn *pool.Conn) {
-	conn.LimitIf(n.lockPatience(), ErrLocked, (*lockWatcher)(n))
+	conn.LimitIf(n.lockWaitLimit(), ErrLocked, (*lockWatcher)(n))
 }
 
-func (n *Node) lockPatience() time.Duration {
+func (n *Node) lockWaitLimit() time.Duration {
 	return pool.LockPatience + 2*n.trip.Shortest()
 }
 

@@ -32,7 +32,7 @@ type Set struct {
 	made       time.Time
 
 	waits, primaryChanges atomic.Uint64
-	questions             offload.Questions
+	ownQueries            offload.OwnQueries
 
 	lockedReplicas  atomic.Int32 // number of nodes for which ReplayWaits returns true
 	defaultsRefused atomic.Bool  // whether a replica has refused the query for the defaults of synchronous_commit
@@ -270,8 +270,8 @@ func (s *Set) Trim(n int) bool {
 	return done
 }
 
-// Questions returns the totals of the driver's own queries for reads to the primary.
-func (s *Set) Questions() *offload.Questions { return &s.questions }
+// OwnQueries returns the totals of the driver's own queries for reads to the primary.
+func (s *Set) OwnQueries() *offload.OwnQueries { return &s.ownQueries }
 
 // PrimaryTrip returns the shortest recent round trip to the primary; 0 if there is none.
 func (s *Set) PrimaryTrip() time.Duration {

@@ -24,9 +24,9 @@ type Sum struct {
 
 // Names of sums that are no cause or table.
 const (
-	others       = "(others)"
-	noTable      = "(no table)"
-	ownQuestions = "(the driver's questions)"
+	others         = "(others)"
+	noTable        = "(no table)"
+	ownQueriesName = "(the driver's own queries)"
 )
 
 // sums has at most maxRows names. Like [Costs], it gives a new name the place and the weight of the cheapest one.
@@ -84,11 +84,11 @@ func (s *sums) list(further ...Sum) []Sum {
 	return list
 }
 
-// Load returns the sums of all reads so far, also of those that have left the list, together with the driver's questions.
-func (c *Costs) Load(qs *Questions) Load {
+// Load returns the sums of all reads so far, also of those that have left the list, together with the driver's own queries.
+func (c *Costs) Load(qs *OwnQueries) Load {
 	var each []Sum
-	all := Sum{Name: ownQuestions}
-	for q := range questionCount {
+	all := Sum{Name: ownQueriesName}
+	for q := range ownQueryCount {
 		each = append(each, qs.Sum(q))
 		all.add(each[q])
 	}

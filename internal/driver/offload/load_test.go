@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-func TestTheLoadAddsUpAllReadsAndQuestions(t *testing.T) {
+func TestTheLoadAddsUpAllReadsAndOwnQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var costs Costs
-		var questions Questions
+		var ownQueries OwnQueries
 		ago := func(d time.Duration) time.Time { return time.Now().Add(-d) }
 		for i := range 3 * maxRows { // most of them leave the list
 			costs.Add(fmt.Sprintf("SELECT c%d FROM a_view", i), Behind, ago(time.Millisecond), func() Cause {
@@ -19,7 +19,7 @@ func TestTheLoadAddsUpAllReadsAndQuestions(t *testing.T) {
 			})
 		}
 		costs.Add("SELECT * FROM users", Requested, ago(100*time.Millisecond), func() Cause { return Cause{Text: "hint"} })
-		questions.Add(PositionByCall, ago(300*time.Millisecond))
+		ownQueries.Add(PositionByCall, ago(300*time.Millisecond))
 		text := func(sums []Sum) (text string) {
 			for _, s := range sums {
 				text += fmt.Sprintf("{%s %s %d %v}", s.Name, s.Remedy, s.Calls, s.Time)
@@ -27,8 +27,8 @@ func TestTheLoadAddsUpAllReadsAndQuestions(t *testing.T) {
 			return text
 		}
 		const causes = "{written wait 600 600ms}{" + asksForPosition + " " + askOnce + " 1 300ms}{hint  1 100ms}"
-		const tables = "{orders  600 600ms}{" + ownQuestions + "  1 300ms}{users  1 100ms}"
-		if got := costs.Load(&questions); text(got.Causes) != causes || text(got.Tables) != tables {
+		const tables = "{orders  600 600ms}{" + ownQueriesName + "  1 300ms}{users  1 100ms}"
+		if got := costs.Load(&ownQueries); text(got.Causes) != causes || text(got.Tables) != tables {
 			t.Errorf("Load = %v\nwant %s %s", got, causes, tables)
 		}
 		if first := costs.List()[0]; first.Summary != "SELECT users" || !strings.Contains(first.Caller, "(") {
@@ -43,7 +43,7 @@ func TestTheLoadHasALimit(t *testing.T) {
 		costs.Add(fmt.Sprintf("SELECT * FROM t%c%c", 'a'+i/26, 'a'+i%26), Behind, time.Now(), func() Cause { return Cause{Text: fmt.Sprint(i)} })
 	}
 	costs.Add("SELECT * FROM late", Behind, time.Now().Add(-time.Hour), func() Cause { return Cause{Text: "late"} })
-	load := costs.Load(new(Questions))
+	load := costs.Load(new(OwnQueries))
 	for _, list := range [][]Sum{load.Causes, load.Tables} {
 		var all Sum
 		for _, sum := range list {

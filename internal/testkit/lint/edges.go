@@ -167,6 +167,18 @@ func Edges() []Edge { //nolint:funlen // a table
 			Why: "errors and the positions of a session are values: they know no servers",
 		},
 		{
+			From: []string{"./internal/driver/fresh", "./internal/driver/speed"}, Only: []string{"./wal"},
+			Why: "fresh decides about rows and speed estimates times: both only calculate, and neither may depend on the other",
+		},
+		{
+			From: []string{"./internal/driver/fresh"}, Direct: true, Never: []string{"context", "net", "os", "math/rand/..."},
+			Why: "whether rows are fresh follows from positions alone: I/O and estimates belong in the packages that call fresh",
+		},
+		{
+			From: []string{"./internal/driver/engine", "./internal/driver/share", "./internal/driver/ledger"}, Direct: true, Never: []string{"regexp"},
+			Why: "only the lexer reads SQL: what a statement contains is a router.Trait",
+		},
+		{
 			From: []string{"./internal/driver/nodes"}, Never: []string{"./internal/driver/session", "./internal/driver/catalog"},
 			Why: "the state of the servers does not depend on sessions or statements: the packages above it connect them",
 		},

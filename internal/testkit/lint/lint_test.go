@@ -52,6 +52,7 @@ func TestRulesFindWhatTheyForbidAndNothingElse(t *testing.T) {
 		"messages":   TheManualExplainsWarnings,
 		"conditions": ConditionsCanBeReadAloud,
 		"removals":   OnlyDatadirDeletes,
+		"words":      RemovedWordsStayOut,
 	} {
 		t.Run(dir, func(t *testing.T) {
 			tree, err := Load(filepath.Join("testdata", dir))

@@ -22,6 +22,7 @@ func Rules() []Rule {
 		{"conditions can be read aloud", ConditionsCanBeReadAloud},
 		{"internal shows the parts", InternalShowsTheParts},
 		{"only datadir deletes", OnlyDatadirDeletes},
+		{"removed words stay out", RemovedWordsStayOut},
 	}
 }
 

@@ -5,27 +5,27 @@ import (
 	"time"
 )
 
-// A Question is a kind of query that the driver itself sends to the primary for reads.
-type Question uint8
+// An OwnQuery is a kind of query that the driver itself sends to the primary for reads.
+type OwnQuery uint8
 
-// The questions. The first three ask for the position that global reads must see, from the cheapest to the most expensive.
+// The queries. The first three ask for the position that global reads must see, from the cheapest to the most expensive.
 const (
-	PositionByCall Question = iota
+	PositionByCall OwnQuery = iota
 	PositionByStatement
 	PositionWithDefaults
 	PositionForFresh
 	PositionOfWrites
 	CatalogCheck
 
-	questionCount
+	ownQueryCount
 )
 
 const (
 	asksForPosition = "the driver asks for the primary's position, for global reads"
-	askOnce         = "if a request has many reads, set catch_up and use helios.Fresh: they then share one question, but get no help from a tracker, and miss what others commit during the request"
+	askOnce         = "if a request has many reads, set catch_up and use helios.Fresh: they then share one position query, but get no help from a tracker, and miss what others commit during the request"
 )
 
-var questions = [questionCount]Cause{
+var ownQueries = [ownQueryCount]Cause{
 	PositionByCall:       {Text: asksForPosition, Remedy: askOnce},
 	PositionByStatement:  {Text: asksForPosition + ", in a statement: on a new connection, behind a pooler, without the WAL functions, or for commits that may not be flushed"},
 	PositionWithDefaults: {Text: asksForPosition + ", and reads the catalog: for a transaction, or with synchronous_commit = off or repeatable read as a default"},
@@ -34,13 +34,13 @@ var questions = [questionCount]Cause{
 	CatalogCheck:         {Text: "the driver checks the definitions of tables, views and functions, which it must do about once a second"},
 }
 
-// Questions adds up the questions of one cluster. The zero value is ready for use, and it is safe for concurrent use.
-type Questions struct {
-	of [questionCount]struct{ calls, nanoseconds, lastUnix atomic.Int64 }
+// OwnQueries adds up the queries of one cluster. The zero value is ready for use, and it is safe for concurrent use.
+type OwnQueries struct {
+	of [ownQueryCount]struct{ calls, nanoseconds, lastUnix atomic.Int64 }
 }
 
-// Add records a question that was sent at begun, and has just been answered.
-func (qs *Questions) Add(q Question, begun time.Time) {
+// Add records a query that was sent at begun, and has just been answered.
+func (qs *OwnQueries) Add(q OwnQuery, begun time.Time) {
 	now, totals := time.Now(), &qs.of[q]
 	totals.calls.Add(1)
 	totals.nanoseconds.Add(int64(now.Sub(begun)))
@@ -48,10 +48,10 @@ func (qs *Questions) Add(q Question, begun time.Time) {
 }
 
 // Sum returns the totals of one kind.
-func (qs *Questions) Sum(q Question) Sum {
+func (qs *OwnQueries) Sum(q OwnQuery) Sum {
 	totals := &qs.of[q]
 	return Sum{
-		Name: questions[q].Text, Remedy: questions[q].Remedy, Time: time.Duration(totals.nanoseconds.Load()), Last: time.Unix(totals.lastUnix.Load(), 0),
+		Name: ownQueries[q].Text, Remedy: ownQueries[q].Remedy, Time: time.Duration(totals.nanoseconds.Load()), Last: time.Unix(totals.lastUnix.Load(), 0),
 		Calls: uint64(totals.calls.Load()), //nolint:gosec // it is not negative
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/heliosdb/helios/topology"
 )
 
-// A question is one probe on one connection, with the login if the connection is new. It has a goroutine of its own,
+// A query is one probe on one connection, with the login if the connection is new. It has a goroutine of its own,
 // so that it can keep its place in the queue of a pooler after its time limit. If each probe went to the end of a queue
 // that is always longer than this limit, none would be answered.
-type question struct {
+type query struct {
 	proof    front.Proof // the best one that it tries
 	loggedIn atomic.Bool
-	stop     context.CancelFunc // closes the connection if the question has not ended
+	stop     context.CancelFunc // closes the connection if the query has not ended
 	done     chan struct{}      // closed when the fields below are set
 
 	asker   *asker // nil if the login has failed
@@ -27,7 +27,7 @@ type question struct {
 	endedAt time.Time
 }
 
-func (q *question) ended() bool {
+func (q *query) ended() bool {
 	select {
 	case <-q.done:
 		return true
@@ -36,14 +36,14 @@ func (q *question) ended() bool {
 	}
 }
 
-// send begins a question on the watcher's connection, or on a new one unless connect is nil. The question then owns
+// send begins a query on the watcher's connection, or on a new one unless connect is nil. The query then owns
 // the connection. It calls ended at its end.
-func (w *watcher) send(ctx context.Context, connect connectFunc, ended func()) *question {
-	q := &question{asker: w.asker, done: make(chan struct{})}
+func (w *watcher) send(ctx context.Context, connect connectFunc, ended func()) *query {
+	q := &query{asker: w.asker, done: make(chan struct{})}
 	ctx, q.stop = context.WithCancel(ctx)
 	q.loggedIn.Store(connect == nil)
 	w.asker, q.proof = nil, w.firstProof()
-	w.questions.Go(func() {
+	w.queries.Go(func() {
 		defer ended()
 		defer close(q.done)
 		if connect != nil {
@@ -77,8 +77,8 @@ func (w *watcher) ask(ctx context.Context, limit time.Duration, connect connectF
 		w.drop(q)
 		return topology.Observation{}, context.Cause(waiting)
 	}
-	if w.place.question == nil {
-		w.place = place{question: q, since: time.Now()}
+	if w.place.query == nil {
+		w.place = place{query: q, since: time.Now()}
 	} else {
 		w.drop(q)
 	}
@@ -92,8 +92,8 @@ func (w *watcher) queues(ctx context.Context, loggedIn bool) bool {
 	return w.Queues != nil && w.Queues(ctx, w.node, loggedIn)
 }
 
-// accept returns the result of a question that has ended. After a success, its connection becomes the watcher's.
-func (w *watcher) accept(q *question) (topology.Observation, error) {
+// accept returns the result of a query that has ended. After a success, its connection becomes the watcher's.
+func (w *watcher) accept(q *query) (topology.Observation, error) {
 	q.stop()
 	o, err := q.o, q.err
 	w.asker = q.asker
@@ -114,54 +114,54 @@ func (w *watcher) accept(q *question) (topology.Observation, error) {
 	return o, err
 }
 
-// drop ends a question and closes its connection.
-func (w *watcher) drop(q *question) {
+// drop ends a query and closes its connection.
+func (w *watcher) drop(q *query) {
 	q.stop()
 	<-q.done
 	w.close(q.asker)
 }
 
-// A place is the oldest question of a watcher that waits in the queue of a pooler. The zero value means that there is none.
+// A place is the oldest query of a watcher that waits in the queue of a pooler. The zero value means that there is none.
 type place struct {
-	question *question
-	since    time.Time // when its time limit has passed
-	askedAt  time.Time // when the last question was found to wait
+	query   *query
+	since   time.Time // when its time limit has passed
+	askedAt time.Time // when the last query was found to wait
 }
 
 // leave gives up the place in the queue.
 func (w *watcher) leave() {
-	if q := w.place.question; q != nil {
+	if q := w.place.query; q != nil {
 		w.drop(q)
 	}
 	w.place = place{}
 }
 
-// longestPlaceKept is the longest time without a further question while one waits, in multiples of the time limit.
+// longestPlaceKept is the longest time without a further query while one waits, in multiples of the time limit.
 const longestPlaceKept = 16
 
-// keepPlace stands in for a probe while a question waits. It returns the answer, or a queuedError as long as the
-// pooler is alive. It returns errAskAgain if a further question is due: the pooler may refuse it because its server
-// is down, or pass it to another server. These questions become rarer, because PgBouncer does not notice that a waiting
+// keepPlace stands in for a probe while a query waits. It returns the answer, or a queuedError as long as the
+// pooler is alive. It returns errAskAgain if a further query is due: the pooler may refuse it because its server
+// is down, or pass it to another server. These queries become rarer, because PgBouncer does not notice that a waiting
 // client has gone (pause_client in objects.c), and counts it for max_client_conn.
 func (w *watcher) keepPlace(ctx context.Context) (topology.Observation, error) {
 	p := w.place
 	pause := min(p.askedAt.Sub(p.since), longestPlaceKept*w.timeout())
-	if !p.question.ended() && time.Since(p.askedAt) < pause {
+	if !p.query.ended() && time.Since(p.askedAt) < pause {
 		waiting, cancel := context.WithTimeout(ctx, w.timeout())
 		defer cancel()
-		if !w.queues(waiting, false) && !p.question.ended() {
+		if !w.queues(waiting, false) && !p.query.ended() {
 			w.leave()
 			return topology.Observation{}, w.noAnswer()
 		}
 		select {
-		case <-p.question.done:
+		case <-p.query.done:
 		case <-waiting.Done():
 			return topology.Observation{}, queuedError{w.noAnswer()}
 		}
 	}
-	if p.question.ended() {
+	if p.query.ended() {
 		w.place = place{}
-		if o, err := w.accept(p.question); err == nil {
+		if o, err := w.accept(p.query); err == nil {
 			return o, nil
 		}
 	}

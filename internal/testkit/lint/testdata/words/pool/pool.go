@@ -1,0 +1,6 @@
+package pool
+
+// LockPatience is released.
+const LockPatience = 1
+
+const dialPatience = 2
