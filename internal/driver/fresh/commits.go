@@ -14,13 +14,15 @@ import (
 // position covers it (RecordTransactionCommit in xact.c). Replicas get that position late, so it is asked for only in these cases:
 //
 //   - This process has made such a commit: see NoteUnflushed.
-//   - It is the default of the server, or of a role, a database or a subscription. The primary finds that out if [Query.Defaults] is set.
-//     Otherwise the answer assumes that no default is off, and the read's replica must confirm this: see [Defaults].
+//   - It is the default of the server. Each reply tells that, and then has the insert position.
+//   - It is the default of a role, a database or a subscription: "the defaults" below. The primary looks them up if [Query.Defaults] is set.
+//     Otherwise the answer assumes that none is off, and the read's replica must confirm this: see [Defaults].
 //
-// A commit of another program that has set it to off for its own connection is not covered until it is flushed.
+// If another program has it off only for its own connection, its commits are not covered until they are flushed. That includes a
+// connection that was made while a default was off.
 type Commits struct {
 	unflushed      atomic.Uint64 // grows with each commit of this process that may not have waited for its flush
-	defaultsDenied atomic.Bool   // whether the user must not read the defaults
+	defaultsDenied atomic.Bool   // whether the role lacks the permission to read the defaults
 	offByDefault   atomic.Bool   // whether the last reply with the defaults had one that is off
 
 	mu       sync.Mutex
@@ -42,7 +44,8 @@ type Query struct {
 	unflushed uint64 // Commits.unflushed before the query
 }
 
-// Query returns the next position query. With withDefaults, its answer needs no confirmation by a replica.
+// Query returns the next position query. With withDefaults, its answer needs no confirmation by a replica. modeIsHidden means
+// that the connection string sets synchronous_commit, so that no reply shows the default of the server.
 func (c *Commits) Query(withDefaults, modeIsHidden bool) Query {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,14 +59,14 @@ func (c *Commits) Query(withDefaults, modeIsHidden bool) Query {
 type Reply struct {
 	wal.Position
 	Inserted     bool // whether that is the insert position
-	ByXID        bool // whether it is a transaction ID, which covers all commits too
+	ByXID        bool // whether transaction IDs stand in for all positions, because the servers refuse the WAL functions; they cover all commits
 	OffByDefault bool // with Query.Defaults: whether one of them is off
 }
 
 // An Answer is a position that covers the commits before its Query.
 type Answer struct {
 	wal.Position
-	withAnyDefaults bool // false if that is so only if no default of synchronous_commit is off
+	withAnyDefaults bool // whether it does so whatever the defaults are
 }
 
 // Answer returns what follows from the reply to q.
@@ -76,14 +79,14 @@ func (c *Commits) Answer(q Query, r Reply) Answer {
 	if c.inserted.Timeline == r.Timeline {
 		r.LSN = max(r.LSN, c.inserted.LSN)
 	}
-	if r.Inserted {
+	if r.Inserted && r.Timeline >= c.inserted.Timeline { // the reply of a former primary may come late
 		c.inserted = r.Position
 		c.covered = max(c.covered, q.unflushed)
 	}
 	return Answer{r.Position, q.Defaults || r.Inserted || r.ByXID}
 }
 
-// Defaults keeps [Evidence.DefaultsLSN] for one replica. A new default of synchronous_commit is a commit like any other. So if the
+// Defaults keeps [Evidence.DefaultsLSN] for one replica. The defaults are in the catalog, so a new one is a commit. So if the
 // replica has replayed the primary's answer and has no default that is off, the primary had none either. It is safe for concurrent use.
 type Defaults struct{ lsn atomic.Uint64 }
 
@@ -93,8 +96,8 @@ func (d *Defaults) LSN() wal.LSN { return wal.LSN(d.lsn.Load()) }
 // Forget voids what is known.
 func (d *Defaults) Forget() { d.lsn.Store(0) }
 
-// Note takes what the replica has told about the defaults after its position. With oneSnapshot, that query has seen an
-// older state than the position before it.
+// Note takes the result of the query for the defaults that has followed the proof e. With oneSnapshot, as at repeatable read, that
+// query has seen an older state than the position in e.
 func (d *Defaults) Note(e Evidence, anyIsOff, oneSnapshot bool) {
 	switch {
 	case anyIsOff:

@@ -82,6 +82,7 @@ func TestAnUnflushedCommitIsCoveredUntilItIsFlushed(t *testing.T) {
 	c.Answer(first, Reply{Position: at(600), Inserted: true})
 	second := c.Query(false, false)
 	c.Answer(second, Reply{Position: at(700), Inserted: true})
+	c.Answer(second, Reply{Position: wal.Position{Timeline: 1, LSN: 900}, Inserted: true})
 	third := c.Query(false, false)
 	if !first.Inserted || !second.Inserted || third.Inserted {
 		t.Errorf("the queries are %+v, %+v and %+v; want the insert position in the first two", first, second, third)
