@@ -1,36 +1,38 @@
-// Package fresh decides whether the rows of a replica may be returned. It does no I/O, reads no clock, and has no estimates.
+// Package fresh decides whether the rows of a replica may be returned. It does no I/O and reads no clock.
 //
-//	need.go      what a read must see at each level: a [Need]
+//	need.go      what a read must see at each consistency level: a [Need]
 //	evidence.go  what the driver knows about a replica: [Evidence]
 //	verify.go    [Verify], which compares the two
 //	commits.go   which position of the primary covers all commits, with any synchronous_commit
 //
-// Single reads, reads in a group, read-only transactions, polls and the catalog's look-ups all call Verify. Only Verify makes a
-// [Result] that is fresh, and only the functions in need.go make a Need that it accepts. The zero value of both refuses. So a wrong
-// choice of a node or of a wait (package speed) costs time, and never makes a read stale.
+// Single reads, reads that share a round trip, read-only transactions, and the driver's own queries to replicas all call Verify.
+// Only Verify makes a [Result] that is fresh, and the zero Need and the zero Result refuse. So a wrong choice of a node or of a
+// wait (package speed) costs time, and never makes a read stale.
 //
 // # Why no read is stale
 //
-// A commit is one record in the WAL. A replica replays the records of a timeline in order, and its replay position moves past a
-// commit only when new snapshots show it (ApplyWalRecord in xlogrecovery.c). So a read is fresh if two things hold:
+// A commit is one record in the WAL, and its position is the end of that record. A replica replays the records of a timeline in
+// order. Its replay position reaches that of a commit only after new snapshots show the commit (ApplyWalRecord in xlogrecovery.c).
+// So a read is fresh if two things hold:
 //
 //  1. Its Need is a position at or after each commit that the read must see.
 //  2. Its replica had replayed this position, on the same timeline, before the read took its snapshot.
 //
-// Verify checks the second. The evidence is an earlier answer of the replica, or a [Proof] in the round trip of the read. An earlier
-// answer holds because replay only goes back in a restart. A restart ends all connections, and each new connection voids the earlier answers.
+// Verify checks the second, with a [Proof] in the round trip of the read, or with an earlier answer of the replica. An earlier answer
+// holds because replay goes back only in a restart. A restart ends all connections, and each new connection voids the earlier
+// answers. A connection to a pooler may survive it, so there each read needs a proof. The first depends on the level:
 //
-// The first depends on the level.
+// A session read must see what its session has written and read. After each commit and each read, the driver stores a position at or
+// after it in the session, before the application learns the result. While that position is not known, the session has no Need,
+// and reads on the primary. [Session] requires the stored position. Statements without a session of their own must see only the
+// writes of their process, so for them it is enough to have the last write to the read's tables.
 //
-// A session read must see what its session has written and read. After each commit and each read, the driver stores a position
-// behind it in the session, before the application learns the result. Until that position is known, the session has no Need, and
-// reads on the primary. [Session] requires the stored position.
-//
-// A global read must see each commit that any program has got acknowledged before the read began. After that beginning, the driver
-// sends a position query to the primary, as in Raft's ReadIndex. Commits are flushed before they are acknowledged, so the flush
-// position in the answer covers them. [Commits] handles synchronous_commit = off, with which they are not. [Global] requires that
-// position, or the last commit to the read's tables if a tracker has decoded all WAL up to the answer. The read may be on its way to a
-// replica meanwhile, but it has no Need until the answer is there.
+// A global read must see each commit that was acknowledged to any client before the read began. After that beginning, the driver
+// sends a position query to the primary, as in Raft's ReadIndex. A commit is flushed before it is acknowledged, so the flush
+// position in the answer covers it, and [Global] requires that position. The read may be on its way to a replica meanwhile, but
+// it has no Need until the answer is there. A tracker is a process that decodes the WAL, and tells the last commit to each table.
+// If it has decoded all WAL up to the answer, the last commit to the read's tables is enough. With synchronous_commit = off, a
+// commit is acknowledged before its flush: [Commits] covers those, unless another program has set it for its own connection.
 //
 // A transaction has the Need of its first read, for all tables. Its later reads use the same snapshot or a later one on the same
 // server. A global read that takes a new snapshot is verified again.
@@ -38,15 +40,17 @@
 // # What the callers must ensure
 //
 //   - Evidence without a proof is taken after the read has got its connection, and before it is sent (nodes.Node.Evidence).
-//   - Reads share only a position query that is not sent yet (nodes.SharedQuery), and its answer is that of the present primary
-//     (ledger.Ledger.AwaitPrimary).
-//   - A session's position is translated to the present timeline, or the loss of its writes is reported (ledger.Ledger.Required).
+//   - A read may join a position query only before that is sent (nodes.SharedQuery), and the answer counts only if its node is still
+//     the primary (ledger.Ledger.AwaitPrimary).
+//   - After a failover, a session's position counts only if the new timeline contains it. Otherwise the read reports the loss
+//     (ledger.Ledger.Required).
 //
-// scripts/test-rules removes each rule of this package in turn, and requires a stale read for each way of reading.
+// scripts/test-rules removes each rule of this package in turn, and checks that each way to read then returns stale rows.
 //
 // # Adding a kind of evidence
 //
-// Evidence is about one replica, so a fact that holds for one replica becomes a field of it, which nodes.Node.Evidence fills in.
-// If the fact holds for a limited time, the field includes the end of that time, and the Need gets the beginning of the read. The
-// callers read the clock. Verify compares the two values, and all ways of reading then follow the new rule.
+// Evidence is about one replica. So a fact that holds for one replica becomes a field of it, which nodes.Node.Evidence fills in. If
+// the fact holds for a limited time, the field includes the end of that time. A Need that relies on it comes from a new function in
+// need.go, and has the time at which the read began. Verify gets a case that refuses such a Need unless the read began before that
+// end. The callers read the clock, and choose this Need instead of that of [Global]. No way to read needs a check of its own.
 package fresh

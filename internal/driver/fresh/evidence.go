@@ -7,7 +7,7 @@ type Evidence struct {
 	Timeline    wal.Timeline // that of the cluster if the replica is known to follow it; otherwise 0
 	ReplayLSN   wal.LSN      // the replica has replayed up to here
 	Generation  uint64       // stands for one server and the time since its last new connection or timeline; never 0
-	DefaultsLSN wal.LSN      // when the replica had replayed this, no default of synchronous_commit was off
+	DefaultsLSN wal.LSN      // when the replica had replayed this, no default of synchronous_commit was off, see Defaults
 	Proof       Proof        // zero if ReplayLSN is from an earlier answer
 }
 
@@ -16,7 +16,7 @@ type Proof struct {
 	Asked bool
 	// InRecovery is false if the node has not answered, or was promoted. Its position may then be on a newer timeline.
 	InRecovery bool
-	// KnownServer means that the answer is from the primary's database, on a server whose timeline the driver has probed. A pooler may
+	// KnownServer means that the answer is from the primary's database, on a server whose timeline the driver knows. A pooler may
 	// pass a query to any other.
 	KnownServer bool
 	// BeforeSnapshot is false if the query for the position has taken the snapshot for the read too, as at the isolation level

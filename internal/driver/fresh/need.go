@@ -19,18 +19,20 @@ func (n Need) LSN() wal.LSN { return n.at.LSN }
 // DefaultsLSN returns the position up to which the replica must have looked at the defaults of synchronous_commit; 0 for none.
 func (n Need) DefaultsLSN() wal.LSN { return n.defaultsLSN }
 
-// ShownBy returns n for a position that the session has got from the replica with this Evidence.Generation. Such a position is one byte
-// after the replica's own, to cover a record that it was replaying (pool.Sight). That same server shows no less now, so it need
-// not have replayed the last byte.
+// ShownBy returns n for a replica with this Evidence.Generation, which has shown the position in n to the session. The caller must know that.
+//
+// A replica shows a commit just before its replay position moves. So after a read there, the session's position may be one byte
+// beyond the replica's (pool.Sight). That server still shows all that the session has seen, so it need not have replayed the last byte.
 func (n Need) ShownBy(generation uint64) Need {
 	n.shownBy = generation
 	return n
 }
 
-// At returns the need for a position that the primary has told. Strong reads and the catalog's look-ups have such a need.
+// At returns the need for a position that the primary has told. The driver's look-ups in pg_catalog have such a need, and so do
+// strong reads, for which package strong makes further checks.
 func At(p wal.Position) Need { return Need{known: true, at: p} }
 
-// AnyPosition returns the need of a poll: the replica must tell a position on the timeline.
+// AnyPosition returns the need of a query that only finds out how far a replica is: it must tell a position on the timeline.
 func AnyPosition(on wal.Timeline) Need { return At(wal.Position{Timeline: on, LSN: 1}) }
 
 // Eventual returns the need of an eventual read. The driver has classified the read by the catalog as it was at schemaLSN. With an older
@@ -47,7 +49,7 @@ func Bounded(on wal.Timeline, primaryLSN, schemaLSN wal.LSN) Need {
 // Seen has the positions that a session read depends on.
 type Seen struct {
 	LSN          wal.LSN // after all that the session has written and read
-	AffectingLSN wal.LSN // after those of its writes that can change the result; the highest value if all can
+	AffectingLSN wal.LSN // after the last write to the read's tables; math.MaxUint64 if all of LSN counts, as in a session of the application
 	SharedLSN    wal.LSN // what all sessions must see, such as the commits before the program began
 	SchemaLSN    wal.LSN // see Eventual
 }
@@ -62,8 +64,8 @@ type Global struct {
 	Primary    Answer  // to a position query that was sent after the read had begun
 	SessionLSN wal.LSN // what the read needs at the level session
 
-	// A tracker has decoded the WAL up to DecodedLSN. Up to there, no commit after LastCommitLSN can affect the read, and none
-	// after FloorLSN has changed a catalog. All are 0 without a tracker.
+	// A tracker has decoded the WAL up to DecodedLSN. Up to there, no commit after FloorLSN has changed a catalog, and none after
+	// LastCommitLSN can affect the read. LastCommitLSN is at least FloorLSN. All are 0 without a tracker.
 	DecodedLSN, LastCommitLSN, FloorLSN wal.LSN
 }
 

@@ -20,8 +20,10 @@ const (
 	groupTime = 2 * time.Millisecond
 	// largestGroup is the maximum number of reads in a group. More would hardly save time.
 	largestGroup = 64
-	// leastSlack and MostSlack bound the time for which a group waits, beyond an empty round trip.
-	leastSlack, MostSlack = 3 * time.Millisecond, 20 * time.Millisecond
+	// leastSlack is the least time for which a group waits beyond a round trip.
+	leastSlack = 3 * time.Millisecond
+	// MostSlack is the longest such time.
+	MostSlack = 20 * time.Millisecond
 	// fewestLanes is the number of groups that may always run at the same time.
 	fewestLanes = 4
 	// costPerLane is half of the processor time that a client needs for a read with its own round trip.
