@@ -14,6 +14,8 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
+const trackedRead = "SELECT v FROM tracked"
+
 // A trackedTable has one row, which global reads get from a replica with the help of a tracker.
 type trackedTable struct {
 	*pgtest.Cluster
@@ -40,7 +42,7 @@ func TestNoReadWithATrackerIsStale(t *testing.T) {
 		"tracker and a default": func(ctx context.Context, s *trackedTable) {
 			pgtest.OK(s.t, s.Primary().Exec(ctx, "CREATE ROLE hasty; ALTER ROLE hasty SET synchronous_commit = off"))
 			pgtest.OK(s.t, s.WaitCaughtUp(ctx))
-			s.awaitHelp(ctx)
+			s.awaitHelp(func() { harness.ClusterOf(s.t, s.db).Explain(ctx, trackedRead) }) // a read would find the default without the tracker
 			pgtest.OK(s.t, s.Primary().Exec(ctx, "SET synchronous_commit = off; "+update)) // as that role would
 		},
 	} {
@@ -70,19 +72,19 @@ func startTrackedTable(t *testing.T, callers int) *trackedTable {
 	startTracker(t, c, address)
 	s := &trackedTable{Cluster: c, t: t, tracker: harness.StartProxy(t, address), callers: callers}
 	s.db = open(t, c, "consistency=global", "catch_up=0", "pool_max_conns=2", "companion_sslmode=disable", "tracker="+s.tracker.Addr())
-	s.awaitHelp(ctx)
+	s.awaitHelp(func() { s.read(ctx) })
 	return s
 }
 
-// awaitHelp reads until the tracker has helped for long enough that the driver knows the table's files, and trusts the text in a group.
-func (s *trackedTable) awaitHelp(ctx context.Context) {
+// awaitHelp calls read until the tracker has helped for long enough that the driver knows the table's files, and trusts the text in a group.
+func (s *trackedTable) awaitHelp(read func()) {
 	rounds := 0
 	harness.Await(s.t, "reads with the tracker", func() bool {
-		s.read(ctx)
+		read()
 		if status := harness.ClusterOf(s.t, s.db).Status().Tracker; status != nil && status.Reason == "" {
 			rounds++
 		}
-		return rounds >= 50
+		return rounds >= 100
 	})
 }
 
@@ -93,7 +95,7 @@ func (s *trackedTable) read(ctx context.Context) bool {
 	for range s.callers {
 		all.Go(func() {
 			var v int
-			if err := s.db.QueryRowContext(ctx, "SELECT v FROM tracked").Scan(&v); err != nil {
+			if err := s.db.QueryRowContext(ctx, trackedRead).Scan(&v); err != nil {
 				s.t.Error(err)
 			} else if v == 0 {
 				old.Store(true)
