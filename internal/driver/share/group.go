@@ -172,14 +172,12 @@ func (g *group) prepareMissing(ctx context.Context) error {
 // exchange sends the reads, with one proof before them and one position after them, and reads the answers.
 func (g *group) exchange(ctx context.Context) error {
 	conn, prove, look, primary := g.conn, false, false, false
-	defaults := false
 	g.begun = time.Now()
 	for i, r := range g.reads {
 		r.spoilt = !r.bind(conn, g.prepared[i])
 		if !r.spoilt {
 			g.sent, g.batch = append(g.sent, r), append(g.batch, &r.bound)
 			prove, look, primary = prove || g.mustProve(r), look || r.Look, primary || r.OnPrimary
-			defaults = defaults || r.CheckDefaults
 		}
 	}
 	if len(g.sent) == 0 {
@@ -187,7 +185,7 @@ func (g *group) exchange(ctx context.Context) error {
 	}
 	call := g.line.node.NewCall(conn)
 	call.Batch, call.Check, call.Look, call.CommitsNothing = g.batch, prove, look, true
-	call.CheckDefaults = defaults
+	call.CheckDefaults = prove && slices.ContainsFunc(g.sent, func(r *Read) bool { return r.CheckDefaults })
 	// A group keeps the locks of one read while the next waits for others. With a migration that is a deadlock, which
 	// single reads cannot cause. The server must end the wait itself, because some proxies drop cancel requests.
 	call.LimitLocks = len(g.sent) > 1

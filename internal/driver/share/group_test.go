@@ -614,3 +614,22 @@ func TestClosingEndsTheReadsOfAGroup(t *testing.T) {
 		})
 	}
 }
+
+func TestAGroupOnThePrimaryDoesNotAskForTheDefaults(t *testing.T) {
+	playCrowd(t, "&pooler=transaction&consistency=global&catch_up=1s", func(c *crowd) {
+		c.train(helios.Primary(c.Context()))
+		c.Node(2).StopReplay()
+		c.CommitElsewhere()
+		c.ResetLog()
+		for _, r := range c.together(c.numbered) {
+			if r.err != nil || r.node != "n1" {
+				c.Errorf("read = %+v, want an answer of n1", r)
+			}
+		}
+		for _, text := range c.Node(1).Statements() {
+			if strings.Contains(text, "pg_db_role_setting") {
+				c.Errorf("the primary has executed %s", text)
+			}
+		}
+	})
+}
