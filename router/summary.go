@@ -56,7 +56,7 @@ type summarizer struct {
 type clause struct {
 	query  bool  // FROM names a table here, unlike in extract(year FROM t)
 	inFrom bool  // a comma or USING is followed by another table
-	named  token // the name after the last WITH, RECURSIVE or comma
+	named  token // the name after the last WITH or RECURSIVE, or after the last comma before the command
 }
 
 // advance moves to the next token.
@@ -88,8 +88,8 @@ func (s *summarizer) token() bool {
 	case comma:
 		s.expects = s.clauses[s.depth].inFrom
 	case name, quoted, escapedName:
-		if s.last.kind == comma || s.last.word == wordWith || s.last.word == wordRecursive {
-			s.clauses[s.depth].named = s.cur
+		if at := &s.clauses[s.depth]; (s.last.kind == comma && !at.query) || s.last.word == wordWith || s.last.word == wordRecursive {
+			at.named = s.cur
 		}
 		switch {
 		case s.last.kind == dot:

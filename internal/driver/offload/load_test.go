@@ -60,6 +60,8 @@ func TestASummaryHasEachTableOnce(t *testing.T) {
 		`select * FROM Users WHERE id IN (select 1 FROM public.orders, users)`:                      "SELECT orders, users",
 		`SELECT * FROM "a.b"."My table", "select"`:                                                  "SELECT My table, select",
 		`WITH a AS (SELECT * FROM kine), b(x) AS MATERIALIZED (SELECT 1 FROM a) SELECT * FROM a, b`: "SELECT kine",
+		`SELECT id, orders.n, rank() OVER w FROM users, orders WINDOW w AS (ORDER BY n)`:            "SELECT orders, users",
+		`SELECT id, orders.n FROM orders CROSS JOIN f(n) AS (a int)`:                                "SELECT f, orders",
 		`SELECT 'FROM secret'`: "SELECT",
 		``:                     "",
 	} {
