@@ -39,7 +39,7 @@ const (
 	mayWrite             // it may write, or may use state of the server session
 )
 
-// A assessment is what a Catalog knows of a name.
+// An assessment is what a Catalog knows of a name.
 type assessment struct {
 	harm   harm
 	reason string // for Statement.Reason; "" if harmless or absent
