@@ -103,10 +103,7 @@ func (n *Node) Generation() uint64 {
 // Showed records the replay position that came with the answer to a read. generation is that before the read
 // was sent.
 func (n *Node) Showed(generation uint64, replayed wal.LSN) {
-	if replayed <= n.load.Replay() {
-		return
-	}
-	if n.Evidence().Timeline != 0 {
+	if replayed > n.load.Replay() && n.Evidence().Timeline != 0 {
 		n.fitness.showed(generation, replayed)
 	}
 }
