@@ -142,6 +142,9 @@ func (s *Set) answered(conn *pgconn.PgConn, o *topology.Observation) error {
 	if err := s.checkProbe(o, link.backend == front.Answer{}); err != nil {
 		return err
 	}
+	if link.backend == (front.Answer{}) { // a new connection may lead to a server that is further away
+		n.trip.Forget()
+	}
 	a := front.Answer{PID: o.PID, Addr: o.ServerAddr}
 	if !o.StartedAt.IsZero() {
 		a.Started = o.StartedAt.UnixMicro()

@@ -107,3 +107,17 @@ func TestATextThatIsSlowNowAndThenSoonStopsSharing(t *testing.T) {
 		})
 	}
 }
+
+func TestSharingResumesAtOnceWhenANodeHasMovedAway(t *testing.T) {
+	tier.Quick(t)
+	playLoad(t, 0, func(int64) bool { return false }, func(l *load) {
+		l.SetLatency(40 * loadTrip)
+		l.Node(1).Reset()
+		l.Pass(2 * time.Second)
+		shared := l.Driver.Stats().SharedReads
+		l.Pass(time.Second)
+		if got := l.Driver.Stats().SharedReads - shared; got < 10*loadClients {
+			l.Errorf("at the new distance, %d reads have shared a round trip in a second, want at least %d", got, 10*loadClients)
+		}
+	})
+}

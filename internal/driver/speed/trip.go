@@ -25,6 +25,9 @@ func (t *Trip) Noise() time.Duration { return time.Duration(t.noise.Load()) }
 // Queued reports whether one of the last three probes has waited.
 func (t *Trip) Queued() bool { return t.queuedIn.Load()&0b111 != 0 }
 
+// Forget lets the next probe set the shortest time, however long it takes.
+func (t *Trip) Forget() { t.shortest.Store(0) }
+
 // Saw takes the time until an answer. A statement that has failed or was cancelled may have taken less than a round trip.
 func (t *Trip) Saw(d time.Duration) {
 	if d < t.Shortest() {
