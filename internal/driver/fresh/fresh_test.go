@@ -25,6 +25,7 @@ func TestVerify(t *testing.T) {
 		"two bytes less":               {At(at(502)).ShownBy(7), func(*Evidence) {}, false},
 		"another timeline":             {At(at(500)), func(e *Evidence) { e.Timeline = 1 }, false},
 		"an unknown timeline":          {AnyPosition(2), func(e *Evidence) { e.Timeline = 0 }, false},
+		"no timeline on either side":   {AnyPosition(0), func(e *Evidence) { e.Timeline = 0 }, false},
 		"a read that needs nothing":    {Eventual(2, 0), func(e *Evidence) { *e = Evidence{} }, true},
 		"a proof":                      {At(at(500)), func(e *Evidence) { e.Proof = proof }, true},
 		"of a promoted node":           {At(at(500)), func(e *Evidence) { e.Proof = proof; e.Proof.InRecovery = false }, false},

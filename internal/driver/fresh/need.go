@@ -30,7 +30,7 @@ func (n Need) ShownBy(generation uint64) Need {
 
 // At returns the need for a position that the primary has told. The driver's look-ups in pg_catalog have such a need, and so do
 // strong reads, for which package strong makes further checks.
-func At(p wal.Position) Need { return Need{known: true, at: p} }
+func At(p wal.Position) Need { return Need{known: p.Timeline != 0 || p.LSN == 0, at: p} }
 
 // AnyPosition returns the need of a query that only finds out how far a replica is: it must tell a position on the timeline.
 func AnyPosition(on wal.Timeline) Need { return At(wal.Position{Timeline: on, LSN: 1}) }
