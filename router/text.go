@@ -124,3 +124,13 @@ func (s *Statement) Fingerprint() uint64 {
 	}
 	return s.digest.Load()
 }
+
+// FirstWord returns the name, keyword or parameter with which sql begins, or the name in quotes. If it begins with something else, the result
+// is its first byte.
+func FirstWord(sql string) string {
+	scan := scanner{src: sql[:min(len(sql), maxSQL)]}
+	if t := scan.next(); t.start == 0 && (t.isName() || strings.HasPrefix(sql, "$")) {
+		return sql[:t.end]
+	}
+	return sql[:min(len(sql), 1)]
+}

@@ -3,6 +3,8 @@ package sqlshape
 import (
 	"slices"
 	"strings"
+
+	"github.com/heliosdb/helios/router"
 )
 
 // A token is a word, a quoted name, a constant or a sign. Its text is "" after the end.
@@ -41,34 +43,9 @@ func (r *reader) take() token {
 // advance moves the first token of r.rest to r.next.
 func (r *reader) advance() {
 	text, spaced := strings.CutPrefix(r.rest, " ")
-	n := tokenLength(text)
+	n := len(router.FirstWord(text))
 	r.next, r.rest = token{text: text[:n], spaced: spaced}, text[n:]
 	if n > 1 && text[0] == '$' {
 		r.next.text = constant
 	}
 }
-
-// tokenLength returns the length of the first token in text.
-func tokenLength(text string) int {
-	n := 1
-	switch {
-	case text == "":
-		return 0
-	case text[0] == '"':
-		for n = 0; n < len(text) && text[n] == '"'; { // a doubled quote continues the name
-			n += 2 + strings.IndexByte(text[n+1:], '"')
-		}
-	case text[0] == '$':
-		for n < len(text) && isDigit(text[n]) {
-			n++
-		}
-	case isLetter(text[0]):
-		for n < len(text) && (isLetter(text[n]) || isDigit(text[n]) || text[n] == '$') {
-			n++
-		}
-	}
-	return n
-}
-
-func isDigit(b byte) bool  { return '0' <= b && b <= '9' }
-func isLetter(b byte) bool { return b >= 0x80 || b == '_' || ('a' <= b|0x20 && b|0x20 <= 'z') }
