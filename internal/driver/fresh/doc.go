@@ -7,7 +7,7 @@
 //
 // Single reads, reads that share a round trip, read-only transactions, and the driver's own queries to replicas all call Verify.
 // Only Verify makes a [Result] that is fresh, and the zero Need and the zero Result refuse. So a wrong choice of a node or of a
-// wait (package speed) costs time, and never makes a read stale.
+// wait (package speed) costs time, and never makes a read stale. Only a read for which the caller names the node has no Need.
 //
 // # Why no read is stale
 //
@@ -23,9 +23,9 @@
 // answers. A connection to a pooler may survive it, so there each read needs a proof. The first depends on the level:
 //
 // A session read must see what its session has written and read. After each commit and each read, the driver stores a position at or
-// after it in the session, before the application learns the result. While that position is not known, the session has no Need,
-// and reads on the primary. [Session] requires the stored position. Statements without a session of their own must see only the
-// writes of their process, so for them it is enough to have the last write to the read's tables.
+// after it in the session, before the application learns the result. [Session] requires that position, with one exception for its last
+// byte ([Need.ShownBy]). While a position that a read needs is not known, the read has no Need, and uses the primary. Statements
+// without a session of their own must see only the writes of their process, so for them the last write to the read's tables is enough.
 //
 // A global read must see each commit that was acknowledged to any client before the read began. After that beginning, the driver
 // sends a position query to the primary, as in Raft's ReadIndex. A commit is flushed before it is acknowledged, so the flush
@@ -44,6 +44,7 @@
 //     the primary (ledger.Ledger.AwaitPrimary).
 //   - After a failover, a session's position counts only if the new timeline contains it. Otherwise the read reports the loss
 //     (ledger.Ledger.Required).
+//   - The tables of a read include all that it can reach, also through views, functions and policies (package catalog).
 //
 // scripts/test-rules removes each rule of this package in turn, and checks that each way to read then returns stale rows.
 //
