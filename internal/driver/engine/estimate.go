@@ -13,9 +13,9 @@ func (c *chooser) expect(q *query) {
 	if q.expected.Guesses != nil || (q.level.Kind != LevelGlobal && !c.config.Spill) {
 		return
 	}
-	delay := max(min(c.waiters.UsualDelay(), q.catchUp), speed.Noticeable)
-	now := speed.Circumstances{Wait: delay + 2*c.nodes.PrimaryTrip(), Spill: c.config.Spill} // with the position query and a poll
-	if !now.Spill {                                                                          // with it, reads reach the primary, and measure its queue
+	wait := max(min(c.waiters.UsualDelay(), q.catchUp), speed.Noticeable) + 2*c.nodes.PrimaryTrip() // with the position query and a poll
+	now := speed.Circumstances{Wait: wait, Spill: c.config.Spill}
+	if !now.Spill { // with it, reads reach the primary, and measure its queue
 		now.Queue = speed.Noticeable * time.Duration((int(c.globalReads.Load())-1)/c.config.crowd())
 	}
 	q.expected = c.times.Of(q.stmt.Fingerprint()).Expect(now)

@@ -245,7 +245,7 @@ func (c *chooser) decidePrimary(r *nodes.Routes, q *query, why string, p *place)
 // findRequiredLSN sets what a replica must have at the level of the read. The error says why no replica can answer.
 func (c *chooser) findRequiredLSN(s *routing, t *tries, p *place) (err error) {
 	r, q, on := s.routes, s.q, s.routes.View.Timeline
-	lsn, known := t.awaited(r)
+	lsn, known := t.sees.LSN, t.sees.LSN != 0 && t.sees.Timeline == on // a read that has waited needs nothing newer
 	need := fresh.At(t.sees)
 	switch q.level.Kind {
 	case LevelEventual:

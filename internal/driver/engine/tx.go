@@ -179,10 +179,8 @@ func isolationLevel(level sql.IsolationLevel) (pgx.TxIsoLevel, error) {
 	case sql.LevelSerializable:
 		return pgx.Serializable, nil
 	case sql.LevelWriteCommitted, sql.LevelLinearizable:
-		return "", fmt.Errorf("helios: PostgreSQL has no isolation level %q", level)
-	default:
-		return "", fmt.Errorf("helios: PostgreSQL has no isolation level %q", level)
 	}
+	return "", fmt.Errorf("helios: PostgreSQL has no isolation level %q", level)
 }
 
 // add makes q part of the transaction. Some statements return a wrong result on a replica, without

@@ -111,12 +111,6 @@ func (c *chooser) worthWaiting(r *nodes.Routes, q *query, err error) bool {
 	return errors.Is(err, fault.ErrNoPrimary) || errors.Is(err, fault.ErrNoReplica) || errors.Is(err, fault.ErrSplitBrain)
 }
 
-// awaited returns the position that t has waited for. It returns false if t has not waited, or if
-// the cluster has left the timeline of this position.
-func (t *tries) awaited(r *nodes.Routes) (lsn wal.LSN, known bool) {
-	return t.sees.LSN, t.sees.LSN != 0 && t.sees.Timeline == r.View.Timeline
-}
-
 // limitCatchUp fixes the end of the wait for a replica. If the primary may answer after the wait, it gets
 // at least half of the time that ctx has left.
 func (t *tries) limitCatchUp(ctx context.Context, now time.Time, catchUp time.Duration, fallsBack bool) {

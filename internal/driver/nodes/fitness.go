@@ -274,18 +274,10 @@ func (f *fitness) proved(replayLSN, needed wal.LSN, now time.Time) {
 	f.restUntil.Store(now.Add(rest).UnixNano())
 }
 
-// rests reports whether reads must not ask the replica to prove lsn at present. The parameter now
-// points to the Unix time in ns, or to 0 if the caller has not read the clock. If it points to 0,
-// rests reads the clock if necessary, and stores the time there for the next call.
-func (f *fitness) rests(lsn wal.LSN, now *int64) bool {
-	if uint64(lsn) < f.restFrom.Load() || uint64(lsn) <= f.lastTold.Load() {
-		return false
-	}
-	until := f.restUntil.Load()
-	if until != 0 && *now == 0 {
-		*now = time.Now().UnixNano()
-	}
-	return until > *now
+// rests reports whether reads must not ask the replica to prove lsn at present.
+func (f *fitness) rests(lsn wal.LSN, now time.Time) bool {
+	mayLack := uint64(lsn) >= f.restFrom.Load() && uint64(lsn) > f.lastTold.Load()
+	return mayLack && now.UnixNano() < f.restUntil.Load()
 }
 
 // A ruleClock gives the balancer the time while a rule that ends by itself is in force. At

@@ -91,7 +91,7 @@ func TestReadsAvoidAReplicaLittleLongerThanItIsBehind(t *testing.T) {
 		failures := 0
 		for ; ; avoided += step {
 			now := begun.Add(avoided)
-			if ns := now.UnixNano(); f.rests(needed, &ns) {
+			if f.rests(needed, now) {
 				continue
 			}
 			if avoided >= behind {

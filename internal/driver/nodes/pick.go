@@ -59,9 +59,8 @@ func (s *Set) pick(r *Routes, want *Filter, seed *uint64) *Node {
 // exclude excludes replicas that the statement has already tried, that refuse connections, or that have another
 // generation. If the node must prove a position, it also excludes replicas that have just failed to do so.
 func (want *Filter) exclude(nodes []*Node, need *router.Need) {
-	now := int64(0)
 	for i, n := range nodes {
-		unlikely := want.Prove && (n.fitness.rests(want.MinLSN, &now) || (want.Reached && n.Reached() < want.MinLSN))
+		unlikely := want.Prove && (n.fitness.rests(want.MinLSN, time.Now()) || (want.Reached && n.Reached() < want.MinLSN))
 		otherGeneration := want.Generation != 0 && want.Generation != n.Generation()
 		refusing := want.FallsBack && n.fitness.refusing(need.Now)
 		if unlikely || otherGeneration || refusing || slices.Contains(want.Tried, n) {
