@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/heliosdb/helios/failover"
 	"github.com/heliosdb/helios/integration_test/internal/harness"
@@ -163,6 +164,10 @@ func (l *life) upgradeAll() {
 	l.switchOver()
 	l.awaitHealthy()
 	l.upgrade(primary)
+	harness.Await(l.t, "all companions to know max_disk_stall", func() bool {
+		_, err := operator(l.t, l.Nodes...).ChangeSettings(pgtest.Context(l.t), api.SettingsPatch{MaxDiskStall: new(api.Duration(30 * time.Second))})
+		return err == nil
+	})
 }
 
 // reinitAndWait clones a node again, and returns when the cluster is healthy.
