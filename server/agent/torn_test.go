@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/wal"
 )
 
@@ -23,6 +24,7 @@ func (r *fakeRecords) RecordsEndAt(_ context.Context, at wal.Position) (bool, er
 }
 
 func TestOnlyATornRecordPastTheForkIsLeftOut(t *testing.T) {
+	tier.Quick(t)
 	const fork = 1000
 	for name, c := range map[string]struct {
 		standby facts
@@ -44,6 +46,7 @@ func TestOnlyATornRecordPastTheForkIsLeftOut(t *testing.T) {
 }
 
 func TestFilesAreReadAgainWhenATornRecordGrows(t *testing.T) {
+	tier.Quick(t)
 	var torn tornRecord
 	files, standby := fakeRecords{end: 1000}, facts{LSN: 2000, Replay: 500}
 	torn.endOfRecords(t.Context(), &files, standby, 1000)
@@ -55,6 +58,7 @@ func TestFilesAreReadAgainWhenATornRecordGrows(t *testing.T) {
 }
 
 func TestAReplayThatStaysAtATornRecordIsStuck(t *testing.T) {
+	tier.Quick(t)
 	for name, c := range map[string]struct {
 		later         facts
 		offered, want bool
