@@ -12,6 +12,7 @@ import (
 	"github.com/heliosdb/helios/integration_test/internal/harness"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
 	"github.com/heliosdb/helios/internal/testkit/tier"
+	"github.com/heliosdb/helios/wal"
 )
 
 const trackedRead = "SELECT v FROM tracked"
@@ -42,7 +43,7 @@ func TestNoReadWithATrackerIsStale(t *testing.T) {
 		"tracker and a default": func(ctx context.Context, s *trackedTable) {
 			pgtest.OK(s.t, s.Primary().Exec(ctx, "CREATE ROLE hasty; ALTER ROLE hasty SET synchronous_commit = off"))
 			pgtest.OK(s.t, s.WaitCaughtUp(ctx))
-			s.awaitHelp(func() { harness.ClusterOf(s.t, s.db).Explain(ctx, trackedRead) }) // a read would find the default without the tracker
+			s.awaitFiles(ctx)
 			pgtest.OK(s.t, s.Primary().Exec(ctx, "SET synchronous_commit = off; "+update)) // as that role would
 		},
 	} {
@@ -67,20 +68,35 @@ func startTrackedTable(t *testing.T, callers int) *trackedTable {
 	t.Helper()
 	settings := map[string]string{"autovacuum": "off", "wal_writer_delay": "10s"}
 	c, ctx := pgtest.New(t, pgtest.Options{Replicas: 1, Settings: settings}), pgtest.Context(t)
-	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE tracked AS SELECT 0 AS v"))
+	pgtest.OK(t, c.Primary().Exec(ctx, "CREATE TABLE tracked AS SELECT 0 AS v; CREATE TABLE other ()"))
 	address := fmt.Sprint("127.0.0.1:", harness.FreePort(t))
 	startTracker(t, c, address)
 	s := &trackedTable{Cluster: c, t: t, tracker: harness.StartProxy(t, address), callers: callers}
 	s.db = open(t, c, "consistency=global", "catch_up=0", "pool_max_conns=2", "companion_sslmode=disable", "tracker="+s.tracker.Addr())
-	s.awaitHelp(func() { s.read(ctx) })
+	s.awaitHelp(ctx)
 	return s
 }
 
-// awaitHelp calls read until the tracker has helped for long enough that the driver knows the table's files, and trusts the text in a group.
-func (s *trackedTable) awaitHelp(read func()) {
+// awaitFiles waits until the read needs less than all commits, so the driver knows the table's files. It executes no read, because that
+// would find the default without the tracker.
+func (s *trackedTable) awaitFiles(ctx context.Context) {
+	pgtest.OK(s.t, s.Primary().Exec(ctx, "INSERT INTO other DEFAULT VALUES"))
+	end := harness.ValueOf[string](s.t, ctx, s.Primary(), "SELECT pg_current_wal_flush_lsn()::text")
+	all, err := wal.ParseLSN(end)
+	pgtest.OK(s.t, err)
+	harness.Await(s.t, "the files of the table", func() bool {
+		route, err := harness.ClusterOf(s.t, s.db).Explain(ctx, trackedRead)
+		pgtest.OK(s.t, err)
+		needed, err := wal.ParseLSN(route.Want)
+		return err == nil && needed < all
+	})
+}
+
+// awaitHelp reads until the tracker has helped for long enough that the driver knows the table's files, and trusts the text in a group.
+func (s *trackedTable) awaitHelp(ctx context.Context) {
 	rounds := 0
 	harness.Await(s.t, "reads with the tracker", func() bool {
-		read()
+		s.read(ctx)
 		if status := harness.ClusterOf(s.t, s.db).Status().Tracker; status != nil && status.Reason == "" {
 			rounds++
 		}
