@@ -5,7 +5,7 @@ import "context"
 // AwaitReplay waits until a standby that was shut down cleanly and started again has begun its replay. It
 // reports whether the standby still admits no session.
 func (i *Instance) AwaitReplay(ctx context.Context) (closed bool, err error) {
-	err = i.poll(ctx, func() (bool, error) { return !i.isShutDown(), nil })
+	err = i.poll(ctx, func() (bool, error) { return !i.IsShutDown(), nil })
 	return !i.reportsReady(), err
 }
 

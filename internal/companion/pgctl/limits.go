@@ -58,7 +58,7 @@ func limitsIn(control string) map[string]string {
 // each of them has a file. After a crash they may be in the WAL only.
 func (i *Instance) mayHavePrepared() bool {
 	files, err := os.ReadDir(filepath.Join(i.cfg.Dir, "pg_twophase"))
-	return err == nil && (len(files) > 0 || !i.isShutDown())
+	return err == nil && (len(files) > 0 || !i.IsShutDown())
 }
 
 // LowLimits returns the settings that are lower on a running replica than on its primary. Since

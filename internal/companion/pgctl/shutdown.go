@@ -55,7 +55,7 @@ func (i *Instance) awaitCheckpoint(ctx context.Context, p *postmaster.Process, w
 	defer patience.Stop()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for !i.isShutDown() {
+	for !i.IsShutDown() {
 		select {
 		case <-p.Done():
 			return nil
@@ -78,11 +78,11 @@ func (i *Instance) awaitCheckpoint(ctx context.Context, p *postmaster.Process, w
 	return nil
 }
 
-// isShutDown reports whether pg_control has the state DB_SHUTDOWNED or DB_SHUTDOWNED_IN_RECOVERY.
+// IsShutDown reports whether pg_control has the state DB_SHUTDOWNED or DB_SHUTDOWNED_IN_RECOVERY.
 // The server writes it after the shutdown checkpoint (CreateCheckPoint in xlog.c). The position of
-// the state is the same in PostgreSQL 13 to 19 (ControlFileData in pg_control.h). isShutDown reads
+// the state is the same in PostgreSQL 13 to 19 (ControlFileData in pg_control.h). IsShutDown reads
 // the file itself, because pg_controldata is too slow for polling.
-func (i *Instance) isShutDown() bool {
+func (i *Instance) IsShutDown() bool {
 	f, err := os.Open(filepath.Join(i.cfg.Dir, "global", "pg_control"))
 	if err != nil {
 		return false

@@ -20,9 +20,6 @@ func (i *Instance) BeginStop() error {
 	return i.failed(p.Signal(Fast.signal()))
 }
 
-// IsShutDown reports whether a server that stops has written its last checkpoint.
-func (i *Instance) IsShutDown() bool { return i.isShutDown() }
-
 // EndClients asks all backends and walsenders to end, also those that a signal has stopped.
 func (i *Instance) EndClients() error {
 	children := i.Children()
