@@ -108,6 +108,17 @@ func (d *diskDrill) wantNoFailover() {
 	}
 }
 
+// stallInEachRound stalls the disk for a time, and then waits until commits succeed again.
+func (d *diskDrill) stallInEachRound(stall time.Duration) {
+	d.t.Helper()
+	for range *drillRounds {
+		d.fault.freeze()
+		d.last(stall)
+		d.fault.thaw()
+		d.writers.await(20)
+	}
+}
+
 // last lets a fault last.
 func (d *diskDrill) last(fault time.Duration) { pgtest.OK(d.t, wait.For(d.t.Context(), fault)) }
 
@@ -152,12 +163,7 @@ func TestDrillOfShortStalls(t *testing.T) {
 	for _, fault := range []diskFault{frozenFiles, hungDevice} {
 		t.Run(string(fault), func(t *testing.T) {
 			d := startDiskDrill(t, fault, []string{"n1"}, semisyncFlag)
-			for range *drillRounds {
-				d.fault.freeze()
-				d.last(15 * time.Second)
-				d.fault.thaw()
-				d.writers.await(20)
-			}
+			d.stallInEachRound(15 * time.Second)
 			d.wantNoFailover()
 		})
 	}
@@ -169,12 +175,7 @@ func TestDrillOfAStallThatAllNodesShare(t *testing.T) {
 	for _, fault := range []diskFault{frozenFiles, hungDevice} {
 		t.Run(string(fault), func(t *testing.T) {
 			d := startDiskDrill(t, fault, []string{"n1", "n2", "n3"}, semisyncFlag, "--max_disk_stall=5s")
-			for range *drillRounds {
-				d.fault.freeze()
-				d.last(25 * time.Second)
-				d.fault.thaw()
-				d.writers.await(20)
-			}
+			d.stallInEachRound(25 * time.Second)
 			d.wantNoFailover()
 		})
 	}
