@@ -369,7 +369,7 @@ func (e *Engine) remedy() string {
 	return text.String() + "; to accept the loss of commits, run helios failover --force"
 }
 
-// lastCanContinue reports whether the last primary can be the primary again, whatever WAL the other nodes have.
+// lastCanContinue reports whether the last primary can be the primary again, without a comparison with the WAL of the other nodes.
 //
 // A node that was elected and did not become ready is no last primary: the WAL that it was elected for may have been in
 // the memory of a relay. It needs a new election with the other nodes, unless an operator has chosen it.

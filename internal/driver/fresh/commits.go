@@ -66,7 +66,7 @@ type Reply struct {
 // An Answer is a position that covers the commits before its Query.
 type Answer struct {
 	wal.Position
-	withAnyDefaults bool // whether it does so whatever the defaults are
+	withAnyDefaults bool // whether it covers them even if a default of synchronous_commit is off
 }
 
 // Answer returns what follows from the reply to q.
