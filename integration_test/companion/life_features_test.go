@@ -16,7 +16,6 @@ import (
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 	"github.com/heliosdb/helios/internal/lab/companions"
 	"github.com/heliosdb/helios/internal/lab/pgtest"
-	"github.com/heliosdb/helios/internal/testkit/tier"
 	"github.com/heliosdb/helios/internal/tracker"
 	"github.com/heliosdb/helios/wal"
 )
@@ -62,8 +61,12 @@ func (l *life) withNodeFlags(flags func(*companions.Node) []string) {
 	}
 }
 
+// lifePause is the time between two rows for the consumers. Several lives run at the same time, and their clients also write while a
+// step waits. With three times the rows, one life needs more than a core.
+const lifePause = 25 * time.Millisecond
+
 func (l *life) startWriters() {
-	l.writers = startPacedWriters(l.t, l.Cluster, 1, tier.Size(50*time.Millisecond, 10*time.Millisecond))
+	l.writers = startPacedWriters(l.t, l.Cluster, 1, 2*lifePause)
 }
 
 // auditWriters checks that all nodes have each acknowledged write, and that no write has failed.
@@ -98,7 +101,7 @@ func (l *life) startConsumers() {
 		hosts, ports = append(hosts, "127.0.0.1"), append(ports, fmt.Sprint(l.portOf[n.Companion]))
 	}
 	conninfo := fmt.Sprintf("host=%s port=%s user=consumer password=secret dbname=postgres sslmode=require", strings.Join(hosts, ","), strings.Join(ports, ","))
-	l.consumers = startConsumers(&slotCluster{Cluster: l.Cluster, t: l.t, conninfo: conninfo})
+	l.consumers = startPacedConsumers(&slotCluster{Cluster: l.Cluster, t: l.t, conninfo: conninfo}, lifePause)
 	l.awaitCopies()
 }
 

@@ -138,6 +138,12 @@ func repeat(t *testing.T, pause time.Duration, step func(context.Context)) (stop
 }
 
 func startConsumers(c *slotCluster) *consumers {
+	c.t.Helper()
+	return startPacedConsumers(c, tier.Size(25*time.Millisecond, 8*time.Millisecond))
+}
+
+// startPacedConsumers is like startConsumers, with another time between two rows.
+func startPacedConsumers(c *slotCluster, every time.Duration) *consumers {
 	t := c.t
 	t.Helper()
 	s := &consumers{slotCluster: c, received: filepath.Join(t.TempDir(), "received")}
@@ -157,7 +163,7 @@ func startConsumers(c *slotCluster) *consumers {
 			conn.Close(context.Background())
 		}
 	})
-	repeat(t, tier.Size(25*time.Millisecond, 8*time.Millisecond), func(ctx context.Context) {
+	repeat(t, every, func(ctx context.Context) {
 		s.writing.Lock()
 		defer s.writing.Unlock()
 		if conn == nil || conn.IsClosed() {
