@@ -242,6 +242,14 @@ func TestTheListNamesEachCauseAndItsRemedyMovesTheRead(t *testing.T) {
 				}
 				_, route = tt.before.do(t, c, db)
 				e := last.Load()
+				// A handle that has measured a long lag advises no catch_up. PostgreSQL 13 causes such a lag, because
+				// recoveryPausesHere in xlog.c sleeps for a second.
+				if strings.Contains(e.Remedy, "find out why the replicas are") {
+					db.Close()
+					db, last = tt.before.open(t, c)
+					cluster = harness.ClusterOf(t, db)
+					return false
+				}
 				listed := slices.ContainsFunc(cluster.CostliestReads(), func(r helios.PrimaryRead) bool {
 					return r.SQL == tt.before.read() && fits(r.Reason, r.Cause, r.Remedy) && cluster.Stats().PrimaryReads[r.Reason] >= r.Calls
 				})
