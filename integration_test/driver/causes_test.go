@@ -244,7 +244,7 @@ func TestTheListNamesEachCauseAndItsRemedyMovesTheRead(t *testing.T) {
 				e := last.Load()
 				// A handle that has measured a long lag advises no catch_up. PostgreSQL 13 causes such a lag, because
 				// recoveryPausesHere in xlog.c sleeps for a second.
-				if strings.Contains(e.Remedy, "find out why the replicas are") {
+				if strings.Contains(tt.remedy, "catch_up") && strings.Contains(e.Remedy, "find out why the replicas are") {
 					db.Close()
 					db, last = tt.before.open(t, c)
 					cluster = harness.ClusterOf(t, db)
