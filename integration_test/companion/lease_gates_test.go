@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os/exec"
-	"slices"
 	"testing"
 	"time"
 
@@ -119,11 +118,9 @@ func TestReadLeasesMakeAChangeOfThePrimaryLittleLonger(t *testing.T) {
 		before, off, on := gaps[change+" released"].median(), gaps[change+" off"].median(), gaps[change+" on"].median()
 		fmt.Printf("FIGURES %s, medians of %d: %.2f s with %s, %.2f s with read_leases=off, %.2f s with leases\n",
 			change, len(gaps[change+" on"]), before.Seconds(), sixthRelease, off.Seconds(), on.Seconds())
-		// A needless wait for a lease makes each gap longer, and a busy machine only some.
-		before, off, on = slices.Min(gaps[change+" released"]), slices.Min(gaps[change+" off"]), slices.Min(gaps[change+" on"])
-		const noise = 300 * time.Millisecond // less than a lease
+		const noise = 300 * time.Millisecond // less than a lease, so a needless wait for one is found
 		if !testing.Short() && (off > before+noise || on > off+500*time.Millisecond+noise) {
-			t.Errorf("the fastest %s takes %v with the setting off, and %v with leases; want %v, and at most 0.5 s more", change, off, on, before)
+			t.Errorf("a %s takes %v with the setting off, and %v with leases; want %v, and at most 0.5 s more", change, off, on, before)
 		}
 	}
 	k.audit(0)
