@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/heliosdb/helios/cmd/helios/internal/cli"
+	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
 // A longLine has one byte many times. It ends after 100 MB, so that a reader without a limit ends too.
@@ -107,9 +108,7 @@ func TestAStatementOfManyLinesHasALimitInEveryFormat(t *testing.T) {
 }
 
 func TestTheLimitOfAStatementIsNoneOfTheFile(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it reads 300 MB")
-	}
+	tier.Nightly(t) // it reads 300 MB
 	const prefix = "2026-03-01 10:00:00.000 UTC [7] "
 	x := strings.Repeat("x", 1<<20)
 	for start, line := range map[string]string{
