@@ -200,13 +200,14 @@ func (in *copyIn) addRow(values []driver.NamedValue) error {
 // the socket, and pgx cancels the statement (asyncClose in pgconn.go). An error of f means that the COPY has ended.
 func (in *copyIn) during(ctx context.Context, f func() error) error {
 	interrupt := func() { in.socket.Close() } //nolint:errcheck // the reader reports the failure
-	defer context.AfterFunc(ctx, interrupt)()
-	defer context.AfterFunc(in.txCtx, interrupt)()
-	if f() == nil {
+	keepForCall, keepForTx := context.AfterFunc(ctx, interrupt), context.AfterFunc(in.txCtx, interrupt)
+	err := f()
+	keptForCall, keptForTx := keepForCall(), keepForTx()
+	if err == nil && keptForCall && keptForTx { // otherwise the socket gets closed, even if f has succeeded
 		return nil
 	}
 	in.reader.Wait()
-	if ended := cmp.Or(ctx.Err(), in.txCtx.Err()); ended != nil && in.err != nil {
+	if ended := cmp.Or(ctx.Err(), in.txCtx.Err()); ended != nil {
 		in.err = fmt.Errorf("helios: COPY was interrupted: %w", ended)
 	}
 	return in.err

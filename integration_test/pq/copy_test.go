@@ -3,6 +3,7 @@ package pq_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"strings"
 	"testing"
@@ -95,4 +96,33 @@ func TestPQCopyThatWaitsForALockEndsWithItsContext(t *testing.T) {
 			wantCounter(t, ctx, db, 0)
 		})
 	}
+}
+
+// A cancellingValue ends a context when database/sql converts it, which is inside the call that has it as an argument.
+type cancellingValue struct {
+	cancel context.CancelFunc
+	text   string
+}
+
+func (v cancellingValue) Value() (driver.Value, error) {
+	v.cancel()
+	return v.text, nil
+}
+
+// The context ends in a call that sends its rows without waiting. That closes the connection, possibly after the rows were sent.
+func TestPQCopyThatIsInterruptedWhileItSendsNamesTheContext(t *testing.T) {
+	tier.CI(t)
+	c, ctx := newCluster(t, pgtest.Options{})
+	db := open(t, c.DSN())
+	for range 10 {
+		tx, stmt := beginCopy(t, ctx, db)
+		ending, cancel := context.WithCancel(ctx)
+		_, first := stmt.ExecContext(ending, cancellingValue{cancel, strings.Repeat(" ", 64<<10) + "2"})
+		_, last := stmt.Exec()
+		if !errors.Is(first, context.Canceled) || !errors.Is(last, context.Canceled) {
+			t.Errorf("the interrupted call = %v, and the next one = %v; want the error of the context from both", first, last)
+		}
+		tx.Rollback()
+	}
+	wantCounter(t, ctx, db, 0)
 }
