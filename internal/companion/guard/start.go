@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/heliosdb/helios/internal/companion/pgctl"
 )
@@ -68,10 +67,6 @@ func New(cfg Config) (*Guard, error) {
 	return &Guard{cfg: cfg}, nil
 }
 
-// tellLimit is how long it may take to write orders to the guard's pipe. The pipe is full only if
-// the guard is frozen.
-const tellLimit = 10 * time.Millisecond
-
 // Tell gives new orders to the guard.
 func (g *Guard) Tell(o Orders) error {
 	g.mu.Lock()
@@ -103,11 +98,29 @@ func (g *Guard) sendLocked(what any) error {
 	if err != nil {
 		return err
 	}
-	if err := g.orders.SetWriteDeadline(time.Now().Add(tellLimit)); err != nil {
+	return writeAtOnce(g.orders, append(line, '\n'))
+}
+
+// errFrozen is the error for a full pipe, which only a frozen guard has.
+var errFrozen = errors.New("guard: the process does not read its orders")
+
+// writeAtOnce writes to a pipe of os.Pipe without waiting for room. A short deadline would not do: on a busy
+// machine it can pass before the write is tried (prepareWrite in internal/poll).
+func writeAtOnce(pipe *os.File, line []byte) error {
+	raw, err := pipe.SyscallConn()
+	if err != nil {
 		return err
 	}
-	_, err = g.orders.Write(append(line, '\n'))
-	return err
+	var n int
+	var failure error
+	err = raw.Write(func(fd uintptr) bool {
+		n, failure = syscall.Write(int(fd), line)
+		return true
+	})
+	if err == nil && n < len(line) && (failure == nil || errors.Is(failure, syscall.EAGAIN)) {
+		return errFrozen
+	}
+	return errors.Join(err, failure)
 }
 
 // startLocked starts the process in a session of its own, so that it survives the companion. The
