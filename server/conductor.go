@@ -219,11 +219,14 @@ func (c *conductor) closeUnanswered(r failover.Report) {
 	}
 }
 
+// majorityHint is the remedy for a cluster without a leader.
+const majorityHint = "more than half of the voting companions must be up and able to reach each other"
+
 // notLeader returns the error for a call that only the leader can answer.
 func (c *conductor) notLeader() error {
 	name, addr := c.log.Leader()
 	if name == "" || name == c.self {
-		return &api.Error{Code: api.CodeNotLeader, Message: "there is no leader at the moment", Hint: "more than half of the voting companions must be up and able to reach each other"}
+		return &api.Error{Code: api.CodeNotLeader, Message: "there is no leader at the moment", Hint: majorityHint}
 	}
 	return &api.Error{Code: api.CodeNotLeader, Message: "the leader is " + name, Leader: addr}
 }

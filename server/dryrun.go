@@ -25,7 +25,7 @@ func (s *Server) Plan(ctx context.Context, o api.Order) ([]string, error) {
 		if !ok || refusal.Code != api.CodeNotLeader || refusal.Leader == "" {
 			break
 		}
-		err = s.peers.Call(ctx, refusal.Leader, pathPlan, o, &steps)
+		err = s.callLeader(ctx, refusal.Leader, pathPlan, o, &steps)
 	}
 	switch refusal, ok := errors.AsType[*api.Error](err); {
 	case ok && refusal.Code == api.CodeNotLeader:

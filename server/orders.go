@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -117,11 +118,21 @@ func (s *Server) forward(ctx context.Context, leader string, o api.Order) (answe
 			wait.For(ctx, 100*time.Millisecond)
 		}
 	})
-	err = s.peers.Call(ctx, leader, peer.PathOrder, o, &answer)
+	err = s.callLeader(ctx, leader, peer.PathOrder, o, &answer)
 	if err != nil && ctx.Err() != nil {
 		return answer, context.Cause(ctx)
 	}
 	return answer, err
+}
+
+// callLeader sends an order or its dry run to the leader. A leader that takes no connection has got nothing, so
+// the caller may try again, as if there were no leader. That is so between a leader's end and the next election.
+func (s *Server) callLeader(ctx context.Context, leader, path string, o api.Order, answer any) error {
+	err := s.peers.Call(ctx, leader, path, o, answer)
+	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "dial" {
+		return &api.Error{Code: api.CodeNoLeader, Message: "the leader cannot be reached: " + err.Error(), Hint: majorityHint}
+	}
+	return err
 }
 
 // An orderAnswer is the leader's answer to a forwarded order.

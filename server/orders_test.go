@@ -104,3 +104,24 @@ func TestACompanionShowsTheSettingsThatItHasChanged(t *testing.T) {
 		})
 	}
 }
+
+// The other companions still take the dead one for their leader. The command repeats an order that has no leader.
+func TestAnOrderForALeaderThatHasJustDiedMayBeRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := readyCluster(t)
+		time.Sleep(5 * time.Second)
+		leader, _ := c.members["n1"].Leader()
+		other := map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[leader]
+		c.members[leader].end()
+		synctest.Wait()
+		noLeader := &api.Error{Code: api.CodeNoLeader}
+		if _, err := c.members[other].Plan(t.Context(), api.Order{Switchover: &api.Switchover{}}); !errors.Is(err, noLeader) {
+			t.Errorf("the dry run = %v, want the code no_leader", err)
+		}
+		pause := api.Order{Pause: new(true)}
+		if err := c.order(other, pause); !errors.Is(err, noLeader) {
+			t.Errorf("the order = %v, want the code no_leader", err)
+		}
+		c.await("the next leader takes the order", func() bool { return c.order(other, pause) == nil })
+	})
+}

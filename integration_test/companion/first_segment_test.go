@@ -23,8 +23,7 @@ func TestAReplicaThatDiedInATimelineSwitchReturns(t *testing.T) {
 	awaitReceived(t, c, old, replica)
 	pgtest.OK(t, replica.Kill())
 	execOn(t, old, "CREATE TABLE filler AS SELECT generate_series(1, 5000)")
-	_, err := operator(t, old).Switchover(pgtest.Context(t), next.Name)
-	pgtest.OK(t, err)
+	awaitSwitchover(t, c, next) // the replica may have been the leader
 	execOn(t, next, "INSERT INTO bulk VALUES ('new')")
 
 	receiveHalfOfFirstSegment(t, replica, next)
