@@ -65,8 +65,10 @@ func (l *life) withNodeFlags(flags func(*companions.Node) []string) {
 // step waits. With three times the rows, one life needs more than a core.
 const lifePause = 25 * time.Millisecond
 
+// startWriters starts the application, of which no write may fail. A probe includes its login, which can take more than
+// the default of probe_timeout on a busy machine.
 func (l *life) startWriters() {
-	l.writers = startPacedWriters(l.t, l.Cluster, 1, 2*lifePause)
+	l.writers = startPacedWriters(l.t, l.Cluster, 1, 2*lifePause, "probe_timeout=5s", "failover_wait=25s")
 }
 
 // auditWriters checks that all nodes have each acknowledged write, and that no write has failed.

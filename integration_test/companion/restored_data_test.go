@@ -379,6 +379,10 @@ func TestAStandbyThatIsAheadIsClonedOnlyByForce(t *testing.T) {
 		pgtest.OK(t, os.RemoveAll(n.Dir))
 		pgtest.OK(t, os.Rename(n.Dir+".snapshot", n.Dir))
 	})
+	// While the leader has not seen the primary up, the end of the pause would begin a failover, which gives the rows up.
+	awaitBulletin(t, c.Cluster, other.Name+" follows "+primary.Name, func(b *topology.Bulletin) bool {
+		return reportedIn(b, primary).State == "up" && reportedIn(b, other).Streaming
+	})
 	c.pause(false)
 	harness.Await(t, "a switchover", func() bool {
 		_, err := operator(t, primary, other).Switchover(pgtest.Context(t), other.Name)
