@@ -88,7 +88,7 @@ var leaseTurns = flag.Int("lease-turns", 10, "turns of TestReadLeasesMakeAChange
 // The test prints the medians of the longest time without an acknowledged write. The last release, the setting off, and the setting
 // on with a program that holds leases take turns, so that a disturbance affects all three.
 func TestReadLeasesMakeAChangeOfThePrimaryLittleLonger(t *testing.T) {
-	tier.Nightly(t)
+	tier.Alone(t) // it compares times
 	released := releasedHelios(t, sixthRelease)
 	start := func(command func(...string) *exec.Cmd) *ledgerWriters {
 		c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{semisyncFlag}, Command: command})

@@ -171,7 +171,7 @@ func TestScreenshotsOfThreeZones(t *testing.T) {
 }
 
 func TestScreenshotsOfTwoZones(t *testing.T) {
-	tier.Nightly(t)
+	tier.Alone(t) // it runs 20 nodes
 	dir := screenshotDir(t)
 	b := startBrowser(t)
 	c := startCompanions(t, companions.Options{Nodes: 1, Flags: []string{"--zone=frankfurt", "--lease=10s", "--health_check_interval=1s", "--health_check_timeout=5s"}})

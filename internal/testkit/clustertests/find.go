@@ -22,7 +22,8 @@ import (
 // A test is one top-level test, example or fuzz target.
 type test struct {
 	*program
-	name string
+	name  string
+	alone bool // no other test may run at the same time
 }
 
 // listedPackage is the output of go list -json for one package.
@@ -49,22 +50,22 @@ func find(ctx context.Context, o options) ([]test, error) {
 		if err := packages.Decode(&p); err != nil {
 			return nil, err
 		}
-		names, err := p.testsOfTier()
+		found, err := p.testsOfTier()
 		if err != nil {
 			return nil, err
 		}
-		binary := &program{pkg: p.ImportPath, dir: p.Dir}
-		for _, name := range names {
-			if run.MatchString(name) && !skip.MatchString(name) {
-				tests = append(tests, test{binary, name})
+		for _, t := range found {
+			if run.MatchString(t.name) && !skip.MatchString(t.name) {
+				tests = append(tests, t)
 			}
 		}
 	}
 	return tests, nil
 }
 
-// testsOfTier returns the names of the package's tests that the current tier includes.
-func (p listedPackage) testsOfTier() (names []string, _ error) {
+// testsOfTier returns the package's tests that the current tier includes.
+func (p listedPackage) testsOfTier() (tests []test, _ error) {
+	binary := &program{pkg: p.ImportPath, dir: p.Dir}
 	for _, file := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
 		file = filepath.Join(p.Dir, file)
 		syntax, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
@@ -81,11 +82,11 @@ func (p listedPackage) testsOfTier() (names []string, _ error) {
 				return nil, fmt.Errorf("%s: %s: %w", file, f.Name, err)
 			}
 			if runs {
-				names = append(names, f.Name.Name)
+				tests = append(tests, test{program: binary, name: f.Name.Name, alone: isAlone(f)})
 			}
 		}
 	}
-	return names, nil
+	return tests, nil
 }
 
 // declaration matches the statement with which a test declares its tier.
@@ -99,6 +100,8 @@ func runsInTier(f *ast.FuncDecl) (bool, error) {
 		return true, nil
 	case !strings.HasPrefix(name, "Test"), name == "TestMain":
 		return false, nil
+	case isAlone(f):
+		return tier.Runs("nightly")
 	}
 	declared := declaration.FindStringSubmatch(firstCall(f))
 	if declared == nil {
@@ -106,6 +109,9 @@ func runsInTier(f *ast.FuncDecl) (bool, error) {
 	}
 	return tier.Runs(strings.ToLower(declared[1]))
 }
+
+// isAlone reports whether a test needs the whole machine.
+func isAlone(f *ast.FuncDecl) bool { return firstCall(f) == "tier.Alone(t)" }
 
 // firstCall returns the text of a function's first statement, or "" if that is no call.
 func firstCall(f *ast.FuncDecl) string {

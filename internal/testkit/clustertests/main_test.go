@@ -75,10 +75,10 @@ func TestOnlyTestsOfTheTierAreRun(t *testing.T) {
 	tier.CI(t)
 	for run, want := range map[string][]string{
 		"ci":      {"TestPasses", "FuzzSeeds"},
-		"nightly": {"TestPasses", "TestAtNight", "FuzzSeeds"},
+		"nightly": {"TestNeedsTheMachine", "TestPasses", "TestAtNight", "FuzzSeeds"},
 	} {
 		t.Setenv(tier.Var, run)
-		tests, err := find(t.Context(), options{run: "Passes|AtNight|Seeds", packages: []string{"./testdata/sample"}})
+		tests, err := find(t.Context(), options{run: "Machine|Passes|AtNight|Seeds", packages: []string{"./testdata/sample"}})
 		must.OK(t, err)
 		var got []string
 		for _, found := range tests {
@@ -87,6 +87,16 @@ func TestOnlyTestsOfTheTierAreRun(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("the tier %s has %v, want %v", run, got, want)
 		}
+	}
+}
+
+func TestATestThatNeedsTheMachineRunsAfterTheOthers(t *testing.T) {
+	tier.CI(t)
+	t.Setenv(tier.Var, "nightly")
+	said, err := sample(t, "Machine|Passes", "-workers=1")
+	must.OK(t, err)
+	if !regexp.MustCompile(`^ok\tsample TestPasses\t.*\nok\tsample TestNeedsTheMachine\t.*\nclustertests: 2 passed`).MatchString(said) {
+		t.Errorf("the output is\n%s\nwant each test once, and TestNeedsTheMachine last", said)
 	}
 }
 

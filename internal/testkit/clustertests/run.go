@@ -60,22 +60,7 @@ func runAll(ctx context.Context, out io.Writer, tests []test, o options, templat
 			passed++
 		}
 	}
-	waiting := make(chan test)
-	var workers sync.WaitGroup
-	for range o.workers {
-		workers.Go(func() {
-			for t := range waiting {
-				report(t.run(ctx, o, templates))
-			}
-		})
-	}
-	for _, t := range tests {
-		if ctx.Err() == nil {
-			waiting <- t
-		}
-	}
-	close(waiting)
-	workers.Wait()
+	schedule(ctx, tests, o.workers, func(t test) { report(t.run(ctx, o, templates)) })
 	if err := appendTo(os.Getenv(timesVar), times); err != nil {
 		return err
 	}
@@ -113,6 +98,31 @@ func runAll(ctx context.Context, out io.Writer, tests []test, o options, templat
 		return errors.Join(context.Cause(ctx), fmt.Errorf("%d tests failed", failed))
 	}
 	return nil
+}
+
+// schedule calls run for each test until ctx ends: for several at a time, and then for those that run alone.
+func schedule(ctx context.Context, tests []test, atOnce int, run func(test)) {
+	waiting := make(chan test)
+	var workers sync.WaitGroup
+	for range atOnce {
+		workers.Go(func() {
+			for t := range waiting {
+				run(t)
+			}
+		})
+	}
+	for _, t := range tests {
+		if !t.alone && ctx.Err() == nil {
+			waiting <- t
+		}
+	}
+	close(waiting)
+	workers.Wait()
+	for _, t := range tests {
+		if t.alone && ctx.Err() == nil {
+			run(t)
+		}
+	}
 }
 
 // run runs the test in its own process.

@@ -32,6 +32,13 @@ func Nightly(t testing.TB) {
 	skipUnless(t, "nightly")
 }
 
+// Alone declares a test of the tier nightly that needs the whole machine. In a package whose tests start
+// servers, no other test runs beside it.
+func Alone(t testing.TB) {
+	t.Helper()
+	skipUnless(t, "nightly")
+}
+
 // Size returns the amount of work for the short form of a test with -short, and otherwise for the long one.
 func Size[T any](short, long T) T {
 	if testing.Short() {

@@ -8,6 +8,8 @@ import (
 	"github.com/heliosdb/helios/internal/testkit/tier"
 )
 
+func TestNeedsTheMachine(t *testing.T) { tier.Alone(t) }
+
 func TestPasses(t *testing.T) { tier.Quick(t) }
 
 func TestAtNight(t *testing.T) { tier.Nightly(t) }
