@@ -203,7 +203,10 @@ func (in *copyIn) during(ctx context.Context, f func() error) error {
 	keepForCall, keepForTx := context.AfterFunc(ctx, interrupt), context.AfterFunc(in.txCtx, interrupt)
 	err := f()
 	keptForCall, keptForTx := keepForCall(), keepForTx()
-	if err == nil && keptForCall && keptForTx { // otherwise the socket gets closed, even if f has succeeded
+	switch {
+	case !keptForCall || !keptForTx:
+		interrupt() // its goroutine may be late, and nothing may be committed after the error, even if f has succeeded
+	case err == nil:
 		return nil
 	}
 	in.reader.Wait()
