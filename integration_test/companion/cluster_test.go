@@ -391,15 +391,20 @@ func reach(ctx context.Context, n *companions.Node) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, cfg)
 }
 
-// execOn executes statements on a node.
+// execOn executes statements on a node. It repeats a write that is refused, because a new primary may refuse
+// writes until its companion has a lease.
 func execOn(t testing.TB, n *companions.Node, statements ...string) {
 	t.Helper()
 	conn := connectTo(t, n)
 	defer conn.Close(context.Background())
 	for _, sql := range statements {
-		if _, err := conn.Exec(pgtest.Context(t), sql); err != nil {
-			t.Fatalf("%s: %s: %v", n.Name, sql, err)
-		}
+		harness.Await(t, n.Name+" to accept "+sql, func() bool {
+			_, err := conn.Exec(pgtest.Context(t), sql)
+			if err != nil && harness.SQLState(err) != "25006" {
+				t.Fatalf("%s: %s: %v", n.Name, sql, err)
+			}
+			return err == nil
+		})
 	}
 }
 

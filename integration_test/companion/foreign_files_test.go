@@ -114,7 +114,7 @@ func startUntidy(t *testing.T, seed uint64) *untidyCluster {
 		}
 		return nil
 	}})
-	(&countedCluster{t: t}).on(c.Node("n1"), "SET synchronous_commit = local", "CREATE TABLESPACE space LOCATION '"+machineOf(c.Node("n1"))+"/space'",
+	execOn(t, c.Node("n1"), "SET synchronous_commit = local", "CREATE TABLESPACE space LOCATION '"+machineOf(c.Node("n1"))+"/space'",
 		"CREATE TABLE written (id bigint PRIMARY KEY) TABLESPACE space")
 	_, err := c.Add("n2", false)
 	pgtest.OK(t, err)

@@ -130,9 +130,9 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 	start := fmt.Sprint("upgrade start ", newer.Major())
 	k := startLedgerWriters(t, c, 1)
 	switchWhenPossible(t, c, k, standbyOf(t, c)) // the old version gets a higher timeline than the new one
-	o.on(primaryOf(t, c), "CREATE TABLE marks (n int PRIMARY KEY)", "CREATE ROLE app LOGIN PASSWORD 'secret'")
+	execOn(t, primaryOf(t, c), "CREATE TABLE marks (n int PRIMARY KEY)", "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	for _, n := range c.Nodes {
-		o.on(n, "ALTER SYSTEM SET cluster_name = '"+n.Name+"'")
+		execOn(t, n, "ALTER SYSTEM SET cluster_name = '"+n.Name+"'")
 	}
 	o.expect("parameters set work_mem=7MB", true)
 	_, err := o.start("hba add", "host all app 10.1.0.0/16 scram-sha-256")()

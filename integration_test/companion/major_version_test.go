@@ -39,7 +39,7 @@ func TestAnUpgradedPrimaryIsNotReplacedByTheOldVersion(t *testing.T) {
 	older, newer := twoVersions(t)
 	c := &countedCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--pg_bin=" + older.Dir}})}
 	primary := primaryOf(t, c.Cluster)
-	c.on(primary, "CREATE TABLE counted (n int)")
+	execOn(t, primary, "CREATE TABLE counted (n int)")
 	c.add(100)
 	epoch := c.epoch()
 	c.pause(true)

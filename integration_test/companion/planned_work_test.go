@@ -26,10 +26,10 @@ func (w plannedWork) step(name string, do func(w plannedWork)) {
 		w.countedCluster = &countedCluster{t: t, Cluster: w.Cluster}
 		awaitBulletin(t, w.Cluster, "all nodes serve", companions.Healthy(len(w.Nodes)))
 		w.primary = primaryOf(t, w.Cluster)
-		w.on(w.primary, "TRUNCATE scratch", "INSERT INTO scratch SELECT generate_series(1, 500)")
+		execOn(w.t, w.primary, "TRUNCATE scratch", "INSERT INTO scratch SELECT generate_series(1, 500)")
 		do(w)
 		w.primary = primaryOf(t, w.Cluster)
-		w.on(w.primary, "INSERT INTO counted VALUES (1)")
+		execOn(w.t, w.primary, "INSERT INTO counted VALUES (1)")
 		if rows := queryOn[int](t, w.primary, "SELECT count(*) FROM scratch"); rows != 500 {
 			t.Errorf("the unlogged table has %d rows, want 500", rows)
 		}
@@ -68,11 +68,11 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 	c := startCompanions(t, companions.Options{Nodes: 2, Flags: []string{"--pg_bin=" + older.Dir + ":" + newer.Dir, "--lease=4s", "--stop_budget=1500ms"}})
 	w := plannedWork{upgradeOperator{&countedCluster{t: t, Cluster: c}, program}, primaryOf(t, c)}
 	upgrade := fmt.Sprint("upgrade start ", newer.Major())
-	w.on(w.primary, "CREATE TABLE counted (n int)", "CREATE UNLOGGED TABLE scratch (n int)")
+	execOn(w.t, w.primary, "CREATE TABLE counted (n int)", "CREATE UNLOGGED TABLE scratch (n int)")
 
 	w.step("a slow restart is waited for", func(w plannedWork) {
 		for _, n := range c.Nodes {
-			w.on(n, "ALTER SYSTEM SET wal_level = logical")
+			execOn(w.t, n, "ALTER SYSTEM SET wal_level = logical")
 		}
 		w.slowly("restart --in-place --force " + w.primary.Name)
 	})
@@ -81,8 +81,8 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 		w.expect("restart --in-place "+w.primary.Name, false, "was not restarted", "would empty the unlogged tables")
 	})
 	w.step("a limit that stops writes is refused", func(w plannedWork) {
-		w.on(w.primary, "ALTER SYSTEM SET max_wal_senders = 0")
-		defer w.on(w.primary, "ALTER SYSTEM RESET max_wal_senders")
+		execOn(w.t, w.primary, "ALTER SYSTEM SET max_wal_senders = 0")
+		defer execOn(w.t, w.primary, "ALTER SYSTEM RESET max_wal_senders")
 		for _, line := range []string{"restart --pending --force --dry-run", "restart --pending --force"} {
 			w.expect(line, false, "max_wal_senders would be 0")
 		}
@@ -92,7 +92,7 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 		w.expect("switchover "+w.primary.Name, false, "warning: a switchover loses the rows of the unlogged tables")
 	})
 	w.step("a logical slot is kept", func(w plannedWork) {
-		w.on(w.primary, "SELECT pg_create_logical_replication_slot('feed', 'pgoutput')")
+		execOn(w.t, w.primary, "SELECT pg_create_logical_replication_slot('feed', 'pgoutput')")
 		for _, line := range []string{upgrade + " --dry-run", upgrade} {
 			w.expect(line, false, "slots feed would be lost")
 		}
@@ -103,7 +103,7 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 			overview, err := operator(w.t, w.primary).Cluster(w.t.Context())
 			return err == nil && !overview.Restart.Running()
 		})
-		w.on(primaryOf(w.t, c), "SELECT pg_drop_replication_slot('feed')")
+		execOn(w.t, primaryOf(w.t, c), "SELECT pg_drop_replication_slot('feed')")
 		awaitSlots(w.t, replica, "")
 	})
 	w.step("a session that does not end cancels an upgrade", func(w plannedWork) {
@@ -111,9 +111,9 @@ func TestPlannedWorkLosesNothing(t *testing.T) {
 		w.expect(upgrade, false, "rolled back", "would empty the unlogged tables")
 	})
 	w.step("a slow stop for an upgrade is waited for", func(w plannedWork) {
-		w.on(w.primary, "ALTER TABLE scratch SET (autovacuum_enabled = off)")
+		execOn(w.t, w.primary, "ALTER TABLE scratch SET (autovacuum_enabled = off)")
 		w.slowly(upgrade)
-		w.on(w.primary, "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' ENCODING 'UTF8' COLLATION_VERSION '1'")
+		execOn(w.t, w.primary, "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' ENCODING 'UTF8' COLLATION_VERSION '1'")
 		w.expect("doctor --timeout 1m --dsn helios://postgres@"+w.primary.Postgres+"/postgres", false, "tables without statistics in the database postgres: 1", "collations of the database shop")
 	})
 }

@@ -33,33 +33,15 @@ func startCounted(t *testing.T) *countedCluster {
 	t.Helper()
 	c := &countedCluster{t: t, Cluster: startCompanions(t, companions.Options{Nodes: 3, Flags: []string{"--replication_mode=semisync", "--k=1"}})}
 	awaitBothReplicasCount(t, c.Cluster)
-	c.on(primaryOf(t, c.Cluster), "CREATE TABLE counted (n int)")
+	execOn(c.t, primaryOf(t, c.Cluster), "CREATE TABLE counted (n int)")
 	c.add(100)
 	return c
-}
-
-// on executes statements on a node. It repeats a write that is refused, because a primary that has just
-// started refuses writes until its companion has a lease.
-func (c *countedCluster) on(n *companions.Node, statements ...string) {
-	c.t.Helper()
-	conn := connectTo(c.t, n)
-	defer conn.Close(context.Background())
-	for _, sql := range statements {
-		harness.Await(c.t, n.Name+" to accept "+sql, func() bool {
-			_, err := conn.Exec(pgtest.Context(c.t), sql)
-			if harness.SQLState(err) == "25006" {
-				return false
-			}
-			pgtest.OK(c.t, err)
-			return true
-		})
-	}
 }
 
 // add commits rows, and waits until all running nodes have them.
 func (c *countedCluster) add(rows int) {
 	c.t.Helper()
-	c.on(primaryOf(c.t, c.Cluster), fmt.Sprintf("INSERT INTO counted SELECT generate_series(1, %d)", rows))
+	execOn(c.t, primaryOf(c.t, c.Cluster), fmt.Sprintf("INSERT INTO counted SELECT generate_series(1, %d)", rows))
 	c.rows += rows
 	for _, n := range c.Nodes {
 		if n.Running() && n.Postgres != "" {
@@ -273,7 +255,7 @@ func (c *countedCluster) restoreBackupIntoArchive() {
 	last := harness.PgxValue[string](t, ctx, conn, "SELECT pg_walfile_name(pg_switch_wal())")
 	harness.Await(t, last+" to be archived", func() bool { return harness.FileExists(restored + "/pg_wal/archive_status/" + last + ".done") })
 	for _, n := range c.Nodes {
-		c.on(n, "ALTER SYSTEM SET restore_command = 'cp "+archive+"/%f %p 2>/dev/null'", "SELECT pg_reload_conf()")
+		execOn(c.t, n, "ALTER SYSTEM SET restore_command = 'cp "+archive+"/%f %p 2>/dev/null'", "SELECT pg_reload_conf()")
 	}
 }
 
@@ -334,7 +316,7 @@ func TestAFailoverWithoutForceLosesNothing(t *testing.T) {
 	awaitBothReplicasCount(t, c.Cluster)
 	old, ahead := primaryOf(t, c.Cluster), standbyOf(t, c.Cluster)
 	behind := thirdOf(c.Cluster, old, ahead)
-	c.on(old, "CREATE TABLE counted (n int)")
+	execOn(t, old, "CREATE TABLE counted (n int)")
 	c.add(100)
 	pgtest.OK(t, behind.Kill())
 	c.add(100)
