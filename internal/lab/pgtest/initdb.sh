@@ -7,7 +7,9 @@ options= dir= last=
 for arg; do
   case $last in
     --pgdata) dir=$arg ;;
-    --pwfile) options="$options $(cat "$arg")" ;;
+    --pwfile) # each cluster of companions has a password of its own, so its template would only fill the memory
+      if [ "$(cat "$arg")" != "${HELIOS_TEST_PASSWORD:-}" ]; then exec @initdb@ "$@"; fi
+      ;;
     *) options="$options $arg" ;;
   esac
   last=$arg
