@@ -43,7 +43,9 @@ func TestTheDashboardAndTheAlertsFitTheMetrics(t *testing.T) {
 		t.Skip("the metrics are the same with TLS")
 	}
 	programs := fetched.Programs(t, "get-prometheus")
-	c := startCompanions(t, companions.Options{Nodes: 3})
+	// In async the failover may lose a commit, for which HeliosDataAtRisk must fire.
+	c := startCompanions(t, companions.Options{Nodes: 3, Flags: []string{semisyncFlag}})
+	awaitBothReplicasCount(t, c)
 	p := startPrometheus(t, programs, c, startApplication(t, c))
 	p.awaitValue("min(helios_driver_member_up) == 1 and count(helios_member_up) == 9") // scraped before the failover, so that increase() sees it
 	old := primaryOf(t, c)
