@@ -117,10 +117,15 @@ func writeAtOnce(pipe *os.File, line []byte) error {
 		n, failure = syscall.Write(int(fd), line)
 		return true
 	})
-	if err == nil && n < len(line) && (failure == nil || errors.Is(failure, syscall.EAGAIN)) {
+	switch {
+	case err != nil:
+		return err
+	case failure != nil && !errors.Is(failure, syscall.EAGAIN):
+		return failure
+	case n < len(line): // the pipe had room for nothing, or for a part
 		return errFrozen
 	}
-	return errors.Join(err, failure)
+	return nil
 }
 
 // startLocked starts the process in a session of its own, so that it survives the companion. The
