@@ -8,7 +8,7 @@ require (
 	github.com/alexedwards/scs/postgresstore v0.0.0-20251002162104-209de6e426de
 	github.com/alexedwards/scs/v2 v2.9.0
 	github.com/golang-migrate/migrate/v4 v4.20.1
-	github.com/heliosdb/helios v0.0.0-20261230181015-35cb8fe2e8c5
+	github.com/heliosdb/helios v0.0.0-20261230212927-059883b8b43b
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/jmoiron/sqlx v1.4.0
 	github.com/pressly/goose/v3 v3.30.2

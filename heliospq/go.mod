@@ -3,7 +3,7 @@ module github.com/heliosdb/helios/heliospq
 go 1.26.0
 
 require (
-	github.com/heliosdb/helios v0.0.0-20261230181015-35cb8fe2e8c5
+	github.com/heliosdb/helios v0.0.0-20261230212927-059883b8b43b
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/jmoiron/sqlx v1.4.0
 	github.com/lib/pq v1.12.3

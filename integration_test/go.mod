@@ -52,12 +52,12 @@ require (
 	github.com/hashicorp/go-msgpack/v2 v2.1.2 // indirect
 	github.com/hashicorp/golang-lru v0.5.0 // indirect
 	github.com/hashicorp/raft v1.7.3 // indirect
-	github.com/heliosdb/helios v0.0.0-20261230181015-35cb8fe2e8c5
-	github.com/heliosdb/helios/failover/consensus v0.0.0-20261230181015-35cb8fe2e8c5
-	github.com/heliosdb/helios/heliosotel v0.0.0-20261230181015-35cb8fe2e8c5
-	github.com/heliosdb/helios/heliospq v0.0.0-20261230181015-35cb8fe2e8c5
-	github.com/heliosdb/helios/heliosprom v0.0.0-20261230181015-35cb8fe2e8c5
-	github.com/heliosdb/helios/server v0.0.0-20261230181015-35cb8fe2e8c5
+	github.com/heliosdb/helios v0.0.0-20261230212927-059883b8b43b
+	github.com/heliosdb/helios/failover/consensus v0.0.0-20261230212927-059883b8b43b
+	github.com/heliosdb/helios/heliosotel v0.0.0-20261230212927-059883b8b43b
+	github.com/heliosdb/helios/heliospq v0.0.0-20261230212927-059883b8b43b
+	github.com/heliosdb/helios/heliosprom v0.0.0-20261230212927-059883b8b43b
+	github.com/heliosdb/helios/server v0.0.0-20261230212927-059883b8b43b
 	github.com/jackc/pgpassfile v1.0.0 // indirect
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/jackc/puddle/v2 v2.2.3 // indirect

@@ -19,7 +19,7 @@ require (
 	github.com/hashicorp/go-metrics v0.5.4 // indirect
 	github.com/hashicorp/go-msgpack/v2 v2.1.2
 	github.com/hashicorp/golang-lru v0.5.0 // indirect
-	github.com/heliosdb/helios v0.0.0-20261230181015-35cb8fe2e8c5
+	github.com/heliosdb/helios v0.0.0-20261230212927-059883b8b43b
 	github.com/mattn/go-colorable v0.1.12 // indirect
 	github.com/mattn/go-isatty v0.0.14 // indirect
 	go.etcd.io/bbolt v1.4.4
